@@ -51,6 +51,8 @@ fn operations_and_messages() {
         ("supports-version", Message::SupportsVersion(1)),
         ("supports-level", Message::SupportsLevel(1)),
         ("room", Message::Room(300)),
+        ("dispute-digest", Message::DisputeDigest { index: Index(5), digest: 300 }),
+        ("report-digest", Message::ReportDigest { index: Index(5), digest: 300 }),
     ];
     same_values("replicated", &messages);
 }

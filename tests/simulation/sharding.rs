@@ -2,6 +2,7 @@
 
 mod backups;
 mod disasters;
+mod disputes;
 mod failures;
 mod fixture;
 mod half_dead;

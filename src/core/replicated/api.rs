@@ -199,9 +199,10 @@ pub enum Notice<R, A> {
     /// This replica cannot follow the log, and has stopped as if it had crashed. It leaves its disk as it is.
     Halted(Halt),
     /// The [digests](super::StateMachine::digest) of two replicas differ: `apply` is not deterministic, or a snapshot is
-    /// incomplete. Both continue, since either may be right. Correct the state machine, and replace the wrong replicas.
+    /// incomplete. Both continue, and [`Status::diverged`] shows which one is distrusted.
+    /// Correct the state machine, and replace the wrong replicas.
     Diverged {
-        /// The leader whose state differs from that of this replica.
+        /// A member whose state differs from that of this replica, usually the leader.
         peer: NodeId,
         /// The entry at which they were compared.
         index: Index,
@@ -273,7 +274,11 @@ pub struct Status {
     /// The bytes of the responses that sessions retain.
     #[serde(default)]
     pub response_bytes: u64,
-    /// The first entry since the start at which this replica [differed](Notice::Diverged) from a leader.
+    /// The first entry since the start at which this replica [differed](Notice::Diverged) from a majority of the voters, or from
+    /// a leader. The latter ends once a majority agrees with this replica, and that leader has replied to its dispute.
+    ///
+    /// States are compared after writes, once in each [`clock_interval`](super::Config::clock_interval). So a fault shows only after
+    /// that time, and after a restart perhaps only with the next write.
     #[serde(default)]
     pub diverged: Option<Index>,
 }

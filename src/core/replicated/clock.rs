@@ -88,6 +88,7 @@ impl<S: Application> Replica<S> {
         self.continue_catching_up(cx);
         self.on_quota_interval(cx);
         self.on_repair_interval(cx);
+        self.continue_dispute(cx);
         if self.raft().is_leader() {
             self.advance_log_time(cx);
             self.raise_version(cx);

@@ -1,20 +1,74 @@
 //! Detection of divergence: all replicas hash their state at one entry, and the leader appends its hash.
+//!
+//! The leader may be the wrong one. So a replica that differs from it is only *suspected*, and asks all members for their digests:
+//! - A replica that differs from a majority of the voters is *outvoted* until it restarts, also if it leads.
+//! - A replica that agrees with a majority is no longer suspected.
+//!
+//! Both a suspected and an outvoted replica count as diverged. A member that is silent, or lacks [`DISPUTES`], counts for neither side.
+//! Equal replicas send none of these messages.
+
+use alloc::collections::BTreeMap;
 
 use super::application::Application;
 use super::pending::IGNORED;
-use super::{Notice, Operation, Replica};
+use super::{Message, Notice, Operation, Replica};
 use crate::id::NodeId;
-use crate::machine::Context;
+use crate::machine::{Capabilities, Context};
+use crate::quorum::SlotSet;
 use crate::raft::Index;
 use crate::time::Time;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+/// [`Message::DisputeDigest`] and [`Message::ReportDigest`].
+pub(super) const DISPUTES: Capabilities = Capabilities::bit(13);
+/// The digests that are retained of each member. One that lags by more intervals is not compared.
+const REPORTS_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Digests {
     /// This replica's latest digest, with its entry and the time of its computation.
+    #[cfg_attr(feature = "check", permute(skip))]
     latest: Option<(Index, u64, Time)>,
     /// Whether the state may have changed since then.
     pub(super) is_stale: bool,
-    pub(super) diverged: Option<Index>,
+    suspicion: Option<Suspicion>,
+    /// The first entry at which this replica differed from a majority.
+    outvoted: Option<Index>,
+    /// Whether such a majority has agreed on another digest. Otherwise no other leader would be better.
+    pub(super) is_overruled: bool,
+    /// The last digests of the members, with those of this replica. Empty until the first dispute.
+    reports: BTreeMap<NodeId, BTreeMap<Index, u64>>,
+}
+
+/// The first and the last entry at which this replica differed from a leader, and the last such leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+struct Suspicion {
+    first: Index,
+    last: Index,
+    leader: NodeId,
+}
+
+impl Digests {
+    pub(super) fn diverged(&self) -> Option<Index> {
+        self.suspicion.map(|suspicion| suspicion.first).into_iter().chain(self.outvoted).min()
+    }
+
+    fn report(&self, node: NodeId, index: Index) -> Option<u64> {
+        self.reports.get(&node)?.get(&index).copied()
+    }
+
+    fn reports_at(&self, index: Index) -> impl Iterator<Item = (NodeId, u64)> {
+        self.reports.iter().filter_map(move |(node, digests)| Some((*node, *digests.get(&index)?)))
+    }
+
+    fn record(&mut self, node: NodeId, index: Index, digest: u64) {
+        let digests = self.reports.entry(node).or_default();
+        digests.insert(index, digest);
+        if digests.len() > REPORTS_MAX {
+            digests.pop_first();
+        }
+    }
 }
 
 impl<S: Application> Replica<S> {
@@ -38,6 +92,10 @@ impl<S: Application> Replica<S> {
         }
         let Some(digest) = self.state().digest() else { return };
         (self.digests.latest, self.digests.is_stale) = (Some((index, digest, now)), false);
+        if !self.digests.reports.is_empty() {
+            self.digests.record(self.raft().id(), index, digest);
+            self.judge_digests(index, cx);
+        }
         if self.raft().is_leader() {
             self.propose(IGNORED, Operation::CompareDigest { node: self.raft().id(), index, digest }, cx);
         }
@@ -51,8 +109,100 @@ impl<S: Application> Replica<S> {
         cx: &mut impl Context<Self>,
     ) {
         if self.digests.latest.is_some_and(|(at, own, _)| at == index && own != digest) {
-            self.digests.diverged.get_or_insert(index);
+            let first = self.digests.suspicion.map_or(index, |suspicion| suspicion.first);
+            self.digests.suspicion = Some(Suspicion { first, last: index, leader: peer });
             cx.notify_immediate(Notice::Diverged { peer, index });
+            self.continue_dispute(cx);
+            self.judge_digests(index, cx);
         }
+    }
+}
+
+/// Disputes. Their effects are immediate, because a digest depends only on committed entries.
+impl<S: Application> Replica<S> {
+    /// Asks the members while the latest digest is in dispute. It is repeated in each interval, because messages may be lost.
+    pub(super) fn continue_dispute(&mut self, cx: &mut impl Context<Self>) {
+        let members = self.applier.raft.membership();
+        self.digests.reports.retain(|node, _| members.get(*node).is_some());
+        let Some((index, digest, _)) = self.digests.latest else { return };
+        if self.digests.suspicion.is_none()
+            && self.digests.reports_at(index).all(|(_, other)| other == digest)
+        {
+            return;
+        }
+        self.other_members()
+            .for_each(|node| cx.send_immediate(node, Message::DisputeDigest { index, digest }));
+
+        // The voter that would decide may have skipped this entry. Without writes, no other comparison would follow.
+        let is_decided = self.is_majority(index, |other| other == digest)
+            || self.is_majority(index, |other| other != digest);
+        let have_all_voted =
+            self.reporters(index, |_| true).intersection(members.voters()) == members.voters();
+        self.digests.is_stale |= !is_decided && !have_all_voted;
+    }
+
+    pub(super) fn on_digest_disputed(
+        &mut self,
+        from: NodeId,
+        index: Index,
+        digest: u64,
+        cx: &mut impl Context<Self>,
+    ) {
+        self.on_digest_reported(from, index, digest, cx);
+        match self.digests.report(self.raft().id(), index) {
+            Some(digest) => cx.send_immediate(from, Message::ReportDigest { index, digest }),
+            // A leader then begins a comparison in which it takes part.
+            None => self.digests.is_stale |= self.raft().membership().get(from).is_some(),
+        }
+    }
+
+    pub(super) fn on_digest_reported(
+        &mut self,
+        from: NodeId,
+        index: Index,
+        digest: u64,
+        cx: &mut impl Context<Self>,
+    ) {
+        if !self.other_members().any(|node| node == from) {
+            return;
+        }
+        if let Some((latest, own, _)) = self.digests.latest {
+            self.digests.record(self.raft().id(), latest, own);
+        }
+        self.digests.record(from, index, digest);
+        self.judge_digests(index, cx);
+    }
+
+    fn judge_digests(&mut self, index: Index, cx: &mut impl Context<Self>) {
+        let Some(own) = self.digests.report(self.raft().id(), index) else { return };
+        if self.is_majority(index, |digest| digest == own) {
+            // A leader that never replies may lack disputes. It would not report the divergence, so its followers must.
+            let is_informed = |leader| {
+                self.digests.reports.contains_key(&leader) || !self.other_members().any(|node| node == leader)
+            };
+            if self.digests.suspicion.is_some_and(|it| it.last <= index && is_informed(it.leader)) {
+                self.digests.suspicion = None;
+            }
+        } else if self.is_majority(index, |digest| digest != own) {
+            let opponent = self.digests.reports_at(index).find(|(_, digest)| *digest != own);
+            if let Some((peer, _)) = opponent.filter(|_| self.digests.diverged().is_none()) {
+                cx.notify_immediate(Notice::Diverged { peer, index });
+            }
+            let has_winner =
+                self.digests.reports_at(index).any(|(_, one)| self.is_majority(index, |other| other == one));
+            self.digests.is_overruled |= has_winner;
+            self.digests.outvoted.get_or_insert(index);
+        }
+    }
+
+    fn is_majority(&self, index: Index, counts: impl Fn(u64) -> bool) -> bool {
+        self.raft().membership().is_quorum(self.reporters(index, counts))
+    }
+
+    /// The members whose digest at `index` is known, and `counts`.
+    fn reporters(&self, index: Index, counts: impl Fn(u64) -> bool) -> SlotSet {
+        let reports = self.digests.reports_at(index).filter(|(_, digest)| counts(*digest));
+        let slots = reports.filter_map(|(node, _)| self.raft().membership().slot_of(node));
+        slots.map(SlotSet::of).fold(SlotSet::EMPTY, SlotSet::union)
     }
 }

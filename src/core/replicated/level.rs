@@ -28,6 +28,7 @@ pub const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
     .union(LEVEL_2)
     .union(super::quota::ROOM)
     .union(super::fetch::PAGES)
+    .union(super::digest::DISPUTES)
     .union(VERSION_REPLY);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
 pub(super) const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
@@ -151,6 +152,11 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         Message::SupportsLevel(_) if is_old => None,
         Message::SupportsVersion(version) if !peer.contains(VERSION_REPLY) => {
             Some(Message::Supports(version))
+        }
+        Message::DisputeDigest { .. } | Message::ReportDigest { .. }
+            if !peer.contains(super::digest::DISPUTES) =>
+        {
+            None
         }
         Message::Room(_) if !peer.contains(super::quota::ROOM) => None,
         Message::CoveringSnapshot { .. } | Message::FetchPages(_) | Message::Pages { .. }

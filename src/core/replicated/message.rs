@@ -65,6 +65,20 @@ pub enum Message {
         /// The message.
         message: raft::Message<Operation>,
     },
+    /// The [digests](super::StateMachine::digest) of two replicas differ, so the sender asks for that of the receiver.
+    DisputeDigest {
+        /// The index of the [`TakeDigest`](Operation::TakeDigest).
+        index: Index,
+        /// The sender's digest there.
+        digest: u64,
+    },
+    /// The reply, if the sender has a digest for that entry.
+    ReportDigest {
+        /// The index of the [`TakeDigest`](Operation::TakeDigest).
+        index: Index,
+        /// The sender's digest there.
+        digest: u64,
+    },
 }
 
 impl Message {

@@ -44,7 +44,7 @@ impl<S: Application> Replica<S> {
     pub(super) fn continue_repair(&mut self) {
         let is_due = self.repair.until_save == 0 && self.raft().is_repaired_by(self.applied());
         // A state that may be wrong must not replace the log that could rebuild it.
-        let is_trusted = self.halt.is_none() && self.digests.diverged.is_none();
+        let is_trusted = self.halt.is_none() && self.digests.diverged().is_none();
         if is_due && is_trusted && self.applier.compact() {
             self.repair.until_save = SAVE_INTERVALS;
         }
@@ -56,8 +56,9 @@ impl<S: Application> Replica<S> {
             *left = left.saturating_sub(1);
         }
         let owes_page = take(owes_page);
-        let stays_damaged = self.digests.diverged.is_some() && self.raft().is_repaired_by(self.applied());
-        let should_resign = owes_page || stays_damaged || self.is_outgrown();
+        let stays_damaged = self.digests.diverged().is_some() && self.raft().is_repaired_by(self.applied());
+        // An overruled leader would spread its state through snapshots, until that state has the majority.
+        let should_resign = owes_page || stays_damaged || self.digests.is_overruled || self.is_outgrown();
         self.applier.is_impaired = should_resign || self.repair.page_report > 0;
         if !self.applier.is_impaired {
             self.repair.transfer_pause = 0;

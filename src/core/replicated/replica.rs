@@ -169,6 +169,8 @@ impl<S: Application> Replica<S> {
             Message::FetchPages(start) => self.on_fetch_pages(from, start, cx),
             Message::Pages { start, pages, is_cut } => self.on_pages(from, start, pages, is_cut, cx),
             Message::Room(bytes) => self.on_room(from, bytes),
+            Message::DisputeDigest { index, digest } => self.on_digest_disputed(from, index, digest, cx),
+            Message::ReportDigest { index, digest } => self.on_digest_reported(from, index, digest, cx),
             Message::Forward(_) | Message::ChunkSaved | Message::Continue => {
                 let reason = raft::Rejection::MalformedEntries;
                 cx.notify_immediate(Notice::Raft(raft::Notice::Rejected { from, reason }));
@@ -293,7 +295,7 @@ impl<S: Application> Replica<S> {
             pending: self.pending.len(),
             level: self.level(),
             response_bytes: self.applier.state.bytes,
-            diverged: self.digests.diverged,
+            diverged: self.digests.diverged(),
         }
     }
 
@@ -405,6 +407,7 @@ impl<S: Application<Response: crate::id::Permute> + crate::id::Permute + Clone> 
     fn permute(&mut self, by: &crate::id::Permutation<'_>) {
         self.applier.permute(by);
         self.clock.permute(by);
+        self.digests.permute(by);
         self.founding.permute(by);
         self.quota.permute(by);
         self.transfers.permute(by);

@@ -108,7 +108,7 @@ impl fmt::Display for Health {
             write!(f, "\nthe disk of {node} is nearly full: delete data, or enlarge it")?;
         }
         if let Some(index) = self.status.diverged {
-            write!(f, "\nthe state has differed from the leader's since {index}")?;
+            write!(f, "\nthe state has differed from that of other replicas since {index}")?;
         }
         self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
         self.members.iter().try_for_each(|member| write!(f, "\n{member}"))

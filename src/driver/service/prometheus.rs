@@ -64,7 +64,7 @@ impl Health {
             ("pending_requests", "The unanswered requests.", Some(status.pending as u64)),
             (
                 "diverged",
-                "Whether the state has differed from a leader's.",
+                "Whether the state has differed from that of other replicas, and may be wrong.",
                 Some(status.diverged.is_some().into()),
             ),
             ("room_bytes", "The bytes of commands that the quota still admits.", self.room_bytes),

@@ -42,7 +42,7 @@ pub enum Event {
     SnapshotFailed,
     /// See [`Notice::Diverged`].
     Diverged {
-        /// The leader whose state differs from that of this replica.
+        /// A member whose state differs from that of this replica, usually the leader.
         peer: NodeId,
         /// The entry at which they were compared.
         index: Index,

@@ -31,6 +31,8 @@ pub enum Flaw {
     Bug,
     /// Each command takes this long.
     Slow(Duration),
+    /// Each token is this much too high. Only such replicas have a digest, which covers journal 0.
+    AddsToTokens(Token),
 }
 
 /// Appends a token. The response is the new length of the journal.
@@ -66,10 +68,14 @@ impl StateMachine for Journals {
     type Answer = Journal;
     type Snapshot = Table<Journal>;
 
-    fn apply(&mut self, _: Index, command: Append) -> usize {
+    fn apply(&mut self, _: Index, mut command: Append) -> usize {
         let takes = match self.flaw {
             Some(Flaw::Bug) => panic!("this replica has a bug"),
             Some(Flaw::Slow(duration)) => Some(duration),
+            Some(Flaw::AddsToTokens(error)) => {
+                command.token += error;
+                command.takes
+            }
             None => command.takes,
         };
         if let Some(duration) = takes {
@@ -97,6 +103,11 @@ impl StateMachine for Journals {
 
     fn restore(&mut self, (key, journal): (Key, Journal)) {
         self.import(key, journal);
+    }
+
+    fn digest(&self) -> Option<u64> {
+        matches!(self.flaw, Some(Flaw::AddsToTokens(_)))
+            .then(|| self.query(0).into_iter().map(u64::from).sum())
     }
 
     fn next_deadline(&self) -> Option<Duration> {

@@ -16,7 +16,7 @@ pub enum BackupFault {
     NothingApplied,
     /// The replica has stopped, and its state may be half changed.
     Halted(Halt),
-    /// The state of the replica has [differed](crate::replicated::Status::diverged) from a leader's since this entry, so it may
+    /// The state of the replica has [differed](crate::replicated::Status::diverged) from that of others since this entry, so it may
     /// be wrong.
     Diverged(Index),
     /// A part of the snapshot does not read back as written: see [`Data`](crate::replicated::Data).
@@ -56,8 +56,8 @@ impl fmt::Display for BackupFault {
             Self::Halted(halt) => write!(f, "this node has halted, so back up another one: {halt}"),
             Self::Diverged(since) => write!(
                 f,
-                "the state of this node has differed from the leader's since {since}: back up another node. If this one \
-                 is right, restart it and make it the leader"
+                "the state of this node has differed from that of others since {since}: back up another node. If all \
+                 refuse, stop the right one and recover from its directory"
             ),
             Self::NotEncodable => f.write_str("a part of the snapshot does not read back as written: correct its type"),
             Self::NotABackup => f.write_str("the file is not a backup, or its first bytes are damaged"),

@@ -69,7 +69,7 @@ pub enum BackupError {
     Store(StoreError),
     /// The backup could not be read or written.
     Io(Arc<io::Error>),
-    /// The state of this replica has [differed](crate::replicated::Status::diverged) from a leader's, so it may be wrong.
+    /// The state of this replica has [differed](crate::replicated::Status::diverged) from that of others, so it may be wrong.
     #[non_exhaustive]
     Diverged {
         /// The first entry at which it differed.
