@@ -53,6 +53,7 @@ fn operations_and_messages() {
         ("room", Message::Room(300)),
         ("dispute-digest", Message::DisputeDigest { index: Index(5), digest: 300 }),
         ("report-digest", Message::ReportDigest { index: Index(5), digest: 300 }),
+        ("ask-comparison", Message::AskComparison),
     ];
     same_values("replicated", &messages);
 }

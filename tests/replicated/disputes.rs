@@ -139,6 +139,54 @@ fn a_returning_voter_decides_without_another_write() {
 }
 
 #[test]
+fn a_majority_needs_no_reply_from_a_former_leader() {
+    let mut fixture = Fixture::new([1, 0, 0]);
+    let wrong = fixture.nodes[0];
+    assert_eq!(fixture.backups(&[wrong]), [true, false, false]);
+    fixture.cluster.network.partition([wrong]);
+    assert_eq!(fixture.backups(&[wrong])[1..], [true, true]);
+}
+
+#[test]
+fn a_follower_that_returns_after_the_wrong_leader_has_gone_is_cleared() {
+    let mut fixture = Fixture::new([0; 3]);
+    fixture.backups(&[]);
+    fixture.cluster.network.partition([fixture.nodes[2]]);
+    fixture.write([1, 0, 0]);
+    fixture.backups(&[]);
+    fixture.cluster.network.heal();
+    fixture.cluster.network.partition([fixture.nodes[0]]);
+    assert_eq!(fixture.backups(&[])[1..], [true, true]);
+}
+
+#[test]
+fn a_restarted_replica_is_judged_again_without_a_write() {
+    for (missed_writes, state) in [(0, 1), (2, 1), (0, 0)] {
+        let mut fixture = Fixture::new([0; 3]);
+        let [wrong, right, _] = fixture.nodes;
+        fixture.backups(&[]);
+        fixture.write([1, 0, 0]);
+        assert_eq!(fixture.backups(&[]), [false, true, true]);
+        fixture.cluster.network.partition([wrong]);
+        for _ in 0..missed_writes {
+            fixture.cluster.request(right, Request::Write { id: ID, command: (), number: None });
+            fixture.backups(&[]);
+        }
+        fixture.cluster.network.heal();
+        fixture.cluster.restart(wrong);
+        // The replay hashes only at the first comparison, where the state was still right.
+        fixture.backups(&[wrong]);
+        fixture.first_leader().state().0.set(state);
+        assert_eq!(fixture.backups(&[]), [state == 0, true, true]);
+
+        let before = fixture.cluster.delivered.len();
+        fixture.backups(&[]);
+        let mut later = fixture.cluster.delivered.iter().skip(before);
+        assert!(!later.any(|(.., it)| *it == Message::AskComparison || (state == 0 && is_new(it))));
+    }
+}
+
+#[test]
 fn an_earlier_agreement_excuses_no_later_difference() {
     let mut fixture = Fixture::new([0, 0, 1]);
     fixture.backups(&[]);

@@ -275,10 +275,11 @@ pub struct Status {
     #[serde(default)]
     pub response_bytes: u64,
     /// The first entry since the start at which this replica [differed](Notice::Diverged) from a majority of the voters, or from
-    /// a leader. The latter ends once a majority agrees with this replica, and that leader has replied to its dispute.
+    /// a leader. The latter ends once a majority agrees with this replica, and that leader has replied or has a successor.
     ///
     /// States are compared after writes, once in each [`clock_interval`](super::Config::clock_interval). So a fault shows only after
-    /// that time, and after a restart perhaps only with the next write.
+    /// that time, and a few intervals after a restart. If all other members have restarted during this one's absence, it may
+    /// show only with the next write.
     #[serde(default)]
     pub diverged: Option<Index>,
 }

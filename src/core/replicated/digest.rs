@@ -1,7 +1,8 @@
 //! Detection of divergence: all replicas hash their state at one entry, and the leader appends its hash.
 //!
 //! The leader may be the wrong one. So a replica that differs from it is only *suspected*, and asks all members for their digests:
-//! - A replica that differs from a majority of the voters is *outvoted* until it restarts, also if it leads.
+//! - A replica that differs from a majority of the voters is *outvoted*, also if it leads. A restart forgets that, so the others
+//!   go on asking until it agrees.
 //! - A replica that agrees with a majority is no longer suspected.
 //!
 //! Both a suspected and an outvoted replica count as diverged. A member that is silent, or lacks [`DISPUTES`], counts for neither side.
@@ -15,10 +16,10 @@ use super::{Message, Notice, Operation, Replica};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
 use crate::quorum::SlotSet;
-use crate::raft::Index;
+use crate::raft::{Index, Status};
 use crate::time::Time;
 
-/// [`Message::DisputeDigest`] and [`Message::ReportDigest`].
+/// [`Message::DisputeDigest`], [`Message::ReportDigest`] and [`Message::AskComparison`].
 pub(super) const DISPUTES: Capabilities = Capabilities::bit(13);
 /// The digests that are retained of each member. One that lags by more intervals is not compared.
 const REPORTS_MAX: usize = 8;
@@ -120,14 +121,17 @@ impl<S: Application> Replica<S> {
 
 /// Disputes. Their effects are immediate, because a digest depends only on committed entries.
 impl<S: Application> Replica<S> {
-    /// Asks the members while the latest digest is in dispute. It is repeated in each interval, because messages may be lost.
+    /// Asks the members until each party to a dispute has confirmed the latest digest. It is repeated in each interval, because
+    /// messages may be lost, and members may restart.
     pub(super) fn continue_dispute(&mut self, cx: &mut impl Context<Self>) {
         let members = self.applier.raft.membership();
-        self.digests.reports.retain(|node, _| members.get(*node).is_some());
+        self.digests
+            .reports
+            .retain(|node, _| members.get(*node).is_some_and(|it| it.status != Status::Removed));
         let Some((index, digest, _)) = self.digests.latest else { return };
-        if self.digests.suspicion.is_none()
-            && self.digests.reports_at(index).all(|(_, other)| other == digest)
-        {
+        let is_disputed = self.digests.suspicion.is_some()
+            || self.digests.reports_at(index).any(|(_, other)| other != digest);
+        if !is_disputed && self.digests.reports.values().all(|digests| digests.contains_key(&index)) {
             return;
         }
         self.other_members()
@@ -138,7 +142,7 @@ impl<S: Application> Replica<S> {
             || self.is_majority(index, |other| other != digest);
         let have_all_voted =
             self.reporters(index, |_| true).intersection(members.voters()) == members.voters();
-        self.digests.is_stale |= !is_decided && !have_all_voted;
+        self.digests.is_stale |= is_disputed && !is_decided && !have_all_voted;
     }
 
     pub(super) fn on_digest_disputed(
@@ -151,9 +155,20 @@ impl<S: Application> Replica<S> {
         self.on_digest_reported(from, index, digest, cx);
         match self.digests.report(self.raft().id(), index) {
             Some(digest) => cx.send_immediate(from, Message::ReportDigest { index, digest }),
-            // A leader then begins a comparison in which it takes part.
-            None => self.digests.is_stale |= self.raft().membership().get(from).is_some(),
+            None if self.raft().is_leader() => self.on_comparison_asked(from),
+            None => {
+                // A replay or a snapshot has skipped that entry, and no later comparison has made up for it.
+                let is_skipped =
+                    index <= self.applied() && self.digests.latest.is_none_or(|(at, ..)| at < index);
+                if let Some(leader) = self.raft().leader().filter(|_| is_skipped) {
+                    cx.send_immediate(leader, Message::AskComparison);
+                }
+            }
         }
+    }
+
+    pub(super) fn on_comparison_asked(&mut self, from: NodeId) {
+        self.digests.is_stale |= self.raft().membership().get(from).is_some();
     }
 
     pub(super) fn on_digest_reported(
@@ -176,9 +191,10 @@ impl<S: Application> Replica<S> {
     fn judge_digests(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let Some(own) = self.digests.report(self.raft().id(), index) else { return };
         if self.is_majority(index, |digest| digest == own) {
-            // A leader that never replies may lack disputes. It would not report the divergence, so its followers must.
+            // A leader that never replies may lack disputes. While it leads, only its followers can report the divergence.
             let is_informed = |leader| {
-                self.digests.reports.contains_key(&leader) || !self.other_members().any(|node| node == leader)
+                self.digests.reports.contains_key(&leader)
+                    || self.raft().leader().is_some_and(|it| it != leader)
             };
             if self.digests.suspicion.is_some_and(|it| it.last <= index && is_informed(it.leader)) {
                 self.digests.suspicion = None;

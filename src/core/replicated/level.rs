@@ -153,7 +153,7 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         Message::SupportsVersion(version) if !peer.contains(VERSION_REPLY) => {
             Some(Message::Supports(version))
         }
-        Message::DisputeDigest { .. } | Message::ReportDigest { .. }
+        Message::DisputeDigest { .. } | Message::ReportDigest { .. } | Message::AskComparison
             if !peer.contains(super::digest::DISPUTES) =>
         {
             None

@@ -79,6 +79,8 @@ pub enum Message {
         /// The sender's digest there.
         digest: u64,
     },
+    /// The sender has no digest for a disputed entry, so it asks the leader for another [`TakeDigest`](Operation::TakeDigest).
+    AskComparison,
 }
 
 impl Message {

@@ -171,6 +171,7 @@ impl<S: Application> Replica<S> {
             Message::Room(bytes) => self.on_room(from, bytes),
             Message::DisputeDigest { index, digest } => self.on_digest_disputed(from, index, digest, cx),
             Message::ReportDigest { index, digest } => self.on_digest_reported(from, index, digest, cx),
+            Message::AskComparison => self.on_comparison_asked(from),
             Message::Forward(_) | Message::ChunkSaved | Message::Continue => {
                 let reason = raft::Rejection::MalformedEntries;
                 cx.notify_immediate(Notice::Raft(raft::Notice::Rejected { from, reason }));
