@@ -54,6 +54,15 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
     fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
         Ok(None)
     }
+
+    /// Looks for files that another program has deleted, replaced or cut short, without reading the store. Returns one step for
+    /// each finding, and by default none. The driver calls it at most once a second, also if scrubs are off.
+    ///
+    /// # Errors
+    /// As [`scrub`](Self::scrub).
+    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+        Ok(Vec::new())
+    }
 }
 
 /// The result of one call of [`Store::scrub`].
@@ -64,10 +73,25 @@ pub struct ScrubStep {
     pub bytes: u64,
     /// The log and the index of an entry that did not read back. The driver loads it again before it believes that.
     pub unreadable: Option<(LogId, u64)>,
-    /// A damaged file that the store has repaired by itself.
+    /// A damaged file that the store has repaired by itself, and has read back.
     pub repaired: Option<PathBuf>,
     /// Whether the whole store is read. The next call begins anew.
     pub is_last: bool,
+    /// A damaged file that the store has written again, but that still does not read back.
+    pub unrepaired: Option<PathBuf>,
+    /// How often the store has repeated a read that the system refused.
+    pub(super) reads_repeated: usize,
+}
+
+impl ScrubStep {
+    /// The file at `path` was written again.
+    pub(super) fn note_repair(&mut self, path: PathBuf, reads_back: bool) {
+        if reads_back {
+            self.repaired = Some(path);
+        } else {
+            self.unrepaired = Some(path);
+        }
+    }
 }
 
 /// Why a store could not be created, opened, read or written.
@@ -191,7 +215,7 @@ pub enum StoreError {
         /// The database.
         path: PathBuf,
     },
-    /// The directory of an open store was moved, deleted or replaced. Nothing of the batch was written.
+    /// The directory of an open store was moved, deleted or replaced. The batch is not acknowledged.
     #[non_exhaustive]
     LostDirectory {
         /// The place where the store had one of its files.
@@ -223,6 +247,12 @@ impl StoreError {
     /// Whether a failed read shows damage. A value with a valid checksum that cannot be decoded does not: the program has other types.
     pub(super) const fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
+    }
+
+    /// Whether a file could not be opened for lack of a descriptor.
+    pub(super) fn lacks_descriptor(&self) -> bool {
+        let Self::Io { cause, .. } = self else { return false };
+        cause.downcast_ref().is_some_and(super::wal_store::is_out_of_descriptors)
     }
 
     /// The message about damage, without a remedy.

@@ -43,7 +43,7 @@ pub(in crate::driver) struct GroupStore {
     may_have_garbage: bool,
     /// The first batch before which a write searches for garbage again.
     next_search: u64,
-    /// The first batch before which a write tries again to begin a segment, after the disk was full.
+    /// The first batch before which a write tries again to begin a segment, after space or a descriptor was lacking.
     next_attempt: u64,
     /// The entries of small batches in the newest segment, since the store was opened.
     fragments: usize,
@@ -284,6 +284,11 @@ impl GroupStore {
     /// As [`Store::scrub`](crate::driver::Store::scrub), with the group of the unreadable entry.
     pub(in crate::driver) fn scrub(&mut self) -> Result<(ScrubStep, Option<GroupId>), StoreError> {
         self.wal.scrub()
+    }
+
+    /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
+    pub(in crate::driver) fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        self.wal.check_files()
     }
 
     /// The values of a live group.

@@ -12,13 +12,14 @@ use crate::driver::runtime::files::File;
 use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
 use crate::driver::store::StoreError;
 
-pub(super) use crate::driver::directory::Access;
+pub(super) use crate::driver::directory::{Access, FileStatus};
 
 /// A directory. Changes of its names are durable only after [`sync`](Self::sync).
 pub(super) trait Volume: Send + Sync {
     fn path(&self) -> &Path;
     /// The names in the directory, with the length of each file.
     fn list(&self) -> io::Result<BTreeMap<String, u64>>;
+    fn status(&self, name: &str) -> io::Result<FileStatus>;
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -28,12 +29,15 @@ pub(super) trait Volume: Send + Sync {
     fn free_bytes(&self) -> Option<u64>;
     /// See [`DirectoryHandle::claim`].
     fn claim(&self, name: &str) -> Option<Claim>;
-    /// Gives the device time to recover from a failed read.
+    /// Gives the device time to recover from a failed read, or a shortage time to pass.
     fn pause(&self, time: Duration);
 }
 
 /// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
 pub(super) trait VolumeFile: Send + Sync {
+    fn status(&self) -> io::Result<FileStatus>;
+    /// A byte that was written a moment ago, and so costs no access to the device.
+    fn cached_byte(&mut self, offset: u64) -> Option<u8>;
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     fn set_len(&mut self, len: u64) -> io::Result<()>;
@@ -82,6 +86,10 @@ impl Volume for Directory {
 
     fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         self.handle.list()
+    }
+
+    fn status(&self, name: &str) -> io::Result<FileStatus> {
+        self.handle.status(name)
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>> {
@@ -138,7 +146,9 @@ impl Drop for Directory {
 }
 
 fn delete(directory: &DirectoryHandle, name: &str) {
-    if let Err(error) = directory.remove(name) {
+    if let Err(error) = directory.remove(name)
+        && error.kind() != ErrorKind::NotFound
+    {
         event!(
             warn,
             "cannot delete {}: {error}. The next start tries again",
@@ -153,11 +163,39 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 }
 
 /// Whether `error` says nothing about the file: `ENFILE` and `EMFILE`, which have these numbers on every Unix.
-pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
+pub(in crate::driver) fn is_out_of_descriptors(error: &io::Error) -> bool {
     cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
 }
 
+/// The pauses between the attempts of a call that lacks a descriptor or space: 30 s together.
+pub(in crate::driver) fn shortage_pauses() -> impl Iterator<Item = Duration> {
+    core::iter::repeat_n(Duration::from_millis(100), 300)
+}
+
+/// Repeats `attempt` while it fails for a shortage, which may pass.
+pub(super) fn outwait<T>(
+    volume: &dyn Volume,
+    is_shortage: fn(&io::Error) -> bool,
+    mut attempt: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    for pause in shortage_pauses() {
+        match attempt() {
+            Err(error) if is_shortage(&error) => volume.pause(pause),
+            result => return result,
+        }
+    }
+    attempt()
+}
+
 impl VolumeFile for File {
+    fn status(&self) -> io::Result<FileStatus> {
+        Self::status(self)
+    }
+
+    fn cached_byte(&mut self, offset: u64) -> Option<u8> {
+        Self::cached_byte(self, offset)
+    }
+
     fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         self.evict(offset, bytes.len() as u64);
         VolumeFile::read(self, offset, bytes)

@@ -20,10 +20,10 @@ type Node = SimNode<Service<Journal>>;
 /// Values are this large, so that their bytes occur nowhere by chance.
 const BASE: u64 = 0x1234_5678_9abc_0000;
 /// These cause one snapshot, which covers a page.
-const WRITES: u64 = 70;
+pub const WRITES: u64 = 70;
 const COMPACT_AFTER_BYTES: u64 = 2000;
 
-fn compacting(setup: &mut Setup) {
+pub fn compacting(setup: &mut Setup) {
     setup.config.compact_after_bytes = COMPACT_AFTER_BYTES;
     setup.config.raft.trailing_entries = 20;
 }
@@ -33,13 +33,13 @@ fn scrubbing(setup: &mut Setup) {
     setup.options.limits.scrub_interval = SECOND;
 }
 
-async fn write(node: &Node, numbers: Range<u64>) {
+pub async fn write(node: &Node, numbers: Range<u64>) {
     for number in numbers {
         node.call(async |service| service.write(BASE + number).await).await.unwrap().unwrap();
     }
 }
 
-async fn assert_has(node: &Node, count: u64) {
+pub async fn assert_has(node: &Node, count: u64) {
     let journal = node.call(async |service| service.read(()).await).await.unwrap().unwrap();
     assert_eq!(journal.values(), Vec::from_iter(BASE..BASE + count));
 }
@@ -80,7 +80,7 @@ fn damage(node: &SimNode<impl Daemon>, place: Place, number: u64) {
     node.flip_bit(path, offset).unwrap();
 }
 
-async fn restart(sim: Sim, node: &SimNode<impl Daemon>) {
+pub async fn restart(sim: Sim, node: &SimNode<impl Daemon>) {
     sim.inject(Fault::Kill(node.host()));
     sim.heal_all();
     sim.sleep(ELECTION).await;
@@ -180,6 +180,27 @@ fn a_read_that_fails_for_a_moment_prevents_no_start() {
         sim.heal(failing_reads);
         node.started().await;
         assert_eq!((node.starts(), node.last_error()), (2, None));
+    });
+}
+
+#[test]
+fn the_scrub_repeats_a_read_and_checks_its_repair() {
+    scripted(async |sim| {
+        let node =
+            cluster::<Journal>(sim, 1, |setup| setup.options.limits.scrub_interval = SECOND / 10).any();
+        write(&node, 0..1).await;
+        sim.inject(Fault::FailingReads(node.host()));
+        sim.sleep(SECOND / 2).await;
+        sim.heal_all();
+        sim.sleep(SECOND).await;
+        let metrics = health(&node).await.metrics;
+        assert!(metrics.reads_repeated > 0 && metrics.damage_found == 0, "{metrics:?}");
+
+        sim.inject(Fault::FailingReads(node.host()));
+        sim.sleep(5 * SECOND).await;
+        let metrics = health(&node).await.metrics;
+        assert!(metrics.damage_found > 1 && metrics.damage_repaired == 0, "{metrics:?}");
+        sim.heal_all();
     });
 }
 

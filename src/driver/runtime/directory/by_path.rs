@@ -6,7 +6,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::Access;
+use super::{Access, FileStatus};
 
 #[derive(Debug)]
 pub(super) struct Descriptor(PathBuf);
@@ -24,6 +24,12 @@ impl Inode {
     }
 }
 
+impl FileStatus {
+    pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
+        Ok(Self { identity: None, length: file.metadata()?.len() })
+    }
+}
+
 impl Permissions {
     pub(in crate::driver) const fn private_to(_: &Metadata) -> Self {
         Self
@@ -31,6 +37,10 @@ impl Permissions {
 
     pub(super) const fn of_store(_: &Metadata, _: &Metadata) -> Self {
         Self
+    }
+
+    pub(super) const fn for_new_directory(_: &Path, inherited: Option<Self>) -> Option<Self> {
+        inherited
     }
 
     pub(super) const fn within(self, _: &Metadata) -> Self {
@@ -65,6 +75,10 @@ impl Descriptor {
             names.insert(entry.file_name().to_string_lossy().into_owned(), length);
         }
         Ok(names)
+    }
+
+    pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        Ok(FileStatus { identity: None, length: fs::metadata(self.0.join(name))?.len() })
     }
 
     pub(super) fn open_file(&self, name: &str, access: Access, _: &Permissions) -> io::Result<File> {

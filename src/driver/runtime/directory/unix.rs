@@ -6,13 +6,14 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use super::Access;
+use super::{Access, FileStatus};
 
 const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_DIRECTORY: u32 = 0o700;
+const WRITABLE_BY_ALL: u32 = 0o002;
 const ROOT: u32 = 0;
 
 #[derive(Debug)]
@@ -37,6 +38,17 @@ impl Inode {
     }
 }
 
+impl FileStatus {
+    pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
+        Ok(Self::new(&rustix::fs::fstat(file)?))
+    }
+
+    fn new(found: &Stat) -> Self {
+        let identity = Some((found.st_dev.into(), found.st_ino.into()));
+        Self { identity, length: u64::try_from(found.st_size).unwrap_or(0) }
+    }
+}
+
 impl Permissions {
     /// Access for the owner of `file` alone.
     pub(in crate::driver) fn private_to(file: &Metadata) -> Self {
@@ -55,6 +67,20 @@ impl Permissions {
             directory_mode: directory.mode() & 0o2777 | PRIVATE_DIRECTORY,
             ..Self::private_to(file)
         }
+    }
+
+    /// Root creates a store below the directory of a user for that user, unless its source belongs to another one. A directory to
+    /// which everyone may write says nothing about the owner.
+    pub(super) fn for_new_directory(path: &Path, inherited: Option<Self>) -> Option<Self> {
+        let would_be_roots =
+            rustix::process::geteuid().is_root() && inherited.is_none_or(|it| it.user == ROOT);
+        if !would_be_roots || path.exists() {
+            return inherited;
+        }
+        let absolute = std::path::absolute(path).ok();
+        let above = absolute.and_then(|path| path.ancestors().find_map(|ancestor| ancestor.metadata().ok()));
+        let of_user = above.filter(|above| above.uid() != ROOT && above.mode() & WRITABLE_BY_ALL == 0);
+        of_user.as_ref().map(Self::private_to).or(inherited)
     }
 
     /// An operator who has given a directory to a user has chosen the owner of its store.
@@ -114,6 +140,10 @@ impl Descriptor {
             names.insert(name.to_string_lossy().into_owned(), length);
         }
         Ok(names)
+    }
+
+    pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        Ok(FileStatus::new(&rustix::fs::statat(&self.0, name, AtFlags::empty())?))
     }
 
     pub(super) fn open_file(

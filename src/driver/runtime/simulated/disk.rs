@@ -10,12 +10,13 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::media::{Content, Edit, Names};
 use super::{Crash, Dice, Fault, Process, Topic, block_for, lock, unwind_if_killed};
-use crate::driver::directory::Access;
+use crate::driver::directory::{Access, FileStatus};
 
 const CAPACITY_BYTES: u64 = 64 << 30;
 const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);
 /// The first is smaller than a real sector, so that small frames tear too.
 const SECTOR_BYTES: [usize; 2] = [32, 512];
+const EMFILE: i32 = 24;
 
 pub(in crate::driver) struct Disk {
     dice: Dice,
@@ -43,6 +44,18 @@ struct ArmedCrash {
 struct Inode {
     content: Content,
     locks: Vec<Weak<FileLock>>,
+}
+
+impl Inode {
+    /// The address serves as the number of the inode. It is only compared, so runs stay deterministic.
+    fn status(inode: &Arc<Mutex<Self>>) -> FileStatus {
+        let number = Arc::as_ptr(inode).addr() as u64;
+        FileStatus { identity: Some((0, number.into())), length: lock(inode).content.bytes().len() as u64 }
+    }
+
+    fn synced(bytes: Vec<u8>) -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self { content: Content::synced(bytes), locks: Vec::new() }))
+    }
 }
 
 struct FileLock {
@@ -92,7 +105,7 @@ impl Disk {
             for file in files.values_mut() {
                 was_unsynced |= !lock(file).content.is_synced();
                 let bytes = lock(file).content.after_power_cut(sector_bytes, &mut survives);
-                *file = Arc::new(Mutex::new(Inode { content: Content::synced(bytes), locks: Vec::new() }));
+                *file = Inode::synced(bytes);
             }
             *names = Names::synced(files);
         }
@@ -115,6 +128,18 @@ impl Disk {
         content.flip(offset, 1 << self.dice.below(8));
         state.is_rotten = true;
         format!("a bit flips in {name}, at byte {offset}")
+    }
+
+    /// See [`Fault::ReplacedFiles`].
+    pub(super) fn replace_files(&self) {
+        for names in lock(&self.state).directories.values_mut() {
+            for (name, file) in names.files().clone() {
+                if matches!(name.rsplit_once('.'), Some((_, "log" | "snap"))) {
+                    names.change(None, Some((&name, Inode::synced(lock(&file).content.bytes().to_vec()))));
+                    names.sync();
+                }
+            }
+        }
     }
 
     fn error(&self, error: io::Error) -> io::Error {
@@ -260,7 +285,22 @@ impl Directory {
         })
     }
 
+    /// A kernel answers this from its cache, so it meets no fault of the disk.
+    pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        if self.process.is_dead() {
+            return Err(io::Error::other("the simulated process has ended"));
+        }
+        let state = lock(&self.process.host.disk.state);
+        let inode = state.directories.get(&self.path).and_then(|names| names.files().get(name));
+        Ok(Inode::status(inode.ok_or(ErrorKind::NotFound)?))
+    }
+
     pub(in crate::driver) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {
+        let Process { world, host, .. } = &**self.process;
+        if world.has_fault(|fault| fault == Fault::NoDescriptors(host.id)) {
+            begin(&self.process, Call::Lookup)?;
+            return Err(host.disk.error(io::Error::from_raw_os_error(EMFILE)));
+        }
         let may_create = access == Access::Create;
         let inode = self.call(if may_create { Call::Change } else { Call::Lookup }, |names| {
             if may_create && !names.files().contains_key(name) {
@@ -269,6 +309,18 @@ impl Directory {
             names.files().get(name).cloned()
         })?;
         Ok(File { process: Arc::clone(&self.process), inode, access, position: 0, lock: None })
+    }
+
+    /// As a tool outside of the process: durably deletes a file, or gives its name to a new one with the bytes of `successor`.
+    pub(in crate::driver) fn displace(&self, name: &str, successor: Option<Vec<u8>>) -> io::Result<()> {
+        self.call(Call::Lookup, |names| {
+            names.files().get(name)?;
+            names.change(Some(name), successor.map(|bytes| (name, Inode::synced(bytes))));
+            names.sync();
+            Some(())
+        })?;
+        lock(&self.process.host.disk.state).is_rotten = true;
+        Ok(())
     }
 
     pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -321,6 +373,14 @@ impl File {
     pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
         let (directory, name) = Directory::of(process, path, access)?;
         directory.open_file(name, access)
+    }
+
+    pub(in crate::driver) fn status(&self) -> FileStatus {
+        Inode::status(&self.inode)
+    }
+
+    pub(in crate::driver) fn cached_byte(&self, offset: u64) -> Option<u8> {
+        lock(&self.inode).content.bytes().get(usize::try_from(offset).ok()?).copied()
     }
 
     pub(in crate::driver) fn length(&self) -> u64 {
