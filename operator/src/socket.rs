@@ -7,7 +7,7 @@ pub(crate) use system::{Stream, connect, listen};
 mod system {
     use std::fs::{self, DirBuilder, Permissions};
     use std::io::{self, ErrorKind};
-    use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, symlink};
+    use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, lchown, symlink};
     use std::os::unix::net::{SocketAddr, UnixListener};
     use std::path::{self, Path};
 
@@ -49,8 +49,14 @@ mod system {
             if !fs::symlink_metadata(&private).is_ok_and(|found| found.is_dir()) {
                 return Err(error);
             }
-            fs::set_permissions(&private, Permissions::from_mode(OWNER_ONLY))?;
+            fs::set_permissions(&private, Permissions::from_mode(OWNER_ONLY)).map_err(|error| {
+                let remedy = "if it has another owner, remove it, or use chown";
+                io::Error::new(error.kind(), format!("{}: {error}: {remedy}", private.display()))
+            })?;
         }
+        // If root runs the node and is killed, the owner of the store must be able to remove the socket. Only root can give it away.
+        let owner = fs::metadata(node_directory)?;
+        let _ = lchown(&private, Some(owner.uid()), Some(owner.gid()));
         if connect(node_directory).is_ok() {
             return Err(io::Error::new(ErrorKind::AddrInUse, "another node answers there"));
         }
