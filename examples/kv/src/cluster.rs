@@ -190,8 +190,9 @@ impl Layout {
     }
 }
 
-/// A new cluster id from the clock: two clusters are not created within the same nanosecond.
+/// A new cluster id from the clock: two clusters are not created within the same microsecond. It is below 2^53, so no reader of JSON
+/// rounds it.
 pub(crate) fn new_cluster_id() -> ClusterId {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    ClusterId(now.as_secs().wrapping_mul(1_000_000_000).wrapping_add(now.subsec_nanos().into()))
+    ClusterId(now.as_secs().wrapping_mul(1_000_000).wrapping_add(now.subsec_micros().into()))
 }
