@@ -184,6 +184,11 @@ fn node_worlds(protocol: Protocol) -> Protocol {
         .model_world("lost-group", "a group is lost at any step of a move; its recovery may fail", |_| {
             disasters::world(Plot::LostGroup)
         })
+        .model_world(
+            "old-backup",
+            "a group is lost at any step of a move, and restored from an older backup",
+            |_| disasters::world(Plot::OldBackup),
+        )
         .model_world("silent-source", "a move is undone at any step, and ends without its source", |_| {
             disasters::world(Plot::SilentSource)
         })

@@ -74,7 +74,9 @@ use reply::Untyped;
 pub use super::wal_store::{DamagedPart, Flaw, Inspection, StoredReplica};
 #[doc(inline)]
 pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
-pub use crate::replicated::backup::{Progress, Restored, Stage};
+pub use crate::replicated::backup::{
+    NewerSource, Progress, RecoveryPlan, RecoverySource, Restored, SourceVerdict, Stage,
+};
 pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use cluster::Cluster;
 pub use feed::Leadership;

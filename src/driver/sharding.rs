@@ -12,7 +12,7 @@
 //! |---|---|
 //! | remove a node | [`Node::drain`], [`Node::remove`] |
 //! | see what the cluster waits for | [`Node::progress`], [`Hindrance`] |
-//! | back up and recover | [`Node::backup`], [`verify_backup`], [`Node::restore`], [`Node::recover_group`] |
+//! | back up and recover | [`Node::backup`], [`verify_backup`], [`Node::restore`], [`Node::plan_recovery`], [`Node::recover_group`] |
 //! | change timeouts and the pace of moves | [`Timing`] |
 //!
 //! # Example
@@ -43,7 +43,7 @@
 // | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
 // | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
 // | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
-// | `recovery.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
+// | `recovery.rs`, `survivors.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
 // | `monitoring.rs` | probes and metrics |
 // | `shared.rs`, `replica.rs` | what the tasks of a node share |
 
@@ -66,6 +66,7 @@ mod saved;
 mod setup;
 mod shared;
 mod supervisor;
+mod survivors;
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -87,6 +88,7 @@ pub use crate::internal::sharding::{
 };
 pub use backup_file::verify_backup;
 pub use recovery_error::RecoveryError;
+pub use salvage::SalvageSources;
 pub use setup::Setup;
 
 /// A keyed state machine whose requests can be repeated, and sent to other nodes. Implemented for every such machine.

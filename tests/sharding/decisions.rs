@@ -120,7 +120,7 @@ fn backup_of(cluster: u64) -> BackupHeader {
 }
 
 #[test]
-fn only_an_earlier_release_leaves_the_predecessor_open() {
+fn a_cluster_without_a_predecessor_admits_any_backup() {
     let placeholder = NodeId(u64::MAX);
     let admitted_after_restore = |is_recorded: bool| {
         let mut shards = founded();

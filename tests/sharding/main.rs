@@ -9,6 +9,7 @@ mod moves;
 mod planner;
 mod pure;
 mod retries;
+mod sources;
 #[path = "../support/tier.rs"]
 mod tier;
 mod wallet;

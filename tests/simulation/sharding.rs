@@ -12,5 +12,6 @@ mod repairs;
 mod requests;
 mod salvage;
 mod sizes;
+mod sources;
 mod upgrades;
 mod workload;

@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
-use quorate::internal::sharding::{Claims, Cut, MoveRun, OfferWatch, Rescue, RescueStep, Timing};
-use quorate::raft::{Index, Position};
+use quorate::internal::sharding::{
+    Claims, Cut, MoveRun, OfferWatch, Remedy, Rescue, RescueStep, Steward, Timing,
+};
+use quorate::raft::{Index, Position, Status};
 use quorate::replicated::StateMachine;
+use quorate::replicated::backup::RecoverySource;
 use quorate::sharding::{
-    Change, Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Layout,
+    Change, Goals, Group, GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, KeyRange, Keyed, Layout,
     Measure, MovePhase, Mover, MoverCall, NodeInfo, Partitioning, ShardMap, ShardMove, Step, StepReply,
     Table,
 };
@@ -46,6 +49,8 @@ pub(super) enum Plot {
     Backup,
     LostMap,
     LostGroup,
+    /// The group has no survivor, and is restored from a backup from before all moves.
+    OldBackup,
     SilentSource,
 }
 
@@ -62,6 +67,10 @@ pub(super) enum Action {
     Fail,
     /// The recovery crashes, and an operator gives the group up.
     GiveUp,
+    /// The recovery crashes, and an operator repeats it.
+    Repeat,
+    /// The leader of the live group has called the lost one in vain, and the leader of the map ends stuck moves.
+    Tidy,
     Undo,
     /// Another mover ends the undone move without its source.
     Skip,
@@ -89,8 +98,8 @@ pub(super) struct Site {
     /// The snapshots of that backup, or the replicas that lag.
     copies: BTreeMap<GroupId, Group<Pair>>,
     rescue: Option<Rescue<Pair>>,
-    /// Whether a whole copy of the shard has survived the loss, and was not given up.
-    has_survived: bool,
+    /// The writes in the newest whole copy of the shard that has survived the loss, and was not given up.
+    survived: Option<u8>,
     has_failed: bool,
     has_ended: bool,
 }
@@ -118,7 +127,7 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
         cut: None,
         copies: BTreeMap::new(),
         rescue: None,
-        has_survived: false,
+        survived: None,
         has_failed: false,
         has_ended: false,
     };
@@ -126,6 +135,10 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
         site.move_shard();
     }
     site.write();
+    if plot == Plot::OldBackup {
+        site.copies.insert(HOME, site.groups[&HOME].clone());
+        site.write();
+    }
     if plot == Plot::SilentSource {
         site.first_layout = site.layout.clone();
         // The second attempt may meet a source that has not resumed yet.
@@ -149,10 +162,15 @@ impl Site {
             }
             Action::GiveUp => {
                 self.has_failed = true;
-                self.has_survived = false;
+                self.survived = None;
                 self.mover = None;
                 self.rescue = Some(Rescue::giving_up(AWAY, Pair::default(), Duration::ZERO));
             }
+            Action::Repeat => {
+                self.has_failed = true;
+                self.begin_rescue();
+            }
+            Action::Tidy => self.tidy(),
             Action::Undo => self.undo(),
             Action::Skip => self.skip_source(),
             Action::Watch { is_stale } => self.watch(is_stale),
@@ -191,7 +209,9 @@ impl Site {
 
     /// Each key is a chunk of its own.
     fn start_mover(&mut self, task: ShardMove) {
-        self.mover = Some((Mover::new(task.clone()).chunk_bytes(1), task, self.layout.clone()));
+        let mover =
+            self.rescue.as_ref().map_or_else(|| Mover::new(task.clone()), |rescue| rescue.mover(&task));
+        self.mover = Some((mover.chunk_bytes(1), task, self.layout.clone()));
     }
 
     /// A mover that ends or waits is dropped.
@@ -212,7 +232,12 @@ impl Site {
                 }
             }
         }
-        self.mover = (mover.call().is_some() && !mover.is_waiting()).then_some((mover, task, layout));
+        let has_ended = mover.call().is_none();
+        if !has_ended && !mover.is_waiting() {
+            self.mover = Some((mover, task, layout));
+        } else if let Some(rescue) = &mut self.rescue {
+            rescue.on_run(has_ended, mover.obstacle());
+        }
     }
 
     fn submit(&mut self, group: GroupId, step: Step) -> Option<StepReply> {
@@ -284,12 +309,18 @@ impl Site {
             return Ok(());
         }
         self.has_ended = true;
-        let mut claims = Claims::default();
+        let mut claims = Claims::of_all_keys(Layout::default(), Vec::new());
+        let mut counts = BTreeMap::new();
         for (id, copy) in &self.copies {
-            claims.add((), *id, Position::default(), copy).map_err(|_| NEWEST)?;
+            let mut source = RecoverySource::default();
+            source.group = Some(*id);
+            source.last = Some(Position::default());
+            let place = claims.list(source);
+            claims.add_replica(place, *id, copy).map_err(|_| NEWEST)?;
+            counts.insert(place, copy.state().query(()));
         }
-        let chosen = claims.settle().into_keys().filter_map(|id| owned_count(&self.copies[&id])).min();
-        ensure(chosen == self.copies.values().filter_map(owned_count).max(), NEWEST)
+        let chosen = claims.settle(Remedy::Salvage).keys().flat_map(|place| counts[place]).min();
+        ensure(chosen >= self.copies.values().filter_map(owned_count).max(), NEWEST)
     }
 
     fn lose(&mut self) {
@@ -300,10 +331,47 @@ impl Site {
             let _refused = self.layout.apply(&change);
         }
         self.groups.remove(&AWAY);
+        self.survived = self.copies.values().chain(self.groups.values()).filter_map(owned_count).max();
+        self.begin_rescue();
+    }
+
+    fn begin_rescue(&mut self) {
         self.mover = None;
-        let survivor = self.copies.remove(&AWAY).unwrap_or_default();
-        self.has_survived = owned_count(&survivor).or(owned_count(&self.groups[&HOME])).is_some();
-        self.rescue = Some(Rescue::from_survivor(AWAY, survivor, Duration::ZERO));
+        self.rescue = if let Some(backup) = self.copies.get(&HOME) {
+            let is_of_this_cluster = true;
+            Rescue::from_backup(vec![KeyRange::all()], backup.clone(), is_of_this_cluster, Duration::ZERO)
+                .ok()
+        } else {
+            let copies = self.copies.iter().map(|(id, copy)| (*id, (0, copy.clone()))).collect();
+            Rescue::of_survivors(
+                AWAY,
+                copies,
+                Pair::default(),
+                &Claims::default(),
+                &self.layout,
+                Duration::ZERO,
+            )
+            .pop()
+        };
+    }
+
+    fn tidy(&mut self) {
+        let given =
+            self.layout.moves().find(|task| task.to == AWAY && matches!(task.phase, MovePhase::Complete(_)));
+        let Some(mut mover) = given.cloned().map(Mover::new) else { return };
+        mover.on_failure(&self.layout);
+        if let Some(MoverCall::Write(HOME, step)) = mover.call() {
+            self.submit(HOME, step);
+        }
+
+        let leader = NodeId(HOME.0.into());
+        let mut steward = Steward::new(Goals::default(), Timing::default(), Partitioning::Order);
+        let _granted = steward.pause(leader, &self.layout);
+        let changes = steward.agenda(&self.layout, &[(leader, Status::Voter)]).changes(&mut None);
+        let retirement = Change::RetireGroup(HOME);
+        if changes.contains(&retirement) && self.layout.apply(&retirement).is_ok() {
+            self.groups.insert(HOME, Group::default());
+        }
     }
 
     fn continue_rescue(&mut self) -> Checked {
@@ -318,12 +386,14 @@ impl Site {
                 }
             }
             RescueStep::Run(task) => self.start_mover(task),
+            // A restore leaves the end of a move to the leaders. A recovery stands in for them.
+            RescueStep::Done(_) if self.copies.contains_key(&HOME) => {
+                self.copies.clear();
+                self.begin_rescue();
+            }
             RescueStep::Done(_) => {
                 self.has_ended = true;
-                return ensure(
-                    !self.has_survived || self.served().iter().any(|[count, _]| *count > 0),
-                    RETAINED,
-                );
+                return ensure(self.served().first().map(|[count, _]| *count) >= self.survived, RETAINED);
             }
         }
         Ok(())
@@ -347,10 +417,10 @@ impl Model for Site {
             return Vec::new();
         }
         if self.rescue.is_some() {
-            let faults = [Action::Fail, Action::GiveUp]
+            let faults = [Action::Fail, Action::GiveUp, Action::Repeat]
                 .into_iter()
                 .filter(|_| !self.has_failed && self.mover.is_some());
-            return faults.chain([Action::Rescue]).collect();
+            return faults.chain([Action::Rescue, Action::Tidy]).collect();
         }
         let mut actions = vec![Action::Move];
         actions.extend((self.written < WRITES_MAX && self.plot != Plot::LostGroup).then_some(Action::Write));
@@ -359,7 +429,7 @@ impl Model for Site {
             Plot::Backup => actions.push(Action::BackUp),
             Plot::LostMap => actions.extend(may_lag.map(Action::Lag)),
             Plot::LostGroup if self.copies.is_empty() => actions.push(Action::Lag(AWAY)),
-            Plot::LostGroup => actions.push(Action::Lose),
+            Plot::LostGroup | Plot::OldBackup => actions.push(Action::Lose),
             Plot::SilentSource => actions.extend(self.actions_around_a_silent_source()),
         }
         actions

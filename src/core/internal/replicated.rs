@@ -6,6 +6,7 @@ mod tests;
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
+pub use crate::replicated::backup::sources::{UtcTime, plan_service};
 pub use crate::replicated::budget::TIME_SLICE;
 pub use crate::replicated::codec::PartSource;
 pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};

@@ -17,6 +17,7 @@
 // | `backup/format.rs` | the bytes of a backup |
 // | `backup/writer.rs` | a replica writes a backup |
 // | `backup/survivor.rs` | the state on the disk of a stopped node |
+// | `backup/sources.rs` | which source is the newest |
 // | `backup/restoration.rs` | a state is rebuilt from either source |
 // | `backup/founder.rs` | that state founds a new cluster |
 // | `backup/loading.rs` | a state is rebuilt in memory alone, for a group of shards |
@@ -24,10 +25,11 @@
 
 mod fault;
 mod format;
-mod founder;
+pub(crate) mod founder;
 #[cfg(feature = "sharding")]
 pub(crate) mod loading;
 mod restoration;
+pub(crate) mod sources;
 mod survivor;
 mod writer;
 
@@ -44,6 +46,7 @@ pub use fault::BackupFault;
 pub use format::BackupVerifier;
 pub use founder::{NewCluster, Restored};
 pub use restoration::{Restoration, RestorationStep};
+pub use sources::{NewerSource, RecoveryPlan, RecoverySource, SourceVerdict};
 pub use writer::{BackupStep, BackupWriter};
 
 type StoreRecord = Record<Cell, Entry<Operation>>;

@@ -96,6 +96,8 @@ pub enum Change {
     Forget(MoveId),
     /// Lets the group that serves the shard of a decided move begin other moves, while the other group does not reply. **Only a
     /// [`Mover`](super::Mover) may send this** to the map: it knows when the serving group has committed the outcome.
+    ///
+    /// A recovery sends it for a [lost](super::Layout::is_lost) group. The source retains its copy while such a group owns the keys.
     Free(MoveId),
     /// Records whether the planner should run. At first it should.
     SetBalancing(bool),

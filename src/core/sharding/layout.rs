@@ -276,6 +276,17 @@ impl Layout {
             .is_some_and(|group| group.members.iter().filter(remains).count() <= group.members.len() / 2)
     }
 
+    /// Whether the source of `task` must retain its copy: it has given the keys to a lost group, and some have not left that group.
+    pub(super) fn awaits_rescue(&self, task: &ShardMove) -> bool {
+        let is_handed_over = matches!(task.phase, MovePhase::Complete(_)) && task.from.is_some();
+        is_handed_over && self.is_lost(task.to) && self.keys_at_destination(task).next().is_some()
+    }
+
+    /// The keys of `task` that its destination owns.
+    pub(super) fn keys_at_destination(&self, task: &ShardMove) -> impl Iterator<Item = KeyRange> {
+        self.shards_of(task.to).filter_map(|shard| shard.range.intersection(&task.range))
+    }
+
     /// The shards, in the order of their keys.
     pub fn shards(&self) -> impl Iterator<Item = &Shard> {
         self.shards.iter().map(|(_, shard)| shard)

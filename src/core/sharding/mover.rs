@@ -3,7 +3,7 @@
 use super::key::Bytes;
 use super::step::{Action, Chunk, Cursor, Piece, Reply};
 use super::{
-    Change, Epoch, Export, Layout, MapError, MovePhase, Obstacle, Route, ShardMove, Step, StepReply,
+    Change, Epoch, Export, Layout, MapError, MoveId, MovePhase, Obstacle, Route, ShardMove, Step, StepReply,
 };
 use crate::id::GroupId;
 
@@ -23,6 +23,8 @@ pub struct Mover {
     piece_bytes: u32,
     copied_bytes: u64,
     is_waiting: bool,
+    /// It only copies the shard of a move that is decided already, and leaves the move as it is.
+    is_fetching: bool,
     obstacle: Option<Obstacle>,
 }
 
@@ -92,8 +94,18 @@ impl Mover {
             piece_bytes: 512 << 10,
             copied_bytes: 0,
             is_waiting: false,
+            is_fetching: false,
             obstacle: None,
         }
+    }
+
+    /// A mover that copies the shard of a complete move once more. It ends where another would call the map.
+    pub(super) fn fetching(task: ShardMove) -> Self {
+        Self { is_fetching: true, ..Self::new(ShardMove { phase: MovePhase::Copying, ..task }) }
+    }
+
+    pub(super) const fn id(&self) -> MoveId {
+        self.task.id
     }
 
     /// How much one call reads from the source; 256 KiB by default. Keys pause while about two chunks are copied.
@@ -175,6 +187,7 @@ impl Mover {
                 write(to, Action::Import(Piece { cursor, version, digest, offset, is_final, bytes }))
             }
             Stage::CatchUp { cursor, stop_within } => write(source, Action::CatchUp { cursor, stop_within }),
+            Stage::Complete | Stage::Undo if self.is_fetching => return None,
             Stage::Complete => MoverCall::Map(Change::Complete(id)),
             Stage::Undo => MoverCall::Map(Change::Undo(id)),
             Stage::Serve(_) if from.is_none() => write(to, Action::Adopt(range())),
@@ -262,8 +275,11 @@ impl Mover {
         self.is_waiting = true;
         match layout.shard_move(self.task.id).map(|known| known.phase) {
             None if layout.epoch().0 >= self.task.id.0 => self.stage = Stage::Finished,
+            _ if self.is_fetching => {}
             _ if matches!(self.stage, Stage::Release(_) | Stage::Discard) => self.unblock(layout),
-            // A freed winner has committed the outcome, and may be retired by now.
+            // The source may have the last copy on any disk.
+            Some(_) if layout.awaits_rescue(&self.task) => {}
+            // Any other freed winner has committed the outcome, and may be retired by now.
             Some(_)
                 if self
                     .task

@@ -15,7 +15,7 @@
 // | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
 // | `readiness.rs` | the answer to probes |
 // | `backup.rs`, `backup_attempts.rs`, `backup_file.rs` | which snapshots form a backup, whom it asks for them, and its bytes |
-// | `rescue.rs`, `salvage.rs` | the shards of lost groups; the owners of keys without a map |
+// | `rescue.rs`, `salvage.rs` | the shards of lost groups; the newest source of each key |
 // | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
 // | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 
@@ -51,6 +51,7 @@ pub use backup_attempts::{BackupAttempts, BackupFailure};
 pub use backup_file::{BACKUP_MAGIC, BackupHeader, Block, Blocks, ShardBackup};
 pub use calls::{
     Answer, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused, SELF_REPAIR,
+    SURVIVORS,
 };
 pub use checkup::{Checkup, NodeReport};
 pub use contacts::{Contacts, Turns};
@@ -63,8 +64,10 @@ pub use map_attempts::{MapAttempts, MapStep};
 pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
 pub use readiness::{condition_after_start, node_condition};
-pub use rescue::{Rescue, RescueStep, Rescued, admits_backup, awaits_restore, record_predecessor};
-pub use salvage::Claims;
+pub use rescue::{
+    Rescue, RescueStep, Rescued, admits_backup, awaits_restore, custodians, is_own_backup, record_predecessor,
+};
+pub use salvage::{Claims, Remedy};
 pub use saved::Saved;
 pub use steward::{Agenda, PlanBasis, Steward};
 pub use timing::{Timing, validate_timing};

@@ -103,6 +103,19 @@ pub(crate) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
+#[cfg(feature = "raft")]
+pub(in crate::driver) fn is_directory(path: &Path) -> bool {
+    if_simulated!(|process| simulated::Directory::open(process, path, Access::Read).is_ok());
+    path.is_dir()
+}
+
+/// The Unix time of the last change of a file. A simulated disk records none.
+#[cfg(feature = "raft")]
+pub(in crate::driver) fn modified(path: &Path) -> Option<core::time::Duration> {
+    if_simulated!(|_process| None);
+    path.metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
+}
+
 pub(in crate::driver) fn open(path: &Path) -> io::Result<File> {
     if_simulated!(|process| simulated::File::open(process, path, Access::Read).map(File::Simulated));
     fs::File::open(path).map(File::Real)

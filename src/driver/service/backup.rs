@@ -1,6 +1,7 @@
 //! Backups in files. The [core](crate::replicated::backup) decides their bytes; this module waits for the node, and moves them.
 
 mod error;
+mod plan;
 mod restore;
 
 use core::fmt;
@@ -18,7 +19,7 @@ use crate::driver::lock;
 use crate::driver::runtime::files::{self, Draft};
 use crate::driver::runtime::{Moment, block_thread};
 use crate::durable::Identity;
-use crate::internal::replicated::Asked;
+use crate::internal::replicated::{Asked, UtcTime};
 use crate::raft::Position;
 use crate::replicated::Request;
 use crate::replicated::backup::{BackupFault, BackupStep, BackupSummary, BackupVerifier, BackupWriter};
@@ -198,6 +199,7 @@ impl fmt::Display for BackupInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { source: Identity { cluster, node }, last, bytes, checksum, .. } = self;
         write!(f, "a backup of {cluster} up to index {}, term {}, ", last.index.0, last.term.0)?;
-        write!(f, "from {node}: {bytes} bytes, checksum {checksum:016x}")
+        write!(f, "from {node}: {bytes} bytes, checksum {checksum:016x}")?;
+        write!(f, ", begun at {}", UtcTime(self.unix_seconds))
     }
 }

@@ -13,7 +13,7 @@ use super::{Node, RecoveryError, ShardBackup, Sharded};
 use crate::driver::lock;
 use crate::driver::monitor::block_on;
 use crate::driver::runtime::{random, reached};
-use crate::id::NodeId;
+use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{bytes_of, wrap_bytes};
 use crate::internal::sharding::{
     Answer, BackupAttempts, BackupCall, BackupHeader, Block, Call, Cut, Failure, Outcome, Spool,
@@ -60,18 +60,7 @@ fn back_up(
     let mut writer = Writer::begin(output, header)?;
     for (group, shards) in cut.sections() {
         writer.add(&Block::Section(shards))?;
-        let mut offset = 0;
-        loop {
-            let holder = attempts.next_fetch(group).map_err(RecoveryError::of_backup)?;
-            let outcome = block_on(snapshots.call(holder, BackupCall::Fetch(group, offset)));
-            let Some(fetched) = attempts.on_fetch(outcome) else { continue };
-            let bytes = bytes_of(&fetched).to_vec();
-            if bytes.is_empty() {
-                break;
-            }
-            offset += bytes.len() as u64;
-            writer.add(&Block::Data(bytes))?;
-        }
+        snapshots.fetch(&mut attempts, group, &mut |bytes| writer.add(&Block::Data(bytes.to_vec())))?;
     }
     writer.finish()
 }
@@ -108,20 +97,41 @@ async fn await_cut(pause: &Pause) -> Result<Arc<Layout>, RecoveryError> {
 }
 
 /// The snapshots of one attempt. Their nodes release them when this is dropped.
-struct Snapshots {
+pub(super) struct Snapshots {
     shared: Arc<Shared>,
-    id: u64,
+    pub(super) id: u64,
     _renewal: Renewal,
 }
 
 impl Snapshots {
-    fn new(shared: &Arc<Shared>) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
         let id = random();
         let renewal = Renewal::start(shared, move |shared| {
             notify_all(&shared, id, &BackupCall::Renew);
             ready(())
         });
         Self { shared: Arc::clone(shared), id, _renewal: renewal }
+    }
+
+    /// Passes the snapshot of `group` to `receive`, in pieces.
+    pub(super) fn fetch(
+        &self,
+        attempts: &mut BackupAttempts,
+        group: GroupId,
+        receive: &mut dyn FnMut(&[u8]) -> Result<(), RecoveryError>,
+    ) -> Result<(), RecoveryError> {
+        let mut offset = 0;
+        loop {
+            let holder = attempts.next_fetch(group).map_err(RecoveryError::of_backup)?;
+            let outcome = block_on(self.call(holder, BackupCall::Fetch(group, offset)));
+            let Some(fetched) = attempts.on_fetch(outcome) else { continue };
+            let bytes = bytes_of(&fetched);
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            offset += bytes.len() as u64;
+            receive(bytes)?;
+        }
     }
 
     async fn call(&self, node: NodeId, call: BackupCall) -> Outcome {

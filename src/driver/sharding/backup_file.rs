@@ -1,13 +1,17 @@
 //! Reads and writes the [`Blocks`] of a backup.
 
+use core::time::Duration;
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
-use super::{RecoveryError, ShardBackup};
+use super::{RecoveryError, ShardBackup, Sharded};
 use crate::driver::runtime::files::{self, Draft};
-use crate::driver::service::BackupError;
-use crate::internal::sharding::{BACKUP_MAGIC, BackupHeader, Block, Blocks};
+use crate::driver::service::{BackupError, RecoverySource};
+use crate::internal::sharding::{BACKUP_MAGIC, BackupHeader, Block, Blocks, Claims, Loader};
+use crate::replicated::Config;
 use crate::replicated::backup::BackupFault;
+use crate::sharding::{Group, KeyRange};
 
 /// Reads a [backup](super::Node::backup) to its end, and checks that it is complete and intact. This needs no state machine.
 ///
@@ -19,14 +23,61 @@ pub fn verify_backup(mut input: impl Read) -> Result<ShardBackup, RecoveryError>
     Ok(reader.blocks.finish()?)
 }
 
+/// Adds the sections of the backup in `path` to `claims`, and returns the place of each by its number. `admit` checks the header, and
+/// returns whether the backup is of this cluster.
+pub(super) fn add_claims<S: Sharded>(
+    path: &Path,
+    prototype: &S,
+    config: &Config,
+    unix_time: Duration,
+    admit: &dyn Fn(&BackupHeader) -> Result<bool, RecoveryError>,
+    claims: &mut Claims,
+) -> Result<BTreeMap<usize, usize>, RecoveryError> {
+    let mut file = files::open(path).map_err(|error| RecoveryError::from(error).at(path))?;
+    let (mut reader, header) = Reader::open(&mut file).map_err(|error| error.at(path))?;
+    let is_of_this_cluster = admit(&header)?;
+    let mut places = BTreeMap::new();
+    while let Some(shards) = reader.next_section()? {
+        if !claims.concerns(&shards) {
+            continue;
+        }
+        let loader = reader.load(prototype.empty(), config)?;
+        let mut source = RecoverySource::default();
+        source.name = format!("{}, part {}", path.display(), reader.sections);
+        source.is_backup = true;
+        source.cluster = Some(header.cluster);
+        source.last = loader.last();
+        source.age = loader.unix_seconds().map(|taken| unix_time.saturating_sub(Duration::from_secs(taken)));
+        let place = claims.list(source);
+        claims.add_section(place, &shards, &loader.finish()?, is_of_this_cluster);
+        places.insert(reader.sections, place);
+    }
+    Ok(places)
+}
+
+/// Checks that the state machine `S` has written the backup.
+pub(super) fn check_application<S: Sharded>(header: &BackupHeader) -> Result<(), RecoveryError> {
+    if !header.application.is_empty() && header.application != S::APPLICATION {
+        return Err(BackupFault::OtherApplication(header.application.clone()).into());
+    }
+    if header.partitioning != S::PARTITIONING {
+        return Err(RecoveryError::OtherPartitioning(header.partitioning));
+    }
+    Ok(())
+}
+
 pub(super) struct Reader<'a> {
     input: &'a mut dyn Read,
-    pub(super) blocks: Blocks,
+    blocks: Blocks,
+    /// The block that has ended the data of a section.
+    ahead: Option<Block>,
+    /// The number of the current section, from 1.
+    pub(super) sections: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn open(input: &'a mut dyn Read) -> Result<(Self, BackupHeader), RecoveryError> {
-        let mut reader = Self { input, blocks: Blocks::default() };
+        let mut reader = Self { input, blocks: Blocks::default(), ahead: None, sections: 0 };
         let mut magic = [0; BACKUP_MAGIC.len()];
         reader.fill(&mut magic)?;
         if magic != BACKUP_MAGIC {
@@ -36,7 +87,45 @@ impl<'a> Reader<'a> {
         Ok((reader, header))
     }
 
-    pub(super) fn next(&mut self) -> Result<Block, RecoveryError> {
+    /// Skips the rest of this section, and returns the shards of the next one. `None` at the end of the file.
+    pub(super) fn next_section(&mut self) -> Result<Option<Vec<KeyRange>>, RecoveryError> {
+        while self.sections > 0 && self.next_data()?.is_some() {}
+        self.sections += 1;
+        match self.next()? {
+            Block::Section(shards) => Ok(Some(shards)),
+            Block::End => Ok(None),
+            _ => Err(self.blocks.damage().into()),
+        }
+    }
+
+    /// `None` at the end of the section.
+    pub(super) fn next_data(&mut self) -> Result<Option<Vec<u8>>, RecoveryError> {
+        match self.next()? {
+            Block::Data(bytes) => Ok(Some(bytes)),
+            other => {
+                self.ahead = Some(other);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Reads the data of the section.
+    pub(super) fn load<S: Sharded>(
+        &mut self,
+        empty: S,
+        config: &Config,
+    ) -> Result<Loader<Group<S>>, RecoveryError> {
+        let mut loader = Loader::new(Group::new(empty), config);
+        while let Some(bytes) = self.next_data()? {
+            loader.feed(&bytes)?;
+        }
+        Ok(loader)
+    }
+
+    fn next(&mut self) -> Result<Block, RecoveryError> {
+        if let Some(block) = self.ahead.take() {
+            return Ok(block);
+        }
         let mut prefix = [0; size_of::<u32>()];
         self.fill(&mut prefix)?;
         let mut body = vec![0; self.blocks.length(prefix)?];

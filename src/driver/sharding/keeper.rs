@@ -106,7 +106,7 @@ impl Chores {
         // A full disk has answered. The budget deals with it.
         let has_answered = self.file.probe().err().is_none_or(|error| is_full(&error));
         let is_slow = executor.now().since(began) > host.config().raft.disk_timeout;
-        if has_answered && host.with_store(|_| ()).is_ok() {
+        if has_answered && host.with_store(|_| ()).wait().is_ok() {
             lock(checkup).on_synced(is_slow, executor.now());
         }
     }

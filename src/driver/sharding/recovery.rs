@@ -1,35 +1,40 @@
 //! Lost groups: reads a copy of their shards, and makes the calls of its [`Rescue`].
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::backup_file::{Reader, verify_backup};
+use super::backup_file::{Reader, add_claims, check_application, verify_backup};
 use super::leader::{keep_pace, make_call};
 use super::pause::Pause;
-use super::shared::{STOPPED, Shared};
-use super::{Node, RecoveryError, Rescued, Sharded};
+use super::shared::Shared;
+use super::survivors::{members_left, read_best};
+use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
 use crate::driver::lock;
 use crate::driver::monitor::block_on;
 use crate::driver::runtime::files;
-use crate::id::GroupId;
+use crate::driver::service::RecoveryPlan;
+use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    BackupHeader, Block, Loaded, Loader, MoveRun, Rescue, RescueStep, admits_backup, awaits_restore,
-    record_predecessor,
+    BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, admits_backup, awaits_restore, custodians,
+    is_own_backup, record_predecessor,
 };
-use crate::replicated::backup::BackupFault;
-use crate::sharding::{Group, Layout, ShardMove};
+use crate::sharding::{Layout, ShardMove};
 
-/// Disaster recovery. These calls block, and hold the state of one group in memory. Other moves pause meanwhile.
+/// Disaster recovery. These calls block, and hold the state of up to two groups in memory. Other moves pause meanwhile.
 ///
 /// They act only on [lost](Layout::is_lost) groups. First **stop the lost nodes for good**, and [remove](Self::remove) them. Nothing
 /// else fences them: a majority of the old group that runs again would serve the same keys.
 ///
-/// The indices of the rescued keys jump to the Unix time in microseconds, so none repeats.
+/// The indices of the rescued keys jump to the Unix time in microseconds, [as those of a service](crate::replicated::backup::NewCluster).
 impl<S: Sharded> Node<S> {
     /// Fills the shards of all lost groups from a [backup](Self::backup). All other keys remain as they are. In a cluster whose
     /// founders were started as [`restoring`](super::Setup::restoring), this restores every key.
+    ///
+    /// The survivors of those groups are deleted, even if they are newer: see the [plan](Self::plan_restore) first. A shard that was
+    /// just arriving in a lost group comes from its previous owner instead, if that group is not lost.
     ///
     /// # Errors
     /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the call with the same file.
@@ -53,12 +58,9 @@ impl<S: Sharded> Node<S> {
     pub fn restore_from(&self, mut backup: impl Read) -> Result<Rescued, RecoveryError> {
         let shared = self.shared();
         let (mut reader, header) = Reader::open(&mut backup)?;
-        // The founders may have started only a moment ago.
-        let founded = shared.layout_with(|layout| layout.shard_count() > 0);
-        block_on(shared.executor.timeout(shared.timing.request_timeout, founded));
-        let pause = Pause::new(shared)?;
-        let (layout, _) = block_on(pause.layout())?;
-        check_backup(shared, &layout, &header, S::APPLICATION)?;
+        let (pause, layout) = pause_for_restore(shared)?;
+        check_application::<S>(&header)?;
+        check_backup(shared, &layout, &header)?;
         if let Some(change) = record_predecessor(&layout, &header) {
             // The map refuses it only if an earlier attempt has made the record.
             drop(block_on(shared.change(change))?);
@@ -67,54 +69,138 @@ impl<S: Sharded> Node<S> {
             header.identity.is_some() && header.identity == shared.link.border.gate().affiliation().identity;
 
         let mut total = Rescued::default();
-        let mut block = reader.next()?;
-        while let Block::Section(shards) = block {
-            let mut loader = Loader::new(Group::new(self.empty_state()), shared.host.config());
-            block = reader.next()?;
-            while let Block::Data(bytes) = &block {
-                loader.feed(bytes)?;
-                block = reader.next()?;
-            }
-            let rescue = Rescue::from_backup(shards, loader.finish()?, is_own, self.unix_time());
-            let rescued = block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?))?;
-            total.shards += rescued.shards;
-            total.keys += rescued.keys;
-            total.lost = rescued.lost;
+        while let Some(shards) = reader.next_section()? {
+            let copy = reader.load(self.empty_state(), shared.host.config())?.finish()?;
+            let rescue = Rescue::from_backup(shards, copy, is_own, self.unix_time());
+            add_up(
+                &mut total,
+                block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?, Doubts::Refuse))?,
+            );
         }
-        if block == Block::End { Ok(total) } else { Err(reader.blocks.damage().into()) }
+        Ok(total)
     }
 
-    /// Fills the shards of a lost group from its replica on this node. The writes of this node's other groups wait while it is read.
+    /// What a [restore](Self::restore) would use, beside the survivors of all lost groups. Nothing is changed.
     ///
-    /// The replica's whole log is applied. Acknowledged writes that had not reached it are lost, and writes with an unknown outcome
-    /// may take effect. Among several survivors, choose the one whose [health](Self::health) shows the longest log.
+    /// # Errors
+    /// [`RecoveryError`], if the restore would refuse the file.
+    pub fn plan_restore(&self, backup: impl AsRef<Path>) -> Result<RecoveryPlan, RecoveryError> {
+        let (_pause, layout) = pause_for_restore(self.shared())?;
+        Ok(self.survey(&layout, None, Some(backup.as_ref()))?.plan(Remedy::Restore))
+    }
+
+    /// What a [recovery](Self::recover_group) of `group` would use, beside its other survivors and the latest `backup`. Nothing is
+    /// changed. It works at any node.
     ///
     /// # Errors
     /// [`RecoveryError`].
-    pub fn recover_group(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
-        let host = &self.shared().host;
-        let pause = pause_for_lost(self.shared(), group)?;
-        let empty = Group::new(self.empty_state());
-        let config = host.config().clone();
-        let copy = host.with_store(move |store| {
-            store.view(group).map(|stored| Loaded::new(empty, &config, &stored).map(Loaded::into_state))
-        });
-        let copy = match copy.map_err(|_| STOPPED)? {
-            None => return Err(no_replica(&self.layout(), group)),
-            // The source of the group's first move may still have the shard.
-            Some(Err(BackupFault::Empty)) => Group::new(self.empty_state()),
-            Some(copy) => copy?,
-        };
-        block_on(carry_out(&pause, Rescue::from_survivor(group, copy, self.unix_time())))
+    pub fn plan_recovery(
+        &self,
+        group: GroupId,
+        backup: Option<&Path>,
+    ) -> Result<RecoveryPlan, RecoveryError> {
+        let (_pause, layout) = pause_for_lost(self.shared(), group)?;
+        Ok(self.survey(&layout, Some(group), backup)?.plan(Remedy::Recover))
     }
 
-    /// **Deletes the keys** of a lost group, also on its survivors. Its shards are then empty, and can be written again.
+    /// Fills the shards of a lost group from its [best](RecoveryPlan) surviving replica. Call it at any survivor. If you have a
+    /// backup, call [`recover_group_unless_older`](Self::recover_group_unless_older) instead.
+    ///
+    /// The replica's whole log is applied. Acknowledged writes that had not reached it are lost, and writes with an unknown outcome
+    /// may take effect. At each survivor, the writes of the other groups wait while its replica is read.
+    ///
+    /// A shard that was just arriving comes from its previous owner, which retains it until a new group has it. That also works for
+    /// a group without survivors, at any node.
+    ///
+    /// # Errors
+    /// [`RecoveryError`]. It is [`NewerSource`](RecoveryError::NewerSource) if a member that was not removed cannot be read.
+    pub fn recover_group(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
+        self.recover(group, None, Doubts::Refuse)
+    }
+
+    /// As [`recover_group`](Self::recover_group), unless the survivors are older than `backup`. Once they were recovered, no restore
+    /// could replace their keys.
+    ///
+    /// # Errors
+    /// [`RecoveryError::NewerSource`] if the backup is newer: [restore](Self::restore) it, after the recovery of all other groups.
+    pub fn recover_group_unless_older(
+        &self,
+        group: GroupId,
+        backup: impl AsRef<Path>,
+    ) -> Result<Rescued, RecoveryError> {
+        self.recover(group, Some(backup.as_ref()), Doubts::Refuse)
+    }
+
+    /// As [`recover_group`](Self::recover_group), without the survivors that cannot be read. **Writes that only they have are lost.**
+    /// It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
+    ///
+    /// # Errors
+    /// [`RecoveryError`].
+    pub fn recover_group_accepting_loss(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
+        self.recover(group, None, Doubts::Accept)
+    }
+
+    /// **Deletes the keys** of a lost group, also on its survivors and at the previous owner of an arriving shard.
+    /// Its shards are then empty, and can be written again.
     ///
     /// # Errors
     /// [`RecoveryError`].
     pub fn give_up_group(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
-        let pause = pause_for_lost(self.shared(), group)?;
-        block_on(carry_out(&pause, Rescue::giving_up(group, self.empty_state(), self.unix_time())))
+        let (pause, _) = pause_for_lost(self.shared(), group)?;
+        let rescue = Rescue::giving_up(group, self.empty_state(), self.unix_time());
+        block_on(carry_out(&pause, rescue, Doubts::Accept))
+    }
+
+    fn recover(
+        &self,
+        group: GroupId,
+        backup: Option<&Path>,
+        doubts: Doubts,
+    ) -> Result<Rescued, RecoveryError> {
+        let (pause, layout) = pause_for_lost(self.shared(), group)?;
+        let mut claims = Claims::of_lost_groups(&layout, Some(group));
+        check_place(&layout, group, self.id(), &claims)?;
+        let mut copies = BTreeMap::new();
+        for lost in claims.groups() {
+            let best = read_best(self.shared(), &layout, lost, &self.empty_state(), &mut claims)?;
+            copies.extend(best.map(|best| (lost, best)));
+        }
+        backup.map_or(Ok(()), |path| self.add_backup(path, &layout, &mut claims))?;
+        if doubts == Doubts::Refuse {
+            claims.plan(Remedy::Recover).check().map_err(RecoveryError::NewerSource)?;
+        }
+
+        let mut total = Rescued::default();
+        let empty = self.empty_state();
+        for rescue in Rescue::of_survivors(group, copies, empty, &claims, &layout, self.unix_time()) {
+            add_up(&mut total, block_on(carry_out(&pause, rescue, doubts))?);
+        }
+        Ok(total)
+    }
+
+    /// Reads all sources of the lost group `only`, or of all lost groups.
+    fn survey(
+        &self,
+        layout: &Layout,
+        only: Option<GroupId>,
+        backup: Option<&Path>,
+    ) -> Result<Claims, RecoveryError> {
+        let mut claims = Claims::of_lost_groups(layout, only);
+        backup.map_or(Ok(()), |path| self.add_backup(path, layout, &mut claims))?;
+        for lost in claims.groups() {
+            read_best(self.shared(), layout, lost, &self.empty_state(), &mut claims)?;
+        }
+        Ok(claims)
+    }
+
+    fn add_backup(&self, path: &Path, layout: &Layout, claims: &mut Claims) -> Result<(), RecoveryError> {
+        let shared = self.shared();
+        let admit = |header: &BackupHeader| {
+            check_application::<S>(header)?;
+            check_backup(shared, layout, header)
+        };
+        add_claims(path, &self.empty_state(), shared.host.config(), self.unix_time(), &admit, claims)
+            .map(drop)
     }
 
     fn empty_state(&self) -> S {
@@ -126,18 +212,15 @@ impl<S: Sharded> Node<S> {
     }
 }
 
-fn check_backup(
-    shared: &Shared,
-    layout: &Layout,
-    header: &BackupHeader,
-    application: &str,
-) -> Result<(), RecoveryError> {
-    if !header.application.is_empty() && header.application != application {
-        return Err(BackupFault::OtherApplication(header.application.clone()).into());
-    }
-    if header.partitioning != layout.partitioning() {
-        return Err(RecoveryError::OtherPartitioning(header.partitioning));
-    }
+/// What a recovery does if it may lose writes that some source has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubts {
+    Refuse,
+    Accept,
+}
+
+/// Returns whether the backup is of this cluster.
+fn check_backup(shared: &Shared, layout: &Layout, header: &BackupHeader) -> Result<bool, RecoveryError> {
     let own = shared.host.config().raft.cluster;
     // With the old id, the certificate of an old node would be valid.
     if awaits_restore(layout) && header.cluster == own {
@@ -150,28 +233,53 @@ fn check_backup(
     if !admits_backup(layout, own, identity, header) {
         return Err(RecoveryError::ForeignBackup { found: header.cluster, own });
     }
-    Ok(())
+    Ok(is_own_backup(own, identity, header))
 }
 
-fn pause_for_lost(shared: &Arc<Shared>, group: GroupId) -> Result<Pause, RecoveryError> {
+fn pause_for_restore(shared: &Arc<Shared>) -> Result<(Pause, Arc<Layout>), RecoveryError> {
+    // The founders may have started only a moment ago.
+    let founded = shared.layout_with(|layout| layout.shard_count() > 0);
+    block_on(shared.executor.timeout(shared.timing.request_timeout, founded));
     let pause = Pause::new(shared)?;
     let (layout, _) = block_on(pause.layout())?;
-    layout.is_lost(group).then_some(pause).ok_or(RecoveryError::NotLost(group))
+    Ok((pause, layout))
 }
 
-fn no_replica(layout: &Layout, group: GroupId) -> RecoveryError {
-    let members = layout.group(group).into_iter().flat_map(|group| group.members.iter().copied());
-    RecoveryError::NoReplica(
-        group,
-        members.filter(|id| layout.node(*id).is_some_and(|node| !node.is_down)).collect(),
-    )
+fn pause_for_lost(shared: &Arc<Shared>, group: GroupId) -> Result<(Pause, Arc<Layout>), RecoveryError> {
+    let pause = Pause::new(shared)?;
+    let (layout, _) = block_on(pause.layout())?;
+    layout.is_lost(group).then_some((pause, layout)).ok_or(RecoveryError::NotLost(group))
 }
 
-async fn carry_out<S: Sharded>(pause: &Pause, mut rescue: Rescue<S>) -> Result<Rescued, RecoveryError> {
+/// A recovery runs at a survivor, if any runs.
+fn check_place(layout: &Layout, group: GroupId, me: NodeId, claims: &Claims) -> Result<(), RecoveryError> {
+    let mut survivors = members_left(layout, group);
+    survivors.retain(|id| *id == me || layout.node(*id).is_some_and(|node| !node.is_down));
+    let is_suitable = survivors.contains(&me) || (survivors.is_empty() && claims.has_other_owner(group));
+    is_suitable.then_some(()).ok_or(RecoveryError::NoReplica(group, survivors))
+}
+
+fn add_up(total: &mut Rescued, rescued: Rescued) {
+    total.shards += rescued.shards;
+    total.keys += rescued.keys;
+    total.lost = rescued.lost;
+}
+
+async fn carry_out<S: Sharded>(
+    pause: &Pause,
+    mut rescue: Rescue<S>,
+    doubts: Doubts,
+) -> Result<Rescued, RecoveryError> {
     loop {
         let (layout, lightest) = pause.layout().await?;
         match rescue.next(&layout, &lightest).map_err(RecoveryError::Obstructed)? {
             RescueStep::Change(change) => {
+                let is_outdated = |node: &NodeId| pause.shared.host.has_survivors(*node) == Some(false);
+                if doubts == Doubts::Refuse
+                    && let Some(node) = custodians(&layout, &change).into_iter().find(is_outdated)
+                {
+                    return Err(Error::Refused(Objection::Outdated(node)).into());
+                }
                 // After a refusal, the next layout shows what to do instead.
                 if let Ok(epoch) = pause.shared.change(change.clone()).await? {
                     rescue.on_changed(change, epoch);
@@ -190,7 +298,8 @@ async fn run_move<S: Sharded>(
     layout: &Layout,
 ) {
     let Shared { executor, host, timing, .. } = &**shared;
-    let mut run = MoveRun::new(task, timing, host.config().raft.max_command_bytes, executor.now());
+    let mut run =
+        MoveRun::of(rescue.mover(task), timing, host.config().raft.max_command_bytes, executor.now());
     // A move is undone after half of this time. A decided one would wait for its other group for ever.
     let patience = timing.stuck_after.saturating_mul(2);
     while let Some(call) =
@@ -202,5 +311,5 @@ async fn run_move<S: Sharded>(
         }
         keep_pace(shared, task.from.unwrap_or(task.to), &mut run).await;
     }
-    rescue.on_run(run.obstacle());
+    rescue.on_run(run.call().is_none(), run.obstacle());
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Error;
-use crate::driver::service::BackupError;
+use crate::driver::service::{BackupError, NewerSource};
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::sharding::BackupFailure;
 use crate::replicated::backup::BackupFault;
@@ -45,6 +45,12 @@ pub enum RecoveryError {
         /// The id of this cluster.
         own: ClusterId,
     },
+    /// The backup is newer than the survivors, or a survivor cannot be read. Nothing was changed.
+    NewerSource(NewerSource),
+    /// This node has the best replica of the group, but has not delivered it. Nothing was changed.
+    SurvivorSilent(GroupId, NodeId),
+    /// A salvage has found keys only in these retired groups.
+    OnlyRetired(Vec<GroupId>),
 }
 
 impl RecoveryError {
@@ -89,6 +95,15 @@ impl fmt::Display for RecoveryError {
                 Some(node) => write!(f, "this node has no replica of {group}: recover it at {node}"),
                 None => write!(f, "no member of {group} runs: restore a backup, or give the group up"),
             },
+            Self::NewerSource(newer) => newer.fmt(f),
+            Self::SurvivorSilent(group, node) => {
+                write!(f, "{node} has the newest replica of {group}, but has not delivered it: recover the group there")
+            }
+            Self::OnlyRetired(groups) => write!(
+                f,
+                "only the retired groups {:?} are left, whose keys may be of any age: restore a backup, or name them as sources",
+                groups.iter().map(|group| group.0).collect::<Vec<_>>()
+            ),
             Self::SameCluster(cluster) => write!(f, "cluster is {cluster}, as in the backup: found the new one with another id"),
             Self::OtherPartitioning(found) => {
                 write!(f, "the data has the PARTITIONING {found:?}: use the state machine that wrote it")

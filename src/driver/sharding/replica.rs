@@ -5,10 +5,11 @@ use core::future::ready;
 use std::sync::Mutex;
 
 use super::Sharded;
+use super::survivors::{self, Lent};
 use crate::driver::lock;
 use crate::driver::runtime::Boxed;
 use crate::driver::service::{BackupBytes, Health, Host, Leadership, Reply, Service};
-use crate::id::NodeId;
+use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Conversion, Failure, GroupCall, Outcome, Submission, imported_bytes, needs_conversion,
 };
@@ -30,6 +31,8 @@ pub(super) trait Replica: Any + Send + Sync {
     fn empty_read(&self) -> Option<GroupCall>;
     /// A snapshot for a backup, or the reason why its shards could never be restored.
     fn capture(&self) -> Boxed<Result<Result<BackupBytes, Obstacle>, Failure>>;
+    /// The state after the whole log of this replica of `group`. `None` if its store cannot be read.
+    fn lend(&self, group: GroupId) -> Boxed<Option<Lent>>;
     fn applied(&self) -> Index;
     fn health(&self) -> Health;
     fn leadership(&self) -> Reply<Leadership>;
@@ -116,6 +119,11 @@ impl<S: Sharded> Replica for Typed<S> {
                 _ => Ok(Ok(snapshot)),
             }
         })
+    }
+
+    fn lend(&self, group: GroupId) -> Boxed<Option<Lent>> {
+        let prototype = lock(&self.prototype);
+        survivors::lend(&self.host, group, prototype.empty())
     }
 
     fn applied(&self) -> Index {

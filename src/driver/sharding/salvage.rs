@@ -1,18 +1,44 @@
 //! After the loss of the map: a backup from the stores of stopped nodes. Their [`Claims`] decide which replica supplies each key.
 
+use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::backup_file::{self, Writer};
+use super::backup_file::{self, Reader, Writer, add_claims, check_application};
 use super::saved::LayoutFile;
 use super::{RecoveryError, Setup, ShardBackup, Sharded};
 use crate::driver::StoreError;
-use crate::driver::service::BackupError;
-use crate::driver::wal_store::{DamagedPart, Flaw, Remains};
+use crate::driver::runtime::files;
+use crate::driver::service::{BackupError, RecoveryPlan, RecoverySource};
+use crate::driver::wal_store::{DamagedPart, Flaw, Inspection, Remains};
 use crate::id::GroupId;
-use crate::internal::sharding::{BackupHeader, Block, Claims, Loaded, Saved};
+use crate::internal::sharding::{
+    BackupHeader, Block, Claims, Loaded, Remedy, Saved, admits_backup, is_own_backup,
+};
 use crate::replicated::backup::BackupFault;
-use crate::sharding::{Group, MAP};
+use crate::sharding::{Group, KeyRange, Layout, MAP, ShardMap};
+
+/// What a [salvage](Setup::salvage_from) reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SalvageSources {
+    /// The directories of stopped nodes.
+    pub directories: Vec<PathBuf>,
+    /// The latest backup. It supplies the keys of which the directories have only an older copy, or none.
+    pub backup: Option<PathBuf>,
+    /// The groups that count as sources although they have [retired](ShardBackup::retired). Their keys may have been changed or
+    /// deleted since.
+    pub retired: Vec<GroupId>,
+}
+
+impl SalvageSources {
+    /// These directories alone.
+    #[must_use]
+    pub fn new(directories: &[impl AsRef<Path>]) -> Self {
+        let directories = directories.iter().map(|directory| directory.as_ref().to_owned()).collect();
+        Self { directories, backup: None, retired: Vec::new() }
+    }
+}
 
 impl Setup {
     /// After the loss of the map: writes the new file `backup` from the `directories` of stopped nodes, which are only read. Then
@@ -20,6 +46,9 @@ impl Setup {
     ///
     /// Each key comes from its newest replica, whose whole log is applied. Acknowledged writes that had reached none of these disks
     /// are lost, and writes with an unknown outcome may take effect. Keys without any replica are [missing](ShardBackup::missing).
+    ///
+    /// Keys are [skipped](ShardBackup::retired) if any directory shows that their group has retired, or has given them away. Other
+    /// replicas may be old too, so pass your latest backup to [`salvage_from`](Self::salvage_from).
     ///
     /// A damaged replica counts up to its damage, as one that lags. The result lists that [damage](ShardBackup::damage).
     ///
@@ -30,61 +59,137 @@ impl Setup {
         directories: &[impl AsRef<Path>],
         backup: impl AsRef<Path>,
     ) -> Result<ShardBackup, RecoveryError> {
-        let directories: Vec<_> = directories.iter().map(AsRef::as_ref).collect();
-        backup_file::create(backup.as_ref(), &|file| self.salvage_to::<S>(&directories, file))
+        self.salvage_from::<S>(&SalvageSources::new(directories), backup)
+    }
+
+    /// As [`salvage`](Self::salvage), with further sources. It writes the new `file`.
+    ///
+    /// # Errors
+    /// As for a salvage, and if the backup among the sources is damaged or of another cluster.
+    pub fn salvage_from<S: Sharded>(
+        &self,
+        sources: &SalvageSources,
+        file: impl AsRef<Path>,
+    ) -> Result<ShardBackup, RecoveryError> {
+        backup_file::create(file.as_ref(), &|file| self.salvage_to::<S>(sources, file))
+    }
+
+    /// Which of the `sources` a [salvage](Self::salvage_from) would use. Nothing is written.
+    ///
+    /// # Errors
+    /// As for a salvage.
+    pub fn plan_salvage<S: Sharded>(&self, sources: &SalvageSources) -> Result<RecoveryPlan, RecoveryError> {
+        let stores = self.open_stores::<S>(&sources.directories)?;
+        Ok(self.survey::<S>(sources, &stores)?.claims.plan(Remedy::Salvage))
     }
 
     fn salvage_to<S: Sharded>(
         &self,
-        directories: &[&Path],
+        sources: &SalvageSources,
         output: &mut dyn Write,
     ) -> Result<ShardBackup, RecoveryError> {
-        let Sources { stores, header, damage } = self.open_stores::<S>(directories)?;
-        let prototype: S = self.service.empty_state().map_err(BackupError::Setup)?;
-        let load = |store: &Remains, group: GroupId| {
-            let stored = store.replica(group);
-            Loaded::new(Group::new(prototype.empty()), &self.service.config, &stored)
-        };
-        let mut claims = Claims::default();
-        for (place, store) in stores.iter().enumerate() {
-            for group in store.groups().filter(|group| *group != MAP) {
-                let loaded = match load(store, group) {
-                    Err(BackupFault::Empty) => continue,
-                    loaded => loaded?,
-                };
-                claims
-                    .add(place, group, loaded.last(), &loaded.into_state())
-                    .map_err(RecoveryError::Obstructed)?;
-            }
-        }
-        let sections = claims.settle();
-        if sections.is_empty() {
-            return Err(BackupFault::Empty.into());
+        let stores = self.open_stores::<S>(&sources.directories)?;
+        let Survey { claims, replicas, sections } = self.survey::<S>(sources, &stores)?;
+        let mut won = claims.settle(Remedy::Salvage);
+        let retired = claims.retired();
+        if won.is_empty() {
+            return Err(if retired.is_empty() {
+                BackupFault::Empty.into()
+            } else {
+                RecoveryError::OnlyRetired(retired)
+            });
         }
         // The winners are read again, since all of them together may not fit into memory.
-        let mut writer = Writer::begin(output, header)?;
-        for (group, (place, shards)) in sections {
+        let prototype: S = self.service.empty_state().map_err(BackupError::Setup)?;
+        let mut writer = Writer::begin(output, stores.header.clone())?;
+        for (place, (store, group)) in replicas {
+            let Some(shards) = won.remove(&place) else { continue };
             writer.add(&Block::Section(shards))?;
-            load(&stores[place], group)?.back_up(|bytes| writer.add(&Block::Data(bytes)))?;
+            self.load(&prototype, store, group)?.back_up(|bytes| writer.add(&Block::Data(bytes)))?;
+        }
+        if let Some(path) = sources.backup.as_ref().filter(|_| !won.is_empty()) {
+            copy_sections(path, &mut |number| won.remove(sections.get(&number)?), &mut writer)?;
         }
         let mut backup = writer.finish()?;
-        backup.damage = damage;
+        backup.damage =
+            stores.opened.iter().flat_map(|(_, it)| &it.flaws).filter_map(describe_loss).collect();
+        backup.retired = retired;
         Ok(backup)
     }
 
+    fn survey<'a, S: Sharded>(
+        &self,
+        sources: &SalvageSources,
+        stores: &'a Stores,
+    ) -> Result<Survey<'a>, RecoveryError> {
+        let Stores { opened, header, layout } = stores;
+        let prototype: S = self.service.empty_state().map_err(BackupError::Setup)?;
+        let unix_time = self.service.options.runtime.wall_time();
+        let mut claims = Claims::of_all_keys(layout.clone(), sources.retired.clone());
+        let mut replicas = BTreeMap::new();
+        for (directory, (store, inspection)) in sources.directories.iter().zip(opened) {
+            for group in inspection.replicas.iter().filter_map(|it| it.group).filter(|group| *group != MAP) {
+                let mut source = describe(directory, inspection, group);
+                let loaded = match self.load(&prototype, store, group) {
+                    Err(BackupFault::Empty) if source.remark.is_some() => {
+                        claims.list(source);
+                        continue;
+                    }
+                    Err(BackupFault::Empty) => continue,
+                    Err(_) if layout.is_retired(group) && !sources.retired.contains(&group) => continue,
+                    loaded => loaded?,
+                };
+                source.last = Some(loaded.last());
+                source.age = store.replica_unchanged_since(group).map(|time| unix_time.saturating_sub(time));
+                let state = loaded.into_state();
+                let place = claims.list(source);
+                claims.add_replica(place, group, &state).map_err(RecoveryError::Obstructed)?;
+                replicas.insert(place, (store, group));
+            }
+        }
+        let admit = |backup: &BackupHeader| {
+            check_application::<S>(backup)?;
+            if !admits_backup(layout, header.cluster, header.identity, backup) {
+                return Err(RecoveryError::ForeignBackup { found: backup.cluster, own: header.cluster });
+            }
+            Ok(is_own_backup(header.cluster, header.identity, backup))
+        };
+        let sections = match &sources.backup {
+            Some(path) => add_claims(path, &prototype, &self.service.config, unix_time, &admit, &mut claims)?,
+            None => BTreeMap::new(),
+        };
+        Ok(Survey { claims, replicas, sections })
+    }
+
+    fn load<S: Sharded>(
+        &self,
+        prototype: &S,
+        store: &Remains,
+        group: GroupId,
+    ) -> Result<Loaded<Group<S>>, BackupFault> {
+        Loaded::new(Group::new(prototype.empty()), &self.service.config, &store.replica(group))
+    }
+
+    /// The layout in the store's replica of the map. It is empty without a readable one.
+    fn layout_of_map(&self, store: &Remains) -> Layout {
+        let map = Loaded::new(ShardMap::default(), &self.service.config, &store.replica(MAP));
+        map.map(|map| map.into_state().layout().clone()).unwrap_or_default()
+    }
+
     /// Checks that all stores belong to one cluster of `S`.
-    fn open_stores<S: Sharded>(&self, directories: &[&Path]) -> Result<Sources, RecoveryError> {
-        let mut stores = Vec::new();
-        let mut damage = Vec::new();
+    fn open_stores<S: Sharded>(&self, directories: &[PathBuf]) -> Result<Stores, RecoveryError> {
+        let mut opened = Vec::new();
+        let mut layout = Layout::default();
         let mut cluster = None;
         let mut identity = None;
         for directory in directories {
             let (store, inspection) = Remains::of_host(directory).map_err(BackupError::Store)?;
-            damage.extend(inspection.flaws.into_iter().filter_map(describe_loss));
             let owner = inspection.identity;
             let saved = match LayoutFile::open(directory).and_then(|file| file.read()) {
-                // The file serves only these checks, and the store may hold the last copy of a shard.
-                Err(StoreError::Damaged { .. } | StoreError::Missing { .. }) => Saved::new(0, Vec::new()),
+                // The store may hold the last copy of a shard, so it is not refused.
+                Err(StoreError::Damaged { .. } | StoreError::Missing { .. }) => {
+                    Saved { layout: self.layout_of_map(&store), ..Saved::new(0, Vec::new()) }
+                }
                 saved => saved.map_err(BackupError::Store)?,
             };
             let shown = saved.affiliation.and_then(|it| it.identity);
@@ -96,7 +201,10 @@ impl Setup {
             if saved.layout.shard_count() > 0 && saved.layout.partitioning() != S::PARTITIONING {
                 return Err(RecoveryError::OtherPartitioning(saved.layout.partitioning()));
             }
-            stores.push(store);
+            if saved.layout.epoch() > layout.epoch() {
+                layout = saved.layout;
+            }
+            opened.push((store, inspection));
         }
         let header = BackupHeader {
             cluster: cluster.ok_or(BackupFault::Empty)?,
@@ -105,22 +213,61 @@ impl Setup {
             partitioning: S::PARTITIONING,
             unix_seconds: self.service.options.runtime.wall_time().as_secs(),
         };
-        Ok(Sources { stores, header, damage })
+        Ok(Stores { opened, header, layout })
     }
 }
 
 /// The stopped stores of one cluster.
-struct Sources {
-    stores: Vec<Remains>,
+struct Stores {
+    opened: Vec<(Remains, Inspection)>,
     header: BackupHeader,
-    damage: Vec<String>,
+    /// The newest layout that any of them has.
+    layout: Layout,
+}
+
+/// The claims of all sources, and where each source is.
+struct Survey<'a> {
+    claims: Claims,
+    /// By their places.
+    replicas: BTreeMap<usize, (&'a Remains, GroupId)>,
+    /// The place of each section of the backup, by its number.
+    sections: BTreeMap<usize, usize>,
+}
+
+/// Copies each section of the backup in `path` for whose number `won` returns keys.
+fn copy_sections(
+    path: &Path,
+    won: &mut dyn FnMut(usize) -> Option<Vec<KeyRange>>,
+    writer: &mut Writer<'_>,
+) -> Result<(), RecoveryError> {
+    let mut file = files::open(path)?;
+    let (mut reader, _) = Reader::open(&mut file)?;
+    while reader.next_section()?.is_some() {
+        let Some(shards) = won(reader.sections) else { continue };
+        writer.add(&Block::Section(shards))?;
+        while let Some(bytes) = reader.next_data()? {
+            writer.add(&Block::Data(bytes))?;
+        }
+    }
+    Ok(())
+}
+
+/// A replica that is not read yet.
+fn describe(directory: &Path, inspection: &Inspection, group: GroupId) -> RecoverySource {
+    let mut flaws = inspection.flaws.iter().filter(|flaw| flaw.group.is_none_or(|damaged| damaged == group));
+    let mut source = RecoverySource::default();
+    source.name = directory.display().to_string();
+    source.cluster = Some(inspection.identity.cluster);
+    source.group = Some(group);
+    source.remark = flaws.find_map(describe_loss);
+    source
 }
 
 /// `None` if the salvage does not need the damaged part.
-fn describe_loss(flaw: Flaw) -> Option<String> {
+fn describe_loss(flaw: &Flaw) -> Option<String> {
     match (flaw.part, flaw.group) {
         (DamagedPart::CoveredEntries, _) | (_, Some(MAP)) => None,
         (_, Some(group)) => Some(format!("{group}: {}", flaw.finding)),
-        (_, None) => Some(flaw.finding),
+        (_, None) => Some(flaw.finding.clone()),
     }
 }

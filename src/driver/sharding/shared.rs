@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use super::link::Link;
 use super::replica::Replica;
-use super::{Error, Objection, Timing, backup, supervisor};
+use super::{Error, Objection, Timing, backup, supervisor, survivors};
 use crate::driver::monitor::Monitor;
 use crate::driver::runtime::{Boxed, Executor, reached};
 use crate::driver::service::{BackupBytes, Condition, Health, Host, Leadership, Service};
@@ -232,6 +232,7 @@ impl Shared {
             Call::Relayed(caller, call) => Box::pin(supervisor::serve(Arc::clone(self), caller, call)),
             Call::Relay(leader, call) => Box::pin(Arc::clone(self).relay(from, leader, call)),
             Call::Backup(id, call) => Box::pin(backup::serve(Arc::clone(self), id, call)),
+            Call::Survivor(id, group) => Box::pin(survivors::serve(Arc::clone(self), id, group)),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod report;
 
+use core::time::Duration;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -11,6 +12,7 @@ use super::recovery::{OnDamagedEntry, Replayed, replay};
 use super::volume::{Access, Directory};
 use super::{ARCHIVE, Format, GroupView, PLAIN, Segment, Sizes, Wal, failed, installation, reading};
 use crate::driver::directory::HEAD;
+use crate::driver::runtime::files::modified;
 use crate::driver::store::StoreError;
 use crate::durable::{DurableState, IDENTITY};
 use crate::id::{GroupId, LogId};
@@ -43,7 +45,7 @@ impl Inspection {
     /// # Errors
     /// The node runs, the directory holds no [log store](super::WalStore), or the damage leaves nothing to read.
     pub fn of(directory: impl AsRef<Path>) -> Result<Self, StoreError> {
-        Remains::open(directory.as_ref()).map(|remains| remains.inspect())
+        Remains::open(directory.as_ref()).map(|mut remains| remains.inspect())
     }
 }
 
@@ -121,7 +123,27 @@ impl Remains {
         self.wal.index.groups.entry(group).or_default().apply(change, 0)
     }
 
-    fn inspect(&self) -> Inspection {
+    /// The Unix time since which a plain node has received no entry.
+    pub(in crate::driver) fn unchanged_since(&self) -> Option<Duration> {
+        self.wal.unchanged_since(PLAIN)
+    }
+
+    /// Also forgets each log from its first damage on, so that the report shows how far a salvage comes.
+    fn inspect(&mut self) -> Inspection {
+        let mut inspection = self.inspect_uncut();
+        for shown in inspection.flaws.iter().map(|flaw| flaw.group) {
+            let Some(replica) = inspection.replicas.iter_mut().find(|it| it.group == shown) else { continue };
+            let group = shown.unwrap_or(PLAIN);
+            // Without its snapshot, the log of this replica is of no use. The other replicas are.
+            if self.cut_group(group).is_err() {
+                self.wal.index.groups.remove(&group);
+            }
+            replica.last = self.wal.describe(group, shown).and_then(|cut| cut.last);
+        }
+        inspection
+    }
+
+    fn inspect_uncut(&self) -> Inspection {
         let wal = &self.wal;
         let mut flaws = Vec::new();
         if self.lost_batches > 0 {
@@ -147,32 +169,41 @@ impl Remains {
 
 #[cfg(feature = "sharding")]
 impl Remains {
-    /// The store of a stopped host, with each log up to its first damage, and its inspection from before that cut.
+    /// The store of a stopped host, with each log up to its first damage, and its inspection.
     pub(in crate::driver) fn of_host(directory: &Path) -> Result<(Self, Inspection), StoreError> {
         let mut remains = Self::open(directory)?;
         if remains.wal.head.format != Format::Host {
             return Err(StoreError::NotAHost { path: directory.to_owned() });
         }
         let inspection = remains.inspect();
-        for group in inspection.flaws.iter().filter_map(|flaw| flaw.group) {
-            // Without its snapshot, the log of this replica is of no use. The other replicas are.
-            if remains.cut_group(group).is_err() {
-                remains.wal.index.groups.remove(&group);
-            }
-        }
         Ok((remains, inspection))
-    }
-
-    pub(in crate::driver) fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.wal.index.groups.keys().copied()
     }
 
     pub(in crate::driver) const fn replica(&self, group: GroupId) -> GroupView<'_, Cell, Entry<Operation>> {
         self.wal.replica(group)
     }
+
+    pub(in crate::driver) fn replica_unchanged_since(&self, group: GroupId) -> Option<Duration> {
+        self.wal.unchanged_since(group)
+    }
+}
+
+#[cfg(feature = "sharding")]
+impl super::GroupStore {
+    /// The Unix time since which the replica of `group` has received no entry.
+    pub(in crate::driver) fn unchanged_since(&self, group: GroupId) -> Option<Duration> {
+        self.wal.unchanged_since(group)
+    }
 }
 
 impl Wal {
+    /// The time of the file with the last entry of `group`, or with its snapshot if that is later.
+    fn unchanged_since(&self, group: GroupId) -> Option<Duration> {
+        let snapshot = self.snapshot(group).filter(|it| it.last.index.0 > self.last_index(group, LOG));
+        let extent = self.log(group, snapshot.map_or(LOG, |it| it.chunks))?.extents.back()?;
+        modified(&self.volume.path().join(extent.span.file.name()))
+    }
+
     /// The index of the first entry that the snapshot of `group` lacks.
     pub(super) fn first_uncovered(&self, group: GroupId) -> u64 {
         self.snapshot(group).map_or(0, |snapshot| snapshot.last.index.0.saturating_add(1))
@@ -207,6 +238,8 @@ impl Wal {
                 snapshot.max(Position { term: entry.term, index: Index(index) })
             })
         });
+        let is_covered = self.last_index(group, LOG) <= snapshot.index.0;
+        let last = last.or_else(|| is_covered.then_some(snapshot));
         let pages = self.last_index(group, ARCHIVE);
         self.is_replica(group).then_some(StoredReplica {
             group: shown,

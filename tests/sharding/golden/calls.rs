@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
+use quorate::raft::{Index, Position, Term};
 use quorate::sharding::{Epoch, Obstacle};
 use quorate::wire::Encoding;
 use quorate_core::internal::replicated::{HostSpace, Parcel};
@@ -68,6 +69,14 @@ fn the_notes_of_relayed_letters_are_stable() {
         "relayed-letters",
         [Note::Relay(NODE, parcel.clone()), Note::Relayed(OTHER, parcel)].into_iter(),
     );
+}
+
+#[test]
+fn the_notes_about_survivors_are_stable() {
+    let call = Call::Survivor(7, GROUP);
+    assert!(!call.is_basic());
+    let answer = Answer::Survivor(Position { term: Term(2), index: Index(8) }, Some(DELAY));
+    pin_notes("survivors", [Note::Call(9, call), Note::Outcome(9, Ok(answer))].into_iter());
 }
 
 /// `Progress` has no constructor.

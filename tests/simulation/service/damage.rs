@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use quorate::driver::StoreError;
-use quorate::driver::service::{BackupError, DamagedPart, Health, Inspection, Service, Setup};
+use quorate::driver::service::{BackupError, DamagedPart, Health, Inspection, Service, Setup, SourceVerdict};
 use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
@@ -247,6 +247,34 @@ fn a_log_that_has_lost_entries_is_only_salvaged() {
         .await;
         sim.sleep(ELECTION).await;
         assert!(!node.is_running() && node.last_error().unwrap().contains("damaged"));
+    });
+}
+
+#[test]
+fn a_damaged_store_counts_up_to_its_damage() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, |_| {}).any();
+        write(&node, 0..10).await;
+        let backup =
+            node.call(async |service| service.backup("/backups/last", |_, _| {})).await.unwrap().unwrap();
+        write(&node, 10..12).await;
+        while_stopped(&node, || {
+            let plan = |chosen, other| successor().plan_recovery::<Journal>(chosen, &[other]).unwrap();
+            assert_eq!(plan("/data", "/backups/last").check(), Ok(()));
+            assert_eq!(plan("/backups/last", "/data").sources[1].verdict, SourceVerdict::Newer);
+            assert_eq!(
+                plan("/data", "/backups/typo").check().unwrap_err().source.verdict,
+                SourceVerdict::Uncertain
+            );
+
+            damage(&node, Place::Log, 2);
+            let damaged = plan("/data", "/backups/last");
+            assert_eq!(damaged.check().unwrap_err().source.last, Some(backup.last), "{damaged}");
+            let reached = successor().salvage::<Journal>("/data", "/new", |_, _| {}).unwrap().restored.last;
+            assert_eq!(damaged.sources[0].last, Some(reached));
+            assert_eq!(Inspection::of("/data").unwrap().replicas[0].last, Some(reached));
+        })
+        .await;
     });
 }
 

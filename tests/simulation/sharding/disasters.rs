@@ -23,7 +23,7 @@ fn filled() -> Fixture {
 }
 
 /// Destroys and removes these nodes.
-fn lose(fixture: &Fixture, dead: &[NodeId]) {
+pub fn lose(fixture: &Fixture, dead: &[NodeId]) {
     dead.iter().for_each(|id| fixture.node(id.0).0.destroy());
     for id in dead {
         eventually("the node is removed", || fixture.any().run(|node| node.remove(*id)).is_ok());

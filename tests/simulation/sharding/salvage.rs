@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::driver::sharding::{Node, Setup, ShardBackup};
+use quorate::driver::service::SourceVerdict;
+use quorate::driver::sharding::{Node, SalvageSources, Setup, ShardBackup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::SimNode;
 
-use super::fixture::{Fixture, Member, long_scenario, patient, sleep};
-use super::journals::{Append, Journals, Name, append};
+use super::fixture::{Fixture, Member, eventually, long_scenario, patient, sleep};
+use super::journals::{Append, Journals, Name, append, key};
 
 /// A node in the process of the test, so that one salvage can read the stores of several.
 fn local(cluster: ClusterId, me: u64, founders: &[u64]) -> Setup {
@@ -46,6 +47,55 @@ fn a_salvage_takes_the_newest_replica() {
         let new = found(local(ClusterId(2), 9, &[9]).restoring());
         assert_eq!(new.restore("/backups/salvaged").unwrap().lost, []);
         assert_eq!(new.write(append(0)).wait(), Ok(2));
+    });
+}
+
+/// Node 1 stops, and the shard then leaves its group. Of the later disks, only one without that shard remains.
+#[test]
+fn a_salvage_skips_keys_that_were_given_away() {
+    const FOUNDERS: [u64; 5] = [1, 2, 3, 4, 5];
+    long_scenario(|_| {
+        let nodes = FOUNDERS.map(|me| found(local(ClusterId(1), me, &FOUNDERS)));
+        let node = &nodes[4];
+        node.rest().wait().unwrap();
+        node.set_balancing(false).wait().unwrap();
+        node.write(append(0)).wait().unwrap();
+        sleep(Duration::from_secs(1));
+        stop(&nodes[0]);
+        let layout = node.layout();
+        let from = layout.shard(&key(0)).unwrap().group;
+        let apart = layout.groups().filter(|(_, it)| !it.members.contains(&NodeId(1)));
+        let outsiders = apart.flat_map(|(id, group)| {
+            (2..=5).map(NodeId).filter(|it| !group.members.contains(it)).map(move |it| (id, it))
+        });
+        let (to, witness) =
+            outsiders.min_by_key(|(_, it)| layout.group(from).unwrap().members.contains(it)).unwrap();
+        node.move_shard(key(0), to).wait().unwrap();
+        eventually("the group retires", || node.layout().is_retired(from));
+        node.write(append(0)).wait().unwrap();
+        node.backup("/backups/nightly").unwrap();
+        nodes[1..].iter().for_each(stop);
+
+        let old = local(ClusterId(1), 1, &FOUNDERS);
+        let mut sources = SalvageSources::new(&["/1".to_owned(), format!("/{}", witness.0)]);
+        let plan = old.plan_salvage::<Journals>(&sources).unwrap();
+        assert!(
+            plan.sources.iter().any(|it| it.group == Some(from) && it.verdict == SourceVerdict::Retired),
+            "{plan}"
+        );
+        let salvaged = old.salvage_from::<Journals>(&sources, "/backups/plain").unwrap();
+        assert!(salvaged.retired == [from] && salvaged.missing[0].contains(&key(0)), "{salvaged}");
+
+        // Once it is named, the group supplies the key, unless the backup does.
+        sources.retired = vec![from];
+        for (backup, id, length) in [(None, 8, 1), (Some("/backups/nightly".into()), 9, 2)] {
+            sources.backup = backup;
+            let file = format!("/backups/{id}");
+            old.salvage_from::<Journals>(&sources, &file).unwrap();
+            let new = found(local(ClusterId(id), id, &[id]).restoring());
+            assert!(new.restore(&file).unwrap().keys > 0);
+            assert_eq!(new.read(0).wait().unwrap().len(), length);
+        }
     });
 }
 

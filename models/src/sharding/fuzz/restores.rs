@@ -143,7 +143,7 @@ impl Site<'_> {
                 }
                 Ok(RescueStep::Run(task)) => {
                     let mover = self.run(&task, Some(&mut rescue));
-                    rescue.on_run(mover.obstacle());
+                    rescue.on_run(mover.call().is_none(), mover.obstacle());
                 }
                 Ok(RescueStep::Done(_)) => return true,
                 Err(_) => return false,

@@ -210,12 +210,17 @@ impl<S: Application> Founder<S> {
     }
 }
 
-/// The index after which a new cluster continues, if the old one has reached at least `last`.
-fn next_index(last: Index, unix_time: Duration) -> Option<Index> {
+/// The index after which a new cluster or a rescued shard continues, if the old one has reached at least `last`.
+pub(crate) fn next_index(last: Index, unix_time: Duration) -> Option<Index> {
     let micros = u64::try_from(unix_time.as_micros()).ok();
     let usable =
         micros.filter(|micros| (EARLIEST_MICROS..MAX_SNAPSHOT_INDEX).contains(micros) && *micros > last.0);
     usable.or(last.0.checked_add(FALLBACK_JUMP)).filter(|index| *index <= MAX_SNAPSHOT_INDEX).map(Index)
+}
+
+/// About when a restore has founded the cluster that has reached `index`, if its indices have jumped to the clock.
+pub(super) fn founded_at(index: Index) -> Option<Duration> {
+    (index.0 >= EARLIEST_MICROS).then(|| Duration::from_micros(index.0))
 }
 
 impl Restored {

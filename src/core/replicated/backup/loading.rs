@@ -16,21 +16,38 @@ use crate::replicated::{Config, Operation, StateMachine};
 /// Reads a backup whose bytes arrive in pieces.
 pub struct Loader<S: StateMachine> {
     decoder: Decoder,
+    header: Option<Header>,
     state: Detached<S>,
 }
 
 impl<S: StateMachine> Loader<S> {
     pub fn new(empty: S, config: &Config) -> Self {
-        Self { decoder: Decoder::default(), state: Detached::new(empty, config, Position::default()) }
+        Self {
+            decoder: Decoder::default(),
+            header: None,
+            state: Detached::new(empty, config, Position::default()),
+        }
     }
 
     /// No bytes mean the end of the backup.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), BackupFault> {
         self.decoder.feed(bytes);
         while let Some(item) = self.decoder.next_item()?.filter(|item| !matches!(item, Item::End)) {
-            add(&mut self.state, item)?;
+            match item {
+                Item::Header(header) => self.header = Some(header),
+                item => add(&mut self.state, item)?,
+            }
         }
         Ok(())
+    }
+
+    pub fn last(&self) -> Option<Position> {
+        self.header.as_ref().map(|header| header.last)
+    }
+
+    /// When its snapshot was taken. A backup of a stopped store has no time.
+    pub fn unix_seconds(&self) -> Option<u64> {
+        self.header.as_ref().map(|header| header.unix_seconds).filter(|seconds| *seconds > 0)
     }
 
     pub fn finish(mut self) -> Result<S, BackupFault> {

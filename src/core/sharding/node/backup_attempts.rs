@@ -37,6 +37,11 @@ pub struct BackupAttempts {
 }
 
 impl BackupAttempts {
+    /// For the fetches of one snapshot, which `holder` has taken already.
+    pub fn fetching(group: GroupId, holder: NodeId) -> Self {
+        Self { holders: [(group, holder)].into(), ..Self::default() }
+    }
+
     /// Begins an attempt, with a layout from a linearizable read.
     pub fn begin(&mut self, layout: &Layout) -> Result<Cut, BackupFailure> {
         let cut = Cut::new(layout).map_err(BackupFailure::NoSnapshot)?;

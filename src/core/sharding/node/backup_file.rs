@@ -10,8 +10,9 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::id::ClusterId;
+use crate::id::{ClusterId, GroupId};
 use crate::replicated::backup::BackupFault;
+use crate::replicated::backup::sources::UtcTime;
 use crate::sharding::ranges::Ranges;
 use crate::sharding::{KeyRange, Partitioning};
 use crate::wire;
@@ -55,6 +56,9 @@ pub struct ShardBackup {
     pub missing: Vec<KeyRange>,
     /// The damage that a salvage has met in the stopped stores, one line for each part. The file does not record it.
     pub damage: Vec<String>,
+    /// The groups that had retired, or given some shards away, so that a salvage has skipped their old copies of those. The file does
+    /// not record them.
+    pub retired: Vec<GroupId>,
     /// The size of the file.
     pub bytes: u64,
     /// The checksum of the file. It detects damage, not attacks.
@@ -110,6 +114,7 @@ impl Blocks {
             unix_seconds,
             missing,
             damage: Vec::new(),
+            retired: Vec::new(),
             bytes: self.file_bytes(),
             checksum: self.checksum,
         })
@@ -143,6 +148,13 @@ impl fmt::Display for ShardBackup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cluster, bytes, checksum, .. } = self;
         write!(f, "a backup of the shards of {cluster}: {bytes} bytes, checksum {checksum:016x}")?;
+        write!(f, ", begun at {}", UtcTime(self.unix_seconds))?;
+        for group in &self.retired {
+            write!(
+                f,
+                "\nThe keys that {group} has given away were not taken from it: its copy may be of any age"
+            )?;
+        }
         for damage in &self.damage {
             write!(f, "\n{damage}. The writes from there on are lost, unless another store has them")?;
         }

@@ -2,13 +2,14 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{BackupCall, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
 use crate::machine::Capabilities;
-use crate::raft::{self, StoreId};
+use crate::raft::{self, Position, StoreId};
 use crate::replicated::parcel::Parcel;
 use crate::replicated::{self, Cause, Encoded};
 use crate::sharding::gate::Standing;
@@ -24,6 +25,8 @@ const OVERHEAD_BYTES: usize = 64;
 pub const OPERATIONS: Capabilities = Capabilities::bit(15);
 /// The node relays the messages of groups around broken links, and [ends](super::OfferWatch) a move that its group has missed.
 pub const SELF_REPAIR: Capabilities = Capabilities::bit(14);
+/// The node answers [`Call::Survivor`], and [retains](super::custodians) a shard for the rescue of its next owner.
+pub const SURVIVORS: Capabilities = Capabilities::bit(23);
 
 /// Releases share a cluster, so a new variant of the types in this file goes last.
 #[derive(Debug, Serialize, Deserialize)]
@@ -48,6 +51,9 @@ pub enum Call {
     Relayed(NodeId, MapCall),
     /// For a node with replicas, from the backup with this id.
     Backup(u64, BackupCall),
+    /// For a member of this lost group, which needs [`SURVIVORS`]. It applies its whole log to a copy, and retains that as a snapshot
+    /// of the backup with this id.
+    Survivor(u64, GroupId),
 }
 
 impl Call {
@@ -62,7 +68,8 @@ impl Call {
             Self::Map(MapCall::Report(_) | MapCall::Pause | MapCall::Resume)
             | Self::Relay(..)
             | Self::Relayed(..)
-            | Self::Backup(..) => false,
+            | Self::Backup(..)
+            | Self::Survivor(..) => false,
         }
     }
 }
@@ -115,6 +122,8 @@ pub enum Answer {
     Paused(Result<Paused, Objection>),
     /// The replica has taken a snapshot for a backup, unless its shards can never be restored.
     Captured(Result<(), Obstacle>),
+    /// The last entry of a survivor, and its least age. An empty replica has index 0, and no snapshot.
+    Survivor(Position, Option<Duration>),
 }
 
 impl Answer {

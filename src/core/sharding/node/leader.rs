@@ -100,10 +100,14 @@ pub struct Pace {
 
 impl MoveRun {
     pub fn new(task: &ShardMove, timing: &Timing, max_command_bytes: usize, now: Time) -> Self {
+        Self::of(Mover::new(task.clone()), timing, max_command_bytes, now)
+    }
+
+    pub fn of(mover: Mover, timing: &Timing, max_command_bytes: usize, now: Time) -> Self {
         let piece_bytes = u32::try_from(max_command_bytes / 2).unwrap_or(u32::MAX);
-        let mover = Mover::new(task.clone()).chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
+        let mover = mover.chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
         Self {
-            id: task.id,
+            id: mover.id(),
             mover,
             turns: Turns::default(),
             progressed: now,

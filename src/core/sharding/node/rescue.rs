@@ -3,7 +3,11 @@
 //!
 //! So the rules of a move hold. A key is unavailable until its whole shard has arrived, values are converted, and a rescue that was
 //! interrupted can be repeated. A cluster that is founded for a restore begins with all keys in one lost group.
+//!
+//! The copy may have missed a shard that was just arriving. The rescue then fetches that shard from its previous owner, and leaves
+//! their move unfinished. That owner retains the shard until it has left the lost group, so a repetition can fetch it again.
 
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,10 +15,10 @@ use core::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::BackupHeader;
+use super::{BackupHeader, Claims, Remedy};
 use crate::id::{ClusterId, GroupId, NodeId};
-use crate::raft::Index;
 use crate::replicated::StateMachine;
+use crate::replicated::backup::founder::next_index;
 use crate::sharding::arrival::ARRIVAL_LEVEL;
 use crate::sharding::keyed::measure_shard;
 use crate::sharding::member::Role;
@@ -22,7 +26,7 @@ use crate::sharding::sessions::Sessions;
 use crate::sharding::source::Source;
 use crate::sharding::step::{Action, Reply};
 use crate::sharding::{
-    Change, Epoch, Group, KeyRange, Keyed, Layout, MoveId, MovePhase, MoverCall, NodeInfo, Obstacle,
+    Change, Epoch, Group, KeyRange, Keyed, Layout, MoveId, MovePhase, Mover, MoverCall, NodeInfo, Obstacle,
     Partitioning, Shard, ShardMove, Step, StepReply,
 };
 
@@ -35,8 +39,6 @@ const PREDECESSOR_HASH_BITS: u32 = 48;
 const RUNS_MAX: u32 = 6;
 /// It also fails after this many such steps of any kind.
 const STEPS_MAX: u32 = 64;
-/// The least jump of the indices. A group needs weeks for so many entries.
-const LEAST_JUMP: u64 = 1 << 40;
 
 /// Whether the cluster was founded for a restore that has not ended.
 pub fn awaits_restore(layout: &Layout) -> bool {
@@ -53,11 +55,16 @@ pub fn admits_backup(
     identity: Option<u64>,
     backup: &BackupHeader,
 ) -> bool {
-    let is_twin = identity.zip(backup.identity).is_some_and(|(own, found)| own != found);
-    let is_own = backup.cluster == cluster && !is_twin;
-    // Earlier releases recorded no predecessor, so any backup may be the right one.
+    let is_own = is_own_backup(cluster, identity, backup);
+    // A cluster that was founded for a restore, and gave up all keys instead, knows no predecessor. Any backup may be the right one.
     let is_unrecorded = layout.is_removed(PLACEHOLDER) && predecessors(layout).next().is_none();
     is_own || awaits_restore(layout) || is_unrecorded || has_predecessor(layout, backup)
+}
+
+/// Whether the cluster with this id and `identity` has written `backup`.
+pub fn is_own_backup(cluster: ClusterId, identity: Option<u64>, backup: &BackupHeader) -> bool {
+    let is_twin = identity.zip(backup.identity).is_some_and(|(own, found)| own != found);
+    backup.cluster == cluster && !is_twin
 }
 
 /// The change that records the origin of `backup` as a predecessor, during the first restore. Submit it before any key of that backup.
@@ -67,6 +74,15 @@ pub fn admits_backup(
 pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Change> {
     let is_due = awaits_restore(layout) && !has_predecessor(layout, backup);
     is_due.then(|| add_absent_node(predecessor_id(backup)))
+}
+
+/// The nodes that need [`SURVIVORS`](super::SURVIVORS) before a rescue submits `change`. For any other node, a freed group has committed
+/// its move. As the leader of the source or of the map, such a node would drop the shard.
+pub fn custodians(layout: &Layout, change: &Change) -> Vec<NodeId> {
+    let Change::Free(id) = change else { return Vec::new() };
+    let source = layout.shard_move(*id).and_then(|task| layout.group(task.from?));
+    let nodes = source.into_iter().flat_map(|group| &group.members).chain(layout.voters());
+    nodes.copied().filter(|id| layout.node(*id).is_some_and(|node| !node.is_written_off())).collect()
 }
 
 fn has_predecessor(layout: &Layout, backup: &BackupHeader) -> bool {
@@ -110,7 +126,15 @@ pub struct Rescue<S> {
     wanted: Vec<KeyRange>,
     /// The group to rescue. `None` means any lost one.
     only: Option<GroupId>,
-    is_survivor: bool,
+    /// The wanted ranges that belong to another group than `only`.
+    inherited: Vec<KeyRange>,
+    /// The copy lacks the shards of all moves from this one on. `None` if they are given up.
+    missed_from: Option<MoveId>,
+    /// While this exists, it acts in place of the copy.
+    arrival: Option<Arrival<S>>,
+    /// The missed moves whose source has dropped its shard.
+    dropped: Vec<MoveId>,
+    unix_time: Duration,
     destination: Option<GroupId>,
     /// The last move that this rescue has begun. Any other may have delivered chunks of another copy.
     own: Option<(MoveId, KeyRange)>,
@@ -123,12 +147,20 @@ pub struct Rescue<S> {
     rescued: Rescued,
 }
 
+/// The shard of a missed move, from its previous owner.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Arrival<S> {
+    task: ShardMove,
+    copy: Group<S>,
+    is_whole: bool,
+}
+
 /// What a [`Rescue`] needs next.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RescueStep {
     /// Submit this change. If the map accepts it, call [`Rescue::on_changed`].
     Change(Change),
-    /// Run a mover, whose calls go to [`Rescue::answer`] first. Then call [`Rescue::on_run`].
+    /// Run the [mover](Rescue::mover) of this move, whose calls go to [`Rescue::answer`] first. Then call [`Rescue::on_run`].
     Run(ShardMove),
     Done(Rescued),
 }
@@ -148,14 +180,40 @@ pub struct Rescued {
 
 impl<S: Keyed> Rescue<S> {
     /// Rescues what a surviving replica of `group` has.
-    pub fn from_survivor(group: GroupId, copy: Group<S>, unix_time: Duration) -> Self {
+    fn from_survivor(group: GroupId, copy: Group<S>, unix_time: Duration) -> Self {
         let rescue = Self::new(copy, unix_time);
-        Self {
-            wanted: rescue.copy.owned().cloned().collect(),
-            only: Some(group),
-            is_survivor: true,
-            ..rescue
-        }
+        Self { wanted: rescue.copy.owned().cloned().collect(), only: Some(group), ..rescue }
+    }
+
+    /// The rescues that recover `group`, in their order. `copies` has the best survivor of each group of `claims`, with its place.
+    ///
+    /// A shard that has just moved between two lost groups is first, if the survivor of its previous owner has the newer copy.
+    pub fn of_survivors(
+        group: GroupId,
+        mut copies: BTreeMap<GroupId, (usize, Group<S>)>,
+        empty: S,
+        claims: &Claims,
+        layout: &Layout,
+        unix_time: Duration,
+    ) -> Vec<Self> {
+        let mut won = claims.settle(Remedy::Recover);
+        let mut given_away = |holder: GroupId, place: usize| {
+            let mut ranges = won.remove(&place).unwrap_or_default();
+            ranges.retain(|range| layout.shard(&range.start).is_some_and(|shard| shard.group != holder));
+            ranges
+        };
+        let (inherited, copy) = match copies.remove(&group) {
+            Some((place, copy)) => (given_away(group, place), copy),
+            None => (Vec::new(), Group::new(empty)),
+        };
+        let mut own = Self::from_survivor(group, copy, unix_time);
+        own.wanted.extend(inherited.iter().cloned());
+        own.inherited = inherited;
+        let others = copies.into_iter().map(|(holder, (place, copy))| Self {
+            wanted: given_away(holder, place),
+            ..Self::new(copy, unix_time)
+        });
+        others.chain([own]).collect()
     }
 
     /// Rescues the `shards` of a section of a backup. The error is a copy that lacks one of them.
@@ -168,6 +226,7 @@ impl<S: Keyed> Rescue<S> {
         // Another cluster issues other ids, which the old sessions could mask or expire.
         if !is_of_this_cluster {
             copy.member.sessions = Sessions::default();
+            copy.member.head.last_move = MoveId(0);
         }
         let rescue = Self { wanted: shards, ..Self::new(copy, unix_time) };
         let is_whole = rescue.wanted.iter().all(|shard| rescue.copy.member.owned.covers(shard));
@@ -176,26 +235,29 @@ impl<S: Keyed> Rescue<S> {
 
     /// Makes the shards of `group` available without their keys.
     pub fn giving_up(group: GroupId, empty: S, unix_time: Duration) -> Self {
-        Self { wanted: vec![KeyRange::all()], only: Some(group), ..Self::new(Group::new(empty), unix_time) }
+        Self {
+            wanted: vec![KeyRange::all()],
+            only: Some(group),
+            missed_from: None,
+            ..Self::new(Group::new(empty), unix_time)
+        }
     }
 
     fn new(mut copy: Group<S>, unix_time: Duration) -> Self {
-        // A whole import is as good as an owned range. The layout decides whether it is needed.
-        if copy.member.whole_import().is_some() {
-            let serve = Step { id: copy.member.head.last_move, action: Action::Serve };
-            copy.member.step(serve, &mut copy.state);
-        }
-        copy.member.head.role = Role::Idle;
-        copy.member.level = copy.member.level.max(ARRIVAL_LEVEL);
-        // The lost writes have used indices, which clients may hold as revisions.
-        let seen = copy.member.head.index;
-        let micros = u64::try_from(unix_time.as_micros()).unwrap_or(0);
-        copy.index_jumped(seen, Index(micros.max(seen.0.saturating_add(LEAST_JUMP))));
+        let last_move = copy.member.head.last_move;
+        let has_outcome = matches!(copy.member.head.role, Role::Idle | Role::Dropping(_))
+            || copy.member.whole_import().is_some();
+        let missed_from = MoveId(last_move.0.saturating_add(has_outcome.into()));
+        prepare_source(&mut copy, unix_time);
         Self {
             copy,
             wanted: Vec::new(),
             only: None,
-            is_survivor: false,
+            inherited: Vec::new(),
+            missed_from: Some(missed_from),
+            arrival: None,
+            dropped: Vec::new(),
+            unix_time,
             destination: None,
             own: None,
             reported: None,
@@ -213,12 +275,19 @@ impl<S: Keyed> Rescue<S> {
         if self.runs >= RUNS_MAX || self.steps > STEPS_MAX {
             return Err(self.obstacle.unwrap_or(Obstacle::NoAnswer));
         }
+        // All chunks of a move come from one copy.
+        if self.own.is_none() {
+            self.choose_arrival(layout);
+        }
+        if let Some(arrival) = self.arrival.as_ref().filter(|arrival| !arrival.is_whole) {
+            return Ok(RescueStep::Run(arrival.task.clone()));
+        }
         let lost = self.next_lost(layout);
         // A group takes part in one move at a time, so its last move must end first.
         let group =
             lost.as_ref().map(|(shard, _)| shard.group).or(self.only).filter(|it| layout.is_lost(*it));
         if let Some(task) = group.and_then(|group| layout.shard_move(layout.group(group)?.moving?)) {
-            return Ok(self.continue_move(task));
+            return Ok(self.continue_move(task, group, layout));
         }
         let Some((shard, range)) = lost else {
             return Ok(RescueStep::Done(self.rescued.clone().in_view_of(layout)));
@@ -235,26 +304,36 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// A mover has ended, or was abandoned.
-    pub fn on_run(&mut self, obstacle: Option<Obstacle>) {
+    /// The mover for [`RescueStep::Run`].
+    pub fn mover(&self, task: &ShardMove) -> Mover {
+        if self.is_fetching() { Mover::fetching(task.clone()) } else { Mover::new(task.clone()) }
+    }
+
+    /// A mover `has_ended`, or was abandoned.
+    pub fn on_run(&mut self, has_ended: bool, obstacle: Option<Obstacle>) {
         self.runs = self.runs.saturating_add(1);
         self.obstacle = obstacle.or(self.obstacle);
+        let Some(arrival) = self.arrival.as_mut().filter(|arrival| !arrival.is_whole) else { return };
+        if arrival.copy.member.whole_import().is_some() {
+            prepare_source(&mut arrival.copy, self.unix_time);
+            arrival.is_whole = true;
+        } else if has_ended && obstacle.is_none() {
+            self.dropped.push(arrival.task.id);
+            self.arrival = None;
+        }
     }
 
     /// The reply to a call of the mover of `task`, if the call is for a lost group. `layout` is the one from which `task` comes.
     pub fn answer(&mut self, task: &ShardMove, call: &MoverCall, layout: &Layout) -> Option<StepReply> {
         let is_own = self.is_own(task);
         let reply = match call {
-            // The mover has stopped copying for good, for example because the source of a missed move has dropped the shard.
-            MoverCall::Map(Change::Undo(_)) => {
-                self.copy.member.head.role = Role::Idle;
-                return None;
-            }
             MoverCall::Map(_) => return None,
             MoverCall::Write(group, _) | MoverCall::Read(group, _) if !layout.is_lost(*group) => return None,
-            MoverCall::Write(group, step) if *group == task.to && !is_own => self.import(task, step.clone()),
+            MoverCall::Write(group, step) if *group == task.to && self.is_fetching() => {
+                self.import(step.clone())
+            }
             MoverCall::Write(group, step) if Some(*group) == task.from && is_own => self.offer(step.clone()),
-            MoverCall::Read(_, export) if is_own => self.copy.member.export(export, &self.copy.state),
+            MoverCall::Read(_, export) if is_own => self.source().member.export(export, &self.source().state),
             // A lost group has nothing to resume or to drop.
             _ => Reply::Ended,
         };
@@ -263,6 +342,35 @@ impl<S: Keyed> Rescue<S> {
 
     fn is_own(&self, task: &ShardMove) -> bool {
         self.own.as_ref().is_some_and(|(id, _)| *id == task.id)
+    }
+
+    fn is_fetching(&self) -> bool {
+        self.arrival.as_ref().is_some_and(|arrival| !arrival.is_whole)
+    }
+
+    fn source(&self) -> &Group<S> {
+        self.arrival.as_ref().map_or(&self.copy, |arrival| &arrival.copy)
+    }
+
+    /// Turns to the latest move that the copy has missed, and whose source can still deliver the shard.
+    fn choose_arrival(&mut self, layout: &Layout) {
+        let is_missed = |task: &&ShardMove| {
+            let is_wanted = match self.only {
+                Some(only) => only == task.to,
+                None => self.wanted.iter().any(|range| range.intersection(&task.range).is_some()),
+            };
+            let has_source =
+                task.from.is_some_and(|from| !layout.is_lost(from)) && !self.dropped.contains(&task.id);
+            is_wanted && has_source && self.missed_from.is_some_and(|first| task.id >= first)
+        };
+        let task = layout.moves().filter(|task| layout.awaits_rescue(task)).filter(is_missed).last();
+        if task != self.arrival.as_ref().map(|arrival| &arrival.task) {
+            self.arrival = task.map(|task| {
+                let mut copy = self.copy.empty();
+                copy.member.level = ARRIVAL_LEVEL;
+                Arrival { task: task.clone(), copy, is_whole: false }
+            });
+        }
     }
 
     /// Counts the shard of the last move, once that is decided.
@@ -274,15 +382,20 @@ impl<S: Keyed> Rescue<S> {
             return;
         }
         self.rescued.shards = self.rescued.shards.saturating_add(1);
-        self.rescued.keys = self.rescued.keys.saturating_add(self.copy.state.measure(&range).keys);
+        self.rescued.keys = self.rescued.keys.saturating_add(self.source().state.measure(&range).keys);
         self.steps = 0;
         self.runs = 0;
     }
 
     /// A lost shard, and the part of it that the copy has.
     fn next_lost<'a>(&mut self, layout: &'a Layout) -> Option<(&'a Shard, KeyRange)> {
-        let is_meant = |group| self.only.is_none_or(|only| only == group) && layout.is_lost(group);
+        if let Some(arrival) = &self.arrival {
+            let range = layout.keys_at_destination(&arrival.task).next()?;
+            return Some((layout.shard(&range.start)?, range));
+        }
         while let Some(wanted) = self.wanted.last().cloned() {
+            let only = self.only.filter(|_| !self.inherited.contains(&wanted));
+            let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
             let shards = layout.shards.starting_at(&layout.shard(&wanted.start)?.range.start);
             let mut parts = shards.map_while(|(_, shard)| Some((shard, shard.range.intersection(&wanted)?)));
             if let Some(lost) = parts.find(|(shard, _)| is_meant(shard.group)) {
@@ -293,18 +406,15 @@ impl<S: Keyed> Rescue<S> {
         None
     }
 
-    fn continue_move(&mut self, task: &ShardMove) -> RescueStep {
-        let has_missed =
-            self.is_survivor && self.only == Some(task.to) && self.copy.member.owned.can_add(&task.range);
-        match task.phase {
-            MovePhase::Copying if !self.is_own(task) => RescueStep::Change(Change::Undo(task.id)),
-            // The source may have the only copy of a shard that it has given to the lost group. Fetch it before the source drops it.
-            MovePhase::Complete(_) if has_missed && task.from.is_some() => {
-                // The copy is the destination from now on, so that even a mover that fails at once releases nothing.
-                self.import(task, Step { id: task.id, action: Action::Accept(task.range.clone()) });
-                RescueStep::Run(ShardMove { phase: MovePhase::Copying, ..task.clone() })
-            }
-            _ => RescueStep::Run(task.clone()),
+    /// The next step that frees the lost `group` of its move.
+    fn continue_move(&self, task: &ShardMove, group: Option<GroupId>, layout: &Layout) -> RescueStep {
+        if task.phase == MovePhase::Copying && !self.is_own(task) {
+            RescueStep::Change(Change::Undo(task.id))
+        } else if group == Some(task.to) && layout.awaits_rescue(task) {
+            // A mover would let the source drop the shard. The source's own mover does so once a new group has it.
+            RescueStep::Change(Change::Free(task.id))
+        } else {
+            RescueStep::Run(task.clone())
         }
     }
 
@@ -324,7 +434,7 @@ impl<S: Keyed> Rescue<S> {
         }
         // With the sizes, the next new group gets other nodes.
         if self.reported.replace(range.clone()).as_ref() != Some(&range) {
-            let measure = measure_shard(&self.copy.state, &range);
+            let measure = measure_shard(&self.source().state, &range);
             return Ok(Change::Report { group: shard.group, shards: vec![(range, measure)] });
         }
         let is_idle = |id: &GroupId| {
@@ -339,7 +449,8 @@ impl<S: Keyed> Rescue<S> {
 
     /// The copy acts as the source. It retains its keys, since a move may be undone.
     fn offer(&mut self, step: Step) -> Reply {
-        let Group { member, state } = &mut self.copy;
+        let Group { member, state } =
+            self.arrival.as_mut().map_or(&mut self.copy, |arrival| &mut arrival.copy);
         match step.action {
             Action::Offer(range) => {
                 member.head.last_move = step.id;
@@ -351,29 +462,30 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// The copy acts as the destination of a move that it has missed.
-    fn import(&mut self, task: &ShardMove, step: Step) -> Reply {
-        let copy = &mut self.copy;
-        match &step.action {
-            Action::Accept(range) => {
-                copy.member.unpark(&mut copy.state);
-                copy.state.drop_range(range, usize::MAX);
-                copy.member.head.role = Role::Idle;
-                copy.member.head.last_move = MoveId(0);
-            }
-            Action::Import(piece) if piece.version > copy.member.version && piece.version <= S::VERSION => {
-                copy.set_version(piece.version);
-            }
-            Action::Import(_) => {}
-            Action::Serve if copy.member.whole_import() == Some(&task.range) => {
-                self.wanted.push(task.range.clone());
-            }
-            // A call has failed, and the mover has learned the decision. The source must retain the shard for the next mover.
-            Action::Serve if copy.member.imported_range().is_some() => return Reply::Outdated,
-            _ => return Reply::Ended,
+    /// The arrival acts as the destination of the missed move.
+    fn import(&mut self, step: Step) -> Reply {
+        let Some(Arrival { copy, .. }) = &mut self.arrival else { return Reply::Ended };
+        if let Action::Import(piece) = &step.action
+            && piece.version > copy.member.version
+            && piece.version <= S::VERSION
+        {
+            copy.set_version(piece.version);
         }
         copy.member.step(step, &mut copy.state)
     }
+}
+
+/// Lets a copy act as the source of moves.
+fn prepare_source<S: Keyed>(copy: &mut Group<S>, unix_time: Duration) {
+    // A whole import is as good as an owned range. The layout decides whether it is needed.
+    if copy.member.whole_import().is_some() {
+        let serve = Step { id: copy.member.head.last_move, action: Action::Serve };
+        copy.member.step(serve, &mut copy.state);
+    }
+    copy.member.head.role = Role::Idle;
+    // The lost writes have used indices, which clients may hold as revisions.
+    let seen = copy.member.head.index;
+    copy.index_jumped(seen, next_index(seen, unix_time).unwrap_or(seen));
 }
 
 impl Rescued {

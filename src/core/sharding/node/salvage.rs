@@ -1,72 +1,310 @@
-//! Who owns each key if the map is lost. The surviving replicas are of different ages, so several may claim a key.
+//! Which source has the newest copy of each key. Surviving replicas and backups are of different ages, so several may claim a key.
 //!
 //! Suppose that A has given a key to B, directly or not, and an old replica of A still claims it. The key left A in the last move
 //! that this replica has seen, or in a later one. B has seen that move, or a later one. So the higher move wins. If both have seen the
-//! same move last, the replica of A is still its source.
+//! same move last, the replica of A is still its source. Two claims that agree in all this are of one group, and their positions decide.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
+use core::cmp::{Ordering, Reverse};
 
 use crate::id::GroupId;
-use crate::raft::Position;
+use crate::replicated::backup::{RecoveryPlan, RecoverySource, SourceVerdict};
 use crate::sharding::member::Role;
 use crate::sharding::ranges::Ranges;
-use crate::sharding::{Group, KeyRange, Keyed, MoveId, Obstacle};
+use crate::sharding::{Group, KeyRange, Keyed, Layout, MoveId, Obstacle, ShardMove};
 
-/// The newest replica of each group. `P` is the place where it was found.
+/// The sources of a recovery of shards. The *place* of a source is the number of those that were listed before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Claims<P>(BTreeMap<GroupId, Claim<P>>);
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Claim<P> {
-    place: P,
-    last: Position,
-    last_move: MoveId,
-    is_source: bool,
-    owned: Vec<KeyRange>,
-    /// A whole copy whose move may have been undone. It counts only if no replica owns its keys.
-    imported: Option<KeyRange>,
+pub struct Claims {
+    /// The keys in question.
+    scope: Vec<KeyRange>,
+    /// The keys that the replicas of each lost group may supply. Empty after the loss of the map.
+    groups: BTreeMap<GroupId, Vec<KeyRange>>,
+    saved: Layout,
+    named: Vec<GroupId>,
+    retired: BTreeSet<GroupId>,
+    sources: Vec<RecoverySource>,
+    claims: Vec<Claim>,
 }
 
-impl<P: Clone> Claims<P> {
-    /// Adds a replica that has applied its log up to `last`. The error is why its shards could never be restored.
-    pub fn add<S: Keyed>(
-        &mut self,
-        place: P,
-        group: GroupId,
-        last: Position,
-        state: &Group<S>,
-    ) -> Result<(), Obstacle> {
-        let head = &state.member.head;
-        if self.0.get(&group).is_none_or(|known| known.last < last) {
-            let claim = Claim {
-                place,
-                last,
-                last_move: head.last_move,
-                is_source: matches!(head.role, Role::Source(_)),
-                owned: state.owned().cloned().collect(),
-                imported: state.member.whole_import().cloned(),
-            };
-            self.0.insert(group, claim);
-        }
-        head.obstacle.map_or(Ok(()), Err)
+/// The command, which decides on the sources that are used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Remedy {
+    /// All but a backup.
+    Recover,
+    /// All but the survivors.
+    Restore,
+    /// All.
+    Salvage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Claim {
+    place: usize,
+    ranges: Vec<KeyRange>,
+    /// `None` for a backup of the cluster from which this one was restored.
+    handover: Option<(MoveId, Handover)>,
+    /// The replica takes part in that move, perhaps by an entry that never committed.
+    is_in_move: bool,
+}
+
+/// How far a copy has come in its last move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Handover {
+    Offered,
+    /// It has every write up to the stop of the source, even if the move was undone later.
+    Whole,
+    Settled,
+}
+
+impl Claims {
+    /// For all keys, after the loss of the map. A replica claims no key that its group has given away according to the `saved`
+    /// layout, unless the operator has `named` that group.
+    pub fn of_all_keys(saved: Layout, named: Vec<GroupId>) -> Self {
+        Self { scope: [KeyRange::all()].into(), saved, named, ..Self::default() }
     }
 
-    /// For each group that wins any keys: the place of its replica, and those keys.
-    pub fn settle(&self) -> BTreeMap<GroupId, (P, Vec<KeyRange>)> {
-        let mut claims: Vec<_> = self.0.iter().collect();
-        claims.sort_by_key(|(_, claim)| (Reverse(claim.last_move), claim.is_source));
-        let owned = claims.iter().flat_map(|it| it.1.owned.iter().map(move |range| (it, range)));
-        let imported = claims.iter().filter_map(|it| Some((it, it.1.imported.as_ref()?)));
-        let mut taken = Ranges::default();
-        let mut won = BTreeMap::new();
-        for ((group, claim), range) in owned.chain(imported) {
-            for gap in taken.gaps_in(range) {
-                taken.add(gap.clone());
-                won.entry(**group).or_insert_with(|| (claim.place.clone(), Vec::new())).1.push(gap);
+    /// For the keys of the lost group `only`, or of all lost groups. They include a shard that has just moved between two lost
+    /// groups: the recovery of either group deletes what may be its last copy.
+    pub fn of_lost_groups(layout: &Layout, only: Option<GroupId>) -> Self {
+        let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
+        let mut claims = Self::default();
+        for (group, _) in layout.groups().filter(|(group, _)| is_meant(*group)) {
+            claims.groups.insert(group, layout.shards_of(group).map(|shard| shard.range.clone()).collect());
+        }
+        for task in layout.moves().filter(|task| layout.awaits_rescue(task)) {
+            let Some(from) = task.from.filter(|from| is_meant(*from) || is_meant(task.to)) else { continue };
+            let ranges: Vec<_> = layout.keys_at_destination(task).collect();
+            if layout.is_lost(from) {
+                for group in [from, task.to] {
+                    claims.groups.entry(group).or_default().extend(ranges.iter().cloned());
+                }
+            } else {
+                claims.add_previous_owner(task, from, ranges);
             }
         }
-        won
+        claims.scope = claims.groups.values().flatten().cloned().collect();
+        claims
     }
+
+    /// The lost groups whose survivors are sources.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.groups.keys().copied().collect()
+    }
+
+    /// Whether a group other than `group` may have some of the keys.
+    pub fn has_other_owner(&self, group: GroupId) -> bool {
+        self.groups.keys().any(|other| *other != group) || !self.claims.is_empty()
+    }
+
+    /// Lists a source that claims no keys yet, and returns its place.
+    pub fn list(&mut self, mut source: RecoverySource) -> usize {
+        if source.last.is_some() {
+            source.verdict = SourceVerdict::NotNewer;
+        }
+        let place = self.sources.len();
+        self.sources.push(source);
+        place
+    }
+
+    /// The place of the replica of `group` that has come furthest. Among equal ones, it is the first.
+    pub fn best_replica(&self, group: GroupId) -> Option<usize> {
+        let is_replica = |source: &RecoverySource| source.group == Some(group) && source.last.is_some();
+        let replicas = self.sources.iter().enumerate().filter(|(_, source)| is_replica(source));
+        replicas
+            .reduce(|best, next| if next.1.is_ahead_of(best.1) { next } else { best })
+            .map(|(place, _)| place)
+    }
+
+    /// Lets the replica at `place` claim its keys, if it is the best one of `group` so far. The error is why its shards could never be
+    /// restored.
+    pub fn add_replica<S: Keyed>(
+        &mut self,
+        place: usize,
+        group: GroupId,
+        state: &Group<S>,
+    ) -> Result<(), Obstacle> {
+        if self.best_replica(group) != Some(place) {
+            return Ok(());
+        }
+        self.claims.retain(|claim| self.sources[claim.place].group != Some(group));
+        let head = &state.member.head;
+        let scope = self.scope_of(group, head.last_move);
+        let owned = common(state.owned(), &scope);
+        let imported = common(state.member.whole_import().into_iter(), &scope);
+        let has_keys = !owned.is_empty() || !imported.is_empty();
+
+        let mut retained = Ranges::default();
+        owned.iter().for_each(|range| retained.add(range.clone()));
+        self.retired.remove(&group);
+        if self.groups.is_empty() && !state.owned().all(|range| retained.covers(range)) {
+            self.retired.insert(group);
+        }
+
+        let is_in_move = matches!(head.role, Role::Source(_) | Role::Destination(_));
+        self.claims.extend([
+            Claim { place, ranges: owned, handover: Some(handover(state)), is_in_move },
+            Claim {
+                place,
+                ranges: imported,
+                handover: Some((head.last_move, Handover::Whole)),
+                is_in_move: false,
+            },
+        ]);
+        head.obstacle.filter(|_| has_keys).map_or(Ok(()), Err)
+    }
+
+    /// The groups whose best replica has keys that it may not claim after the loss of the map.
+    pub fn retired(&self) -> Vec<GroupId> {
+        self.retired.iter().copied().collect()
+    }
+
+    /// Whether any key of these shards is in question.
+    pub fn concerns(&self, shards: &[KeyRange]) -> bool {
+        !common(shards.iter(), &self.scope).is_empty()
+    }
+
+    /// Lets the section of a backup at `place` claim its `shards`.
+    pub fn add_section<S: Keyed>(
+        &mut self,
+        place: usize,
+        shards: &[KeyRange],
+        state: &Group<S>,
+        is_of_this_cluster: bool,
+    ) {
+        let handover = is_of_this_cluster.then(|| handover(state));
+        self.claims.push(Claim {
+            place,
+            ranges: common(shards.iter(), &self.scope),
+            handover,
+            is_in_move: false,
+        });
+    }
+
+    /// The keys that `remedy` takes from the source at each place.
+    pub fn settle(&self, remedy: Remedy) -> BTreeMap<usize, Vec<KeyRange>> {
+        let mut ranked = self.ranked(remedy);
+        ranked.retain(|claim| self.is_used(claim, remedy));
+        share_out(&ranked)
+    }
+
+    pub fn plan(&self, remedy: Remedy) -> RecoveryPlan {
+        let mut sources = self.sources.clone();
+        let chosen = self.settle(remedy);
+        let ranked = self.ranked(remedy);
+        for source in
+            sources.iter_mut().filter(|it| it.group.is_some_and(|group| self.retired.contains(&group)))
+        {
+            source.verdict = SourceVerdict::Retired;
+            source.remark.get_or_insert_with(|| "the keys that its group has given away are skipped".into());
+        }
+        for section in ranked.iter().filter(|claim| self.may_be_underrated(claim)) {
+            sources[section.place].verdict = SourceVerdict::Uncertain;
+        }
+        for (place, won) in share_out(&ranked) {
+            let overlaps = |ranges: &[KeyRange]| !common(won.iter(), ranges).is_empty();
+            let replaces_chosen = chosen.values().any(|ranges| overlaps(ranges));
+            sources[place].verdict =
+                if replaces_chosen { SourceVerdict::Newer } else { SourceVerdict::Complement };
+            for older in ranked.iter().filter(|claim| overlaps(&claim.ranges)) {
+                sources[older.place].precede(&self.sources[place]);
+            }
+        }
+        for place in chosen.keys() {
+            sources[*place].verdict = SourceVerdict::Chosen;
+        }
+        sources.sort_by_key(|source| (source.is_backup, source.group));
+        RecoveryPlan { sources }
+    }
+
+    fn add_previous_owner(&mut self, task: &ShardMove, from: GroupId, ranges: Vec<KeyRange>) {
+        let place = self.list(RecoverySource {
+            name: format!("{from}"),
+            remark: Some(format!(
+                "it runs, and is asked for the shard that it gave to {} in {}",
+                task.to, task.id
+            )),
+            verdict: SourceVerdict::NotNewer,
+            ..RecoverySource::default()
+        });
+        self.claims.push(Claim {
+            place,
+            ranges,
+            handover: Some((task.id, Handover::Whole)),
+            is_in_move: false,
+        });
+    }
+
+    /// The keys that a replica of `group` may claim.
+    fn scope_of(&self, group: GroupId, last_move: MoveId) -> Vec<KeyRange> {
+        if let Some(ranges) = self.groups.get(&group) {
+            return ranges.clone();
+        }
+        if self.saved.epoch().0 < last_move.0 || self.named.contains(&group) {
+            return self.scope.clone();
+        }
+        let moving = self.saved.moves().filter(|task| task.to == group || task.from == Some(group));
+        let owned = self.saved.shards_of(group).map(|shard| &shard.range);
+        let mut scope = Ranges::default();
+        for range in owned.chain(moving.map(|task| &task.range)) {
+            scope.gaps_in(range).into_iter().for_each(|gap| scope.add(gap));
+        }
+        scope.0.entries().map(|(_, range)| range).collect()
+    }
+
+    /// Whether a section of a backup may be of the same group as a deposed leader, which only seems to have seen a later move.
+    fn may_be_underrated(&self, section: &Claim) -> bool {
+        let term = |claim: &Claim| self.sources[claim.place].last.map(|last| last.term);
+        let mut replicas = self.claims.iter().filter(|claim| claim.is_in_move && term(claim) < term(section));
+        self.sources[section.place].is_backup
+            && section.handover.is_some()
+            && replicas.any(|replica| !common(replica.ranges.iter(), &section.ranges).is_empty())
+    }
+
+    fn is_used(&self, claim: &Claim, remedy: Remedy) -> bool {
+        let source = &self.sources[claim.place];
+        match remedy {
+            Remedy::Recover => !source.is_backup,
+            Remedy::Restore => source.group.is_none(),
+            Remedy::Salvage => true,
+        }
+    }
+
+    /// The newest claim is first. Among equal ones, it is one that `remedy` uses.
+    fn ranked(&self, remedy: Remedy) -> Vec<&Claim> {
+        let is_ahead =
+            |one: &Claim, other: &Claim| self.sources[one.place].is_ahead_of(&self.sources[other.place]);
+        let by_position =
+            |one: &Claim, other: &Claim| -> Ordering { is_ahead(other, one).cmp(&is_ahead(one, other)) };
+        let mut claims: Vec<_> = self.claims.iter().collect();
+        claims.sort_by_key(|claim| Reverse(self.is_used(claim, remedy)));
+        claims.sort_by(|one, other| other.handover.cmp(&one.handover).then_with(|| by_position(one, other)));
+        claims
+    }
+}
+
+const fn handover<S>(state: &Group<S>) -> (MoveId, Handover) {
+    let head = &state.member.head;
+    (head.last_move, if matches!(head.role, Role::Source(_)) { Handover::Offered } else { Handover::Settled })
+}
+
+fn common<'a>(ranges: impl Iterator<Item = &'a KeyRange>, others: &[KeyRange]) -> Vec<KeyRange> {
+    ranges.flat_map(|range| others.iter().filter_map(|other| other.intersection(range))).collect()
+}
+
+/// Gives each key to the first claim that has it.
+fn share_out(claims: &[&Claim]) -> BTreeMap<usize, Vec<KeyRange>> {
+    let mut taken = Ranges::default();
+    let mut won = BTreeMap::<_, Vec<_>>::new();
+    for claim in claims {
+        for range in &claim.ranges {
+            for gap in taken.gaps_in(range) {
+                taken.add(gap.clone());
+                won.entry(claim.place).or_default().push(gap);
+            }
+        }
+    }
+    won
 }

@@ -380,6 +380,9 @@ fn unstick(layout: &Layout, task: &ShardMove, leaderless: &BTreeSet<GroupId>) ->
             may_be_unformed || groups.any(|group| !layout.is_available(group) || leaderless.contains(&group));
         return is_stuck.then_some(Change::Undo(task.id));
     }
+    if layout.awaits_rescue(task) {
+        return None;
+    }
     let mut involved =
         groups.filter_map(|id| Some((id, layout.group(id).filter(|it| it.moving == Some(task.id))?)));
     let (id, group) = involved.next()?;

@@ -54,7 +54,7 @@ impl fmt::Display for Salvaged {
 
 /// What a recovery does about damage that loses entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum OnLoss {
+pub(super) enum OnLoss {
     Refuse,
     Accept,
 }
@@ -69,6 +69,7 @@ impl Setup {
     /// clients.
     ///
     /// On Unix, only its owner can read the store. If root restores, that is the user who owns `directory`, or else the backup.
+    /// If that is root too, a new directory belongs to the user who owns its parent, unless everyone may write there.
     ///
     /// **Indices jump** to the Unix time in microseconds: see [`NewCluster`].
     ///
@@ -101,7 +102,7 @@ impl Setup {
     /// only read. The new store gets its owner and its modes.
     ///
     /// The node's whole log is applied. Acknowledged writes that had not reached it are lost, and writes that were never
-    /// acknowledged may take effect. Among several survivors, choose the one with the greatest [`last`](Restored::last).
+    /// acknowledged may take effect. First [compare](Self::plan_recovery) it with the other survivors and the latest backup.
     ///
     /// # Errors
     /// [`BackupError`], as for a restore. [`NotAService`](BackupError::NotAService) for a coordinator or an orchestrator.
@@ -112,8 +113,13 @@ impl Setup {
         mut progress: impl FnMut(Stage, Progress),
     ) -> Result<Restored, BackupError> {
         let empty = Self::erased_state::<S>;
-        let recovered =
-            self.recover_from(survivor.as_ref(), directory.as_ref(), OnLoss::Refuse, empty, &mut progress);
+        let recovered = self.recover_from(
+            survivor.as_ref(),
+            Some(directory.as_ref()),
+            OnLoss::Refuse,
+            empty,
+            &mut progress,
+        );
         recovered.map(|whole| whole.restored)
     }
 
@@ -130,7 +136,7 @@ impl Setup {
     ) -> Result<Salvaged, BackupError> {
         self.recover_from(
             survivor.as_ref(),
-            directory.as_ref(),
+            Some(directory.as_ref()),
             OnLoss::Accept,
             Self::erased_state::<S>,
             &mut progress,
@@ -175,10 +181,11 @@ impl Setup {
         )
     }
 
-    fn recover_from(
+    /// Without a `directory`, this is a dry run.
+    pub(super) fn recover_from(
         &self,
         survivor: &Path,
-        directory: &Path,
+        directory: Option<&Path>,
         on_loss: OnLoss,
         empty: EmptyState,
         progress: Reporter<'_>,
@@ -217,12 +224,15 @@ impl Setup {
         &self,
         store: &dyn DurableState<Cell, Stored>,
         survivor: &Path,
-        directory: &Path,
+        directory: Option<&Path>,
         empty: EmptyState,
         progress: Reporter<'_>,
     ) -> Result<Restored, BackupError> {
         let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
         let restoration = Restoration::from_survivor(cluster, empty, store)?;
+        let Some(directory) = directory else {
+            return carry_out(restoration, &mut std::io::empty(), &mut |_| Ok(()), progress);
+        };
         let old = DirectoryHandle::open(survivor, HEAD).map_err(BackupError::Store)?;
         let mut write = self.new_store(directory, old.permissions());
         carry_out(restoration, &mut std::io::empty(), &mut write, progress)

@@ -27,8 +27,9 @@ pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The notes that this host can read, beyond the basic ones.
 #[cfg(feature = "sharding")]
-const NOTES: Capabilities =
-    crate::internal::sharding::OPERATIONS.union(crate::internal::sharding::SELF_REPAIR);
+const NOTES: Capabilities = crate::internal::sharding::OPERATIONS
+    .union(crate::internal::sharding::SELF_REPAIR)
+    .union(crate::internal::sharding::SURVIVORS);
 #[cfg(not(feature = "sharding"))]
 const NOTES: Capabilities = Capabilities::NONE;
 

@@ -1,19 +1,20 @@
 //! What only a sharded node needs of its host and of its groups.
 
+use core::any::Any;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::keeper::Order;
+use super::keeper::{Caller, Order};
 use super::{GroupError, Host};
-use crate::driver::lock;
 use crate::driver::peers::Peers;
 use crate::driver::service::backup::Capture;
 use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::wal_store::GroupStore;
+use crate::driver::{lock, reply};
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::internal::replicated::{Application, Asked, HostSpace, Parcel, Vitals};
-use crate::internal::sharding::{Note, OPERATIONS, SELF_REPAIR};
+use crate::internal::sharding::{Note, OPERATIONS, SELF_REPAIR, SURVIVORS};
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
 use crate::time::Time;
@@ -78,6 +79,12 @@ impl Host {
         peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(SELF_REPAIR))
     }
 
+    /// Whether `peer` has announced [`SURVIVORS`] on its latest connection. `None` before the first one.
+    pub(in crate::driver) fn has_survivors(&self, peer: NodeId) -> Option<bool> {
+        let announced = self.0.core.network.peers.announced(peer);
+        announced.map(|(capabilities, _)| capabilities.contains(SURVIVORS))
+    }
+
     /// Sends the letters for each of these peers to its relay, while the link to the peer is closed.
     pub(in crate::driver) fn set_detours(&self, relays: BTreeMap<NodeId, NodeId>) {
         let message_bytes = self.0.core.limits.message_bytes;
@@ -89,17 +96,17 @@ impl Host {
         self.0.core.network.peers.announced(peer).is_some_and(|(_, is_open)| is_open)
     }
 
-    /// Runs `read` on the disk thread, after all earlier writes. The writes of all groups wait meanwhile.
+    /// Runs `read` on the disk thread, after all earlier writes, and catches its panic. The writes of all groups wait meanwhile.
     pub(in crate::driver) fn with_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(&GroupStore) -> T + Send + 'static,
-    ) -> Result<T, GroupError> {
-        let result = self.ask(|mut caller| {
-            Order::Start(Box::new(move |store| {
-                caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))));
-            }))
-        });
-        Ok(result?.unwrap_or_else(|panic| resume_unwind(panic)))
+    ) -> reply::Reply<Result<T, Box<dyn Any + Send>>, GroupError> {
+        let (promise, reply) = reply::Reply::new();
+        let mut caller = Caller(Some(promise));
+        self.0.core.post.order(Order::Start(Box::new(move |store| {
+            caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))));
+        })));
+        reply
     }
 }
 

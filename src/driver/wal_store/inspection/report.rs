@@ -28,7 +28,8 @@ pub struct StoredReplica {
     pub group: Option<GroupId>,
     /// The last index of its snapshot; 0 without one.
     pub snapshot: Index,
-    /// Its last entry. Recover from the survivor with the greatest one. `None` if that entry is damaged, or not one of a service.
+    /// The last entry that a recovery would apply. In a damaged log, that is the one before the damage. `None` if the log is of no
+    /// use without its damaged snapshot, or is not that of a service.
     pub last: Option<Position>,
     /// The pages of its archive.
     pub pages: u64,
