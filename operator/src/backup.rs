@@ -69,7 +69,7 @@ impl Backup {
 
 /// Checks that a backup is complete and undamaged, and shows its origin. Or inspects the store of a stopped node.
 ///
-/// For a store it shows the last entry, and each damaged part with its remedy. Nothing is changed.
+/// For a store it shows the last entry that a recovery would reach, and each damaged part with its remedy. Nothing is changed.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct Verify {
     /// The backup, or the directory of the node.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::{fmt, io};
 
-use quorate::driver::service::BackupError;
+use quorate::driver::service::{BackupError, NewerSource};
 use quorate::driver::{NodeError, StartError};
 
 /// Why a command failed. `Debug` prints the same text as `Display`, so `main` can return it.
@@ -82,6 +82,11 @@ impl From<BackupError> for Error {
     fn from(error: BackupError) -> Self {
         Self::Backup(error)
     }
+}
+
+/// The refusal of a recovery that would pass over a newer source.
+pub(crate) fn passed_over(newer: &NewerSource) -> Error {
+    Error::Refused(format!("{newer} with --accept-loss"))
 }
 
 /// For `map_err`: names the action that failed.

@@ -8,8 +8,8 @@ use quorate::driver::service::{Progress, Served, Setup, Stage};
 use quorate::durable::Identity;
 
 use crate::backup::sync_directory;
-use crate::error::cannot;
-use crate::output::{Ticker, print};
+use crate::error::{cannot, passed_over};
+use crate::output::{Ticker, log, print};
 use crate::{Error, NodeArgs, NodeOptions};
 
 /// Founds a new cluster of one node from a backup. Stop all old nodes first.
@@ -22,6 +22,8 @@ pub struct Restore<N: NodeOptions = NodeArgs> {
     /// The backup.
     #[arg(value_name = "FILE")]
     backup: PathBuf,
+    #[command(flatten)]
+    comparison: Comparison,
     /// The options of the new node.
     #[command(flatten)]
     pub node: N,
@@ -31,9 +33,13 @@ impl<N: NodeOptions> Restore<N> {
     /// Runs the command for a service with the state machine `S`.
     ///
     /// # Errors
-    /// The backup is damaged or of another service, the options name peers, or the directory is not empty.
+    /// The backup is damaged or of another service, another source is newer, the options name peers, or the directory is not empty.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        self.comparison.run::<S>(&setup, &self.backup, None)?;
+        if self.comparison.plan {
+            return Ok(());
+        }
         conclude(&setup.restore::<S>(&self.backup, directory, progress())?, &setup);
         Ok(())
     }
@@ -54,6 +60,11 @@ pub struct Recover<N: NodeOptions = NodeArgs> {
     /// Accepts a damaged log, and applies it up to the damage. All later writes are lost. `verify OLD_DIR` shows the damage.
     #[arg(long)]
     salvage: bool,
+    /// The latest backup. The command refuses if that is newer.
+    #[arg(long, value_name = "FILE")]
+    backup: Option<PathBuf>,
+    #[command(flatten)]
+    comparison: Comparison,
     /// The options of the new node.
     #[command(flatten)]
     pub node: N,
@@ -63,9 +74,13 @@ impl<N: NodeOptions> Recover<N> {
     /// Runs the command for a service with the state machine `S`.
     ///
     /// # Errors
-    /// The old node runs or its store is damaged, the options name peers, or a directory would be overwritten.
+    /// The old node runs or its store is damaged, another source is newer, the options name peers, or a directory would be overwritten.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
+        self.comparison.run::<S>(&setup, self.from.as_deref().unwrap_or(directory), self.backup.as_ref())?;
+        if self.comparison.plan {
+            return Ok(());
+        }
         let recover = |old: &Path, new: &Path| {
             Ok(if self.salvage {
                 setup.salvage::<S>(old, new, progress())?.to_string()
@@ -79,6 +94,35 @@ impl<N: NodeOptions> Recover<N> {
         };
         conclude(&report, &setup);
         Ok(())
+    }
+}
+
+// The options that compare the source of a command with the others. A doc comment would replace the help of that command.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+struct Comparison {
+    /// Shows the position and the age of each source, and changes nothing.
+    #[arg(long)]
+    plan: bool,
+    /// The directory of another stopped node, or another backup. The command refuses if that is newer. Repeat it for each of them.
+    #[arg(long, value_name = "PATH")]
+    with: Vec<PathBuf>,
+    /// Goes on although another source is newer, or may be. The writes that only that source has are lost.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+impl Comparison {
+    /// Prints the plan, if there is anything to compare or it was asked for.
+    fn run<S: Served>(&self, setup: &Setup, chosen: &Path, backup: Option<&PathBuf>) -> Result<(), Error> {
+        let others: Vec<_> = self.with.iter().chain(backup).collect();
+        if others.is_empty() && !self.plan {
+            return Ok(());
+        }
+        log("reading each source");
+        let plan = setup.plan_recovery::<S>(chosen, &others)?;
+        print(&plan);
+        if self.plan || self.accept_loss { Ok(()) } else { plan.check().map_err(|newer| passed_over(&newer)) }
     }
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use quorate::driver::NodeError;
 use quorate::driver::service::{BackupError, Event, Health, Member};
-use quorate::driver::sharding::{Node, RecoveryError, Rescued, Setup, Sharded};
+use quorate::driver::sharding::{Node, RecoveryError, Rescued, SalvageSources, Setup, Sharded};
 use quorate::id::{GroupId, NodeId};
 use quorate::raft::{MemberChange, Refusal, StoreId};
 use quorate::replicated::{self, Cause};
 use quorate::sharding::{Layout, NodeInfo};
 use serde::{Deserialize, Serialize};
 
-use crate::error::cannot;
+use crate::error::{cannot, passed_over};
 use crate::node::node_id;
 use crate::output::{log, print};
 use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
@@ -28,6 +28,15 @@ pub struct ShardAdmin {
     /// The directory of a running node.
     #[arg(long, global = true, default_value = ".")]
     dir: PathBuf,
+    /// For `recover` and `restore`: shows the position and the age of each source, and changes nothing.
+    #[arg(long, global = true)]
+    plan: bool,
+    /// For `recover`: the latest backup. The node reads it, and refuses if it is newer than the survivors.
+    #[arg(long, global = true, value_name = "FILE", value_parser = |text: &str| std::path::absolute(text))]
+    backup: Option<PathBuf>,
+    /// For `recover`: goes on although the backup is newer, or a survivor cannot be read. The writes that only those have are lost.
+    #[arg(long, global = true)]
+    accept_loss: bool,
     #[command(subcommand)]
     order: Option<ShardOrder>,
 }
@@ -80,7 +89,7 @@ pub enum ShardOrder {
         #[arg(value_parser = |text: &str| std::path::absolute(text))]
         file: PathBuf,
     },
-    /// Fills a lost group from its replica on this node. First stop the lost nodes for good, and remove them.
+    /// Fills a lost group from its newest surviving replica, at any survivor. First stop the lost nodes for good, and remove them.
     Recover {
         /// The number of the group.
         group: u32,
@@ -92,6 +101,38 @@ pub enum ShardOrder {
         /// Confirms that its keys are deleted, also on surviving nodes.
         #[arg(long, required = true)]
         delete_keys: bool,
+    },
+    /// `restore --plan`.
+    #[command(skip)]
+    #[non_exhaustive]
+    PlanRestore {
+        /// The backup.
+        file: PathBuf,
+    },
+    /// `recover --plan`.
+    #[command(skip)]
+    #[non_exhaustive]
+    PlanRecovery {
+        /// The number of the group.
+        group: u32,
+        /// The latest backup.
+        backup: Option<PathBuf>,
+    },
+    /// `recover --backup`.
+    #[command(skip)]
+    #[non_exhaustive]
+    RecoverUnlessOlder {
+        /// The number of the group.
+        group: u32,
+        /// The latest backup.
+        backup: PathBuf,
+    },
+    /// `recover --accept-loss`.
+    #[command(skip)]
+    #[non_exhaustive]
+    RecoverAcceptingLoss {
+        /// The number of the group.
+        group: u32,
     },
 }
 
@@ -107,10 +148,10 @@ impl ShardAdmin {
             ShardOrder::Restore { .. } | ShardOrder::Recover { .. } | ShardOrder::GiveUp { .. }
         );
         let timeout = if is_rescue { RESCUE_TIMEOUT } else { SILENCE_TIMEOUT };
-        let order =
-            serde_json::to_value(order).map_err(|error| cannot("encode the request")(error.into()))?;
+        let order = serde_json::to_value(self.with_options(order.clone())?)
+            .map_err(|error| cannot("encode the request")(error.into()))?;
         let mut call = Call::start(&self.dir, &Request::Own(order), timeout)?;
-        if is_rescue {
+        if is_rescue && !self.plan {
             log("the node goes on if this command is interrupted; `shards` shows how far it is");
         }
         let Response::Own(serde_json::Value::String(text)) = call.response()? else {
@@ -118,6 +159,20 @@ impl ShardAdmin {
         };
         print(text);
         Ok(())
+    }
+
+    /// Each option makes an order of its own. A node that does not know the option thus refuses, instead of ignoring it.
+    fn with_options(&self, order: ShardOrder) -> Result<ShardOrder, Error> {
+        match (order, self.backup.clone()) {
+            (order, None) if !self.plan && !self.accept_loss => Ok(order),
+            (ShardOrder::Restore { file }, None) if !self.accept_loss => Ok(ShardOrder::PlanRestore { file }),
+            (ShardOrder::Recover { group }, backup) if self.plan => Ok(ShardOrder::PlanRecovery { group, backup }),
+            (ShardOrder::Recover { group }, _) if self.accept_loss => Ok(ShardOrder::RecoverAcceptingLoss { group }),
+            (ShardOrder::Recover { group }, Some(backup)) => Ok(ShardOrder::RecoverUnlessOlder { group, backup }),
+            _ => Err(Error::Invalid(
+                "--plan is only for `recover` and `restore`, and --backup and --accept-loss only for `recover`: omit them".to_owned(),
+            )),
+        }
     }
 }
 
@@ -132,6 +187,15 @@ pub struct Salvage<N: NodeOptions = NodeArgs> {
     /// The directory of another stopped node, or a copy of it. Repeat it for each of them.
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
+    /// The latest backup. It supplies the keys of which the directories have only an older copy, or none.
+    #[arg(long, value_name = "FILE")]
+    backup: Option<PathBuf>,
+    /// Also takes the keys that this group has given away. They may be of any age. Repeat it for each group.
+    #[arg(long, value_name = "GROUP")]
+    retired: Vec<u32>,
+    /// Shows the position and the age of each source, and writes nothing.
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     node: N,
 }
@@ -144,7 +208,15 @@ impl<N: NodeOptions> Salvage<N> {
     pub fn run<S: Sharded>(&self) -> Result<(), Error> {
         let mut directories = vec![self.node.directory()];
         directories.extend(self.with.iter().map(PathBuf::as_path));
-        let backup = Setup::from(self.node.setup()?).salvage::<S>(&directories, &self.file)?;
+        let mut sources = SalvageSources::new(&directories);
+        sources.backup.clone_from(&self.backup);
+        sources.retired = self.retired.iter().copied().map(GroupId).collect();
+        let setup = Setup::from(self.node.setup()?);
+        if self.plan {
+            print(setup.plan_salvage::<S>(&sources)?);
+            return Ok(());
+        }
+        let backup = setup.salvage_from::<S>(&sources, &self.file)?;
         print(format_args!("wrote {}: {backup}", self.file.display()));
         Ok(())
     }
@@ -188,6 +260,16 @@ impl<S: Sharded> Operated for Node<S> {
             ShardOrder::Show => return Ok(describe(self)),
             ShardOrder::Restore { file } => return report(self.restore(file)),
             ShardOrder::Recover { group } => return report(self.recover_group(GroupId(group))),
+            ShardOrder::RecoverUnlessOlder { group, backup } => {
+                return report(self.recover_group_unless_older(GroupId(group), backup));
+            }
+            ShardOrder::RecoverAcceptingLoss { group } => {
+                return report(self.recover_group_accepting_loss(GroupId(group)));
+            }
+            ShardOrder::PlanRestore { file } => return Ok(self.plan_restore(file)?.to_string()),
+            ShardOrder::PlanRecovery { group, backup } => {
+                return Ok(self.plan_recovery(GroupId(group), backup.as_deref())?.to_string());
+            }
             ShardOrder::GiveUp { group, .. } => return report(self.give_up_group(GroupId(group))),
             ShardOrder::Drain { node, cancel: false } => self.drain(node),
             ShardOrder::Drain { node, cancel: true } => self.cancel_drain(node),
@@ -214,6 +296,8 @@ impl From<RecoveryError> for Error {
     fn from(error: RecoveryError) -> Self {
         match error {
             RecoveryError::Data(error) if !matches!(error, BackupError::Store(_)) => Self::Backup(error),
+            RecoveryError::NewerSource(newer) => passed_over(&newer),
+            RecoveryError::OnlyRetired(_) => Self::Refused(format!("{error} with --retired")),
             error => Self::Refused(error.to_string()),
         }
     }

@@ -99,6 +99,32 @@ fn verify_reports_the_term_of_a_backup_and_of_a_store() {
 }
 
 #[test]
+fn an_older_source_needs_a_confirmation() {
+    let mut cluster = Cluster::of(3);
+    cluster.write(3, [7]);
+    cluster.succeeds("backup early --dir @3");
+    cluster.processes.kill([3]);
+    cluster.write(1, [8]);
+    cluster.succeeds("backup late --dir @1");
+    cluster.processes.kill([1, 2]);
+    assert_contains(&cluster.succeeds("verify late"), " UTC");
+
+    let node = format!("{} --cluster 2", cluster.node(3));
+    let plan = cluster.succeeds(&format!("recover --plan --backup late --with early {node}"));
+    ["chosen", "at least", "not newer", "NEWER"].iter().for_each(|part| assert_contains(&plan, part));
+    cluster.fails(&format!("recover --backup late {node}"), "--accept-loss");
+    cluster.fails(&format!("recover --salvage --with @1 {node}"), "is newer");
+    let new = format!("{} --cluster 2", cluster.node(4));
+    assert_contains(&cluster.succeeds(&format!("restore early --plan {new}")), "chosen");
+    cluster.fails(&format!("restore early --with @1 {new}"), "is newer");
+    assert_eq!(names(&cluster), ["1", "2", "3", "early", "late"]);
+
+    cluster.create("recover --backup late --accept-loss", 3, "--cluster 2");
+    cluster.start(3);
+    assert_eq!(cluster.read(3), [7].into());
+}
+
+#[test]
 fn nothing_is_overwritten_and_damage_is_refused() {
     let cluster = Cluster::of(1);
     cluster.write(1, [7]);

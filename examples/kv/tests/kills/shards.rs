@@ -158,7 +158,9 @@ fn a_backup_and_stopped_stores_fill_new_clusters() {
     assert!(output(&format!("backup {backup} --dir"), &directory).contains("a backup of the shards"));
     assert_eq!(follow(old.clients()[0], "INCR visits"), ":2");
     old.kill_all();
-    output(&format!("salvage {salvaged} --with {}", old.directory(1).display()), &old.args(0)[1..]);
+    let salvage = format!("salvage {salvaged} --backup {backup} --with {}", old.directory(1).display());
+    assert!(output(&format!("{salvage} --plan"), &old.args(0)[1..]).contains("not newer"));
+    output(&salvage, &old.args(0)[1..]);
 
     for (file, expected) in [(backup, ":2"), (salvaged, ":3")] {
         let mut new = Cluster::new(1, free_ports(2));
@@ -166,6 +168,9 @@ fn a_backup_and_stopped_stores_fill_new_clusters() {
         new.init(0);
         new.spawn(0);
         await_line(&new, 0, "not restored");
+        assert!(
+            output(&format!("shards restore {file} --plan --dir"), &[new.directory(0)]).contains("chosen")
+        );
         assert!(output(&format!("shards restore {file} --dir"), &[new.directory(0)]).contains("with 1 keys"));
         assert_eq!(follow(new.clients()[0], "INCR visits"), expected);
     }
