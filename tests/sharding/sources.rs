@@ -40,6 +40,8 @@ fn positions_order_one_cluster_and_ages_order_two() {
         (store(1, [9, 99], 0), backup(2, [1, 5], 60), Uncertain),
         // Two clusters have had this id.
         (store(2, [9, 50], 0), backup(2, [2, 99], 60), Uncertain),
+        (store(2, [9, 1 << 50], 0), store(2, [2, restored_a_minute_ago], 0), Uncertain),
+        (store(2, [2, restored_a_minute_ago], 0), backup(2, [9, 1 << 50], 900), Uncertain),
     ];
     for (chosen, other, verdict) in cases {
         let plan = plan_service(chosen, vec![other], NOW);

@@ -35,7 +35,7 @@ pub(super) fn add_claims<S: Sharded>(
 ) -> Result<BTreeMap<usize, usize>, RecoveryError> {
     let mut file = files::open(path).map_err(|error| RecoveryError::from(error).at(path))?;
     let (mut reader, header) = Reader::open(&mut file).map_err(|error| error.at(path))?;
-    let is_of_this_cluster = admit(&header)?;
+    let is_own_file = admit(&header)?;
     let mut places = BTreeMap::new();
     while let Some(shards) = reader.next_section()? {
         if !claims.concerns(&shards) {
@@ -45,9 +45,10 @@ pub(super) fn add_claims<S: Sharded>(
         let mut source = RecoverySource::default();
         source.name = format!("{}, part {}", path.display(), reader.sections);
         source.is_backup = true;
-        source.cluster = Some(header.cluster);
+        source.cluster = loader.cluster();
         source.last = loader.last();
         source.age = loader.unix_seconds().map(|taken| unix_time.saturating_sub(Duration::from_secs(taken)));
+        let is_of_this_cluster = is_own_file && source.cluster == Some(header.cluster);
         let place = claims.list(source);
         claims.add_section(place, &shards, &loader.finish()?, is_of_this_cluster);
         places.insert(reader.sections, place);

@@ -70,8 +70,9 @@ impl<S: Sharded> Node<S> {
 
         let mut total = Rescued::default();
         while let Some(shards) = reader.next_section()? {
-            let copy = reader.load(self.empty_state(), shared.host.config())?.finish()?;
-            let rescue = Rescue::from_backup(shards, copy, is_own, self.unix_time());
+            let loader = reader.load(self.empty_state(), shared.host.config())?;
+            let is_own = is_own && loader.cluster() == Some(header.cluster);
+            let rescue = Rescue::from_backup(shards, loader.finish()?, is_own, self.unix_time());
             add_up(
                 &mut total,
                 block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?, Doubts::Refuse))?,

@@ -99,6 +99,43 @@ fn a_salvage_skips_keys_that_were_given_away() {
     });
 }
 
+#[test]
+fn salvaged_keys_of_a_predecessor_remain_the_oldest() {
+    long_scenario(|_| {
+        // The moves of the first cluster have higher ids than those of the second.
+        let first = [1, 2].map(|me| found(local(ClusterId(1), me, &[1, 2])));
+        first[0].rest().wait().unwrap();
+        (0..40).for_each(|_| first[0].set_balancing(false).wait().unwrap());
+        let to = first[0].layout().shard(&key(IN_OTHER_GROUP)).unwrap().group;
+        first[0].move_shard(key(0), to).wait().unwrap();
+        first[0].rest().wait().unwrap();
+        first[0].backup("/backups/first").unwrap();
+        first.iter().for_each(stop);
+
+        let setup = || local(ClusterId(2), 3, &[3]).restoring();
+        let salvage = |backup: &str, file: &str| {
+            let mut sources = SalvageSources::new(&["/3"]);
+            sources.backup = Some(backup.into());
+            setup().salvage_from::<Journals>(&sources, file).unwrap();
+            setup().plan_salvage::<Journals>(&sources).unwrap()
+        };
+        let second = found(setup());
+        sleep(Duration::from_secs(5));
+        stop(&second);
+        assert!(salvage("/backups/first", "/backups/copied").sources[0].is_backup);
+
+        let second: Node<Journals> = setup().start("/3").unwrap();
+        assert_eq!(second.restore("/backups/first").unwrap().lost, []);
+        second.write(append(0)).wait().unwrap();
+        stop(&second);
+        let plan = salvage("/backups/copied", "/backups/last");
+        assert!(
+            plan.sources.iter().all(|it| it.is_backup != (it.verdict == SourceVerdict::Chosen)),
+            "{plan}"
+        );
+    });
+}
+
 /// Damages each copy of `bytes` in the store, and returns their number.
 fn damage_all(node: &Member, bytes: &[u8]) -> usize {
     let mut copies = 0;

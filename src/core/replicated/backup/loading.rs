@@ -8,6 +8,7 @@ use super::format::{BLOCK_BYTES, Chain, Decoder, Header};
 use super::survivor::Survivor;
 use super::{BackupFault, Item};
 use crate::durable::DurableState;
+use crate::id::ClusterId;
 use crate::raft::{Cell, Entry, Position};
 use crate::replicated::codec::Encoder;
 use crate::replicated::detached::Detached;
@@ -43,6 +44,11 @@ impl<S: StateMachine> Loader<S> {
 
     pub fn last(&self) -> Option<Position> {
         self.header.as_ref().map(|header| header.last)
+    }
+
+    /// A salvage may have copied this backup from a file of another cluster.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.header.as_ref().map(|header| header.source.cluster)
     }
 
     /// When its snapshot was taken. A backup of a stopped store has no time.

@@ -136,10 +136,14 @@ impl RecoverySource {
         }
     }
 
-    /// A backup is committed, so each log of a later term continues it. Otherwise two clusters have had the same id.
-    fn contradicts(&self, backup: &Self) -> bool {
-        let is_shorter = self.last.zip(backup.last).is_some_and(|(own, other)| own.index <= other.index);
-        backup.is_backup && self.cluster == backup.cluster && self.is_ahead_of(backup) && is_shorter
+    /// Whether two clusters must have had the same id. Within one, a log of an earlier term is longer only by uncommitted entries.
+    /// A backup has none, and a store has fewer than the microseconds between two restores.
+    fn contradicts(&self, other: &Self) -> bool {
+        const UNCOMMITTED_MAX: u64 = 1 << 20;
+        let excess =
+            self.last.zip(other.last).and_then(|(own, other)| other.index.0.checked_sub(own.index.0));
+        let is_too_long = excess.is_some_and(|excess| other.is_backup || excess > UNCOMMITTED_MAX);
+        self.cluster == other.cluster && self.is_ahead_of(other) && is_too_long
     }
 
     fn is_younger_than(&self, other: &Self, unix_time: Duration) -> bool {

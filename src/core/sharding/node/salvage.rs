@@ -200,9 +200,6 @@ impl Claims {
             source.verdict = SourceVerdict::Retired;
             source.remark.get_or_insert_with(|| "the keys that its group has given away are skipped".into());
         }
-        for section in ranked.iter().filter(|claim| self.may_be_underrated(claim)) {
-            sources[section.place].verdict = SourceVerdict::Uncertain;
-        }
         for (place, won) in share_out(&ranked) {
             let overlaps = |ranges: &[KeyRange]| !common(won.iter(), ranges).is_empty();
             let replaces_chosen = chosen.values().any(|ranges| overlaps(ranges));
@@ -210,6 +207,14 @@ impl Claims {
                 if replaces_chosen { SourceVerdict::Newer } else { SourceVerdict::Complement };
             for older in ranked.iter().filter(|claim| overlaps(&claim.ranges)) {
                 sources[older.place].precede(&self.sources[place]);
+            }
+        }
+        for section in ranked.iter().filter(|claim| self.may_be_underrated(claim)) {
+            let source = &mut sources[section.place];
+            source.remark =
+                Some("it may be newer than a replica of an earlier term that took part in a move".into());
+            if source.verdict != SourceVerdict::Newer {
+                source.verdict = SourceVerdict::Uncertain;
             }
         }
         for place in chosen.keys() {
@@ -257,7 +262,9 @@ impl Claims {
     /// Whether a section of a backup may be of the same group as a deposed leader, which only seems to have seen a later move.
     fn may_be_underrated(&self, section: &Claim) -> bool {
         let term = |claim: &Claim| self.sources[claim.place].last.map(|last| last.term);
-        let mut replicas = self.claims.iter().filter(|claim| claim.is_in_move && term(claim) < term(section));
+        let mut replicas = self.claims.iter().filter(|claim| {
+            claim.is_in_move && claim.handover > section.handover && term(claim) < term(section)
+        });
         self.sources[section.place].is_backup
             && section.handover.is_some()
             && replicas.any(|replica| !common(replica.ranges.iter(), &section.ranges).is_empty())
