@@ -13,5 +13,6 @@ mod repairs;
 mod requests;
 mod salvage;
 mod sizes;
+mod sources;
 mod upgrades;
 mod workload;
