@@ -1,121 +1,168 @@
-//! Commits and rolls back prepared transactions, and detects those that a failover has lost.
+//! Commits and rolls back prepared transactions, and detects those that are lost.
 //!
-//! A branch that is missing at its commit was either committed by an earlier attempt, or lost. It is lost if one of
-//! these holds:
+//! **The identity of a server only refuses.** A commit fails at another server than that of its receipt, and so does other work
+//! while that commit is due. An equal identity proves nothing, because physical copies share it: there the [receipt](crate::receipt) decides.
 //!
-//! 1. **No earlier attempt has reached a server.** A refused connection is no attempt. This rule does not hold for a branch that
-//!    the replicas of a coordinator share, because another replica may have committed it.
-//! 2. **The server has recovered since the prepare, and its recovery ended before the prepare.** A standby that was
-//!    promoted too early is such a server. `pg_last_wal_replay_lsn()` retains the end of the last recovery.
-//! 3. **The transaction id of the branch has not committed.** That alone is not enough: a server that never saw the id
-//!    gives it to another transaction, which may commit. But a server that passes rule 2 has replayed the branch's
-//!    writes, and so never reuses their id.
+//! **A branch that is missing at the first attempt is lost.** A refused connection is no attempt. A reloaded receipt counts as attempted
+//! before. So does that of a branch which the replicas of a coordinator share, because another replica may have committed it.
 //!
-//! No rule holds if the server has the commit of an earlier attempt. Two losses remain undetected. The evidence is in
-//! memory, so a restart of this process loses it. And a restart of the promoted server replaces the position of
-//! rule 2, which matters only if an attempt has reached a server and the id was reused.
+//! An abort needs no evidence. If it reaches another server, the scan aborts the branch once the right one is back.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate::driver::transactions::{BranchId, Outcome};
-use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::Error;
-use crate::session::{Session, first_row, literal};
+use crate::receipt::{Finding, Receipt};
+use crate::session::{Session, literal};
 
-/// How long the receipt of a shared branch is retained without an attempt to commit.
+/// How long a shared branch is retained without an attempt to commit. Another replica may end it, and this process never learns that.
 const SHARED_LIFETIME: Duration = Duration::from_secs(3600);
+/// How long a commit counts as due after an attempt. A coordinator that still needs it repeats it far sooner.
+const DUE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The receipt of a branch that this process has not ended.
-pub(crate) struct Retained {
-    receipt: Arc<Receipt>,
-    /// Another replica may end a shared branch, and this process never learns that. So its receipt expires.
-    expiry: Option<Instant>,
+/// The branches that this process has prepared or tried to commit, until they have ended.
+pub(crate) struct Branches {
+    retained: Mutex<BTreeMap<String, Retained>>,
+    accepted_server: Option<String>,
 }
 
-impl Retained {
-    pub(crate) fn new(receipt: Receipt, id: &BranchId) -> Self {
-        receipt.has_reached_server.store(id.is_shared(), Ordering::SeqCst);
-        Self { receipt: Arc::new(receipt), expiry: id.is_shared().then(|| Instant::now() + SHARED_LIFETIME) }
-    }
-
-    /// The receipt, for an attempt to commit.
-    pub(crate) fn renew(&mut self) -> Arc<Receipt> {
-        self.expiry = self.expiry.map(|_| Instant::now() + SHARED_LIFETIME);
-        Arc::clone(&self.receipt)
-    }
-
-    pub(crate) fn has_expired(&self) -> bool {
-        self.expiry.is_some_and(|expiry| expiry < Instant::now())
-    }
+struct Retained {
+    /// `None` for a branch without a receipt, and for one that an operator has resolved.
+    evidence: Option<Arc<Evidence>>,
+    is_shared: bool,
+    is_committing: bool,
+    last_call: Instant,
 }
 
-/// What this process knows about a branch that it has prepared.
-pub(crate) struct Receipt {
-    /// The transaction id, with its epoch.
-    xid: String,
-    /// A position in the write-ahead log between the branch's writes and its prepare. Empty if the server shows none.
-    position: String,
-    /// The end of the server's last recovery before the prepare. Empty if there was none.
-    recovered: String,
+pub(crate) struct Evidence {
+    /// Several, if one resource has prepared the branch at several servers. Never empty.
+    receipts: Vec<Receipt>,
     has_reached_server: AtomicBool,
     /// Once set, it remains set: later transactions can erase the evidence.
     is_lost: AtomicBool,
 }
 
-impl Receipt {
-    /// The query that precedes a prepare at this server, and returns the values for [`new`](Self::new).
-    pub(crate) async fn query(client: &Client) -> Result<String, Error> {
-        let positions = "pg_current_wal_insert_lsn(), pg_last_wal_replay_lsn()";
-        let has_positions =
-            match client.batch_execute(&format!("SELECT {positions}")).await.map_err(Error::from) {
-                Ok(()) => true,
-                Err(error) if error.is_unavailable() => return Err(error),
-                // A standby has them after its promotion. At a server that denies them, branches work without rule 2.
-                Err(error) => error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE),
-            };
-        Ok(format!("SELECT txid_current(), {}", if has_positions { positions } else { "NULL, NULL" }))
+impl Retained {
+    fn new(id: &BranchId, receipts: Vec<Receipt>, has_reached_server: bool) -> Self {
+        let evidence =
+            Evidence { receipts, has_reached_server: has_reached_server.into(), is_lost: false.into() };
+        Self {
+            evidence: (!evidence.receipts.is_empty()).then(|| Arc::new(evidence)),
+            is_shared: id.is_shared(),
+            is_committing: false,
+            last_call: Instant::now(),
+        }
+    }
+}
+
+impl Branches {
+    pub(crate) fn new(accepted_server: Option<String>) -> Self {
+        Self { retained: Mutex::default(), accepted_server }
     }
 
-    pub(crate) fn new([xid, position, recovered]: [String; 3]) -> Self {
-        Self { xid, position, recovered, has_reached_server: false.into(), is_lost: false.into() }
+    pub(crate) fn prepared(&self, id: &BranchId, receipt: Receipt) {
+        id.add_receipt(&receipt.to_string());
+        let has_reached_server = id.is_shared();
+        self.retained().insert(id.to_string(), Retained::new(id, vec![receipt], has_reached_server));
+    }
+
+    /// The evidence for an attempt to commit.
+    pub(crate) fn begin_commit(&self, id: &BranchId) -> Option<Arc<Evidence>> {
+        let reload = || {
+            let has_reached_server = true;
+            Retained::new(id, id.receipts().filter_map(Receipt::parse).collect(), has_reached_server)
+        };
+        let mut retained = self.retained();
+        let branch = retained.entry(id.to_string()).or_insert_with(reload);
+        branch.is_committing = true;
+        branch.last_call = Instant::now();
+        branch.evidence.clone()
     }
 
     /// Commits the branch `name`. The result is false if an earlier attempt has committed it.
-    pub(crate) async fn commit(&self, session: &Session, name: &str) -> Result<bool, Error> {
-        let is_first = !self.has_reached_server.swap(true, Ordering::SeqCst);
+    pub(crate) async fn commit(
+        &self,
+        session: &Session,
+        name: &str,
+        evidence: &Evidence,
+    ) -> Result<bool, Error> {
+        let receipt = self.receipt_at(session, name, evidence)?;
+        let is_first = !evidence.has_reached_server.swap(true, Ordering::SeqCst);
+        // This fails at a standby, which may only lag.
         if end(session, name, Outcome::Commit).await? {
             return Ok(true);
         }
-        if is_first || self.is_lost.load(Ordering::SeqCst) || self.lacks_commit(&session.client).await? {
-            self.is_lost.store(true, Ordering::SeqCst);
-            return Err(Error::Vanished(name.to_owned()));
-        }
-        Ok(false)
-    }
-
-    /// Rules 2 and 3.
-    async fn lacks_commit(&self, client: &Client) -> Result<bool, Error> {
-        if !self.position.is_empty() {
-            let query = format!(
-                "SELECT replayed <= {}::pg_lsn AND replayed::text <> {} FROM pg_last_wal_replay_lsn() AS replayed",
-                literal(&self.position),
-                literal(&self.recovered)
-            );
-            if first_row(client, &query).await? == ["t"] {
-                return Ok(true);
+        let is_lost = is_first || evidence.is_lost.load(Ordering::SeqCst);
+        let finding = match receipt {
+            Some(receipt) if !is_lost => receipt.examine(&session.client).await?,
+            _ => Finding::Lost,
+        };
+        match finding {
+            Finding::Committed => Ok(false),
+            Finding::Unproven => Err(Error::Unproven(name.to_owned())),
+            Finding::Lost => {
+                evidence.is_lost.store(true, Ordering::SeqCst);
+                Err(Error::Vanished(name.to_owned()))
             }
         }
-        match first_row(client, &format!("SELECT txid_status({})", literal(&self.xid))).await {
-            // The server has discarded the status of a very old id. That is no evidence of a loss.
-            Ok([status]) => Ok(!status.is_empty() && status != "committed"),
-            // The id is in the server's future.
-            Err(error) if error.code() == Some(&SqlState::INVALID_PARAMETER_VALUE) => Ok(true),
-            Err(error) => Err(error.into()),
+    }
+
+    /// Refuses the server of `session` while a commit is due at another one.
+    pub(crate) fn check_server(&self, session: &Session) -> Result<(), Error> {
+        for (name, branch) in self.retained().iter() {
+            let is_due = branch.is_committing && branch.last_call.elapsed() < DUE_LIFETIME;
+            if is_due && let Some(evidence) = &branch.evidence {
+                self.receipt_at(session, name, evidence)?;
+            }
         }
+        Ok(())
+    }
+
+    /// The receipt of the server of `session`. `None` at another server that the operator has accepted.
+    fn receipt_at<'a>(
+        &self,
+        session: &Session,
+        name: &str,
+        evidence: &'a Evidence,
+    ) -> Result<Option<&'a Receipt>, Error> {
+        let receipt = evidence.receipts.iter().find(|receipt| receipt.server == session.server);
+        if receipt.is_some() || self.accepted_server.as_ref() == Some(&session.server) {
+            return Ok(receipt);
+        }
+        // The next connection may reach the right server.
+        session.set_reusable(false);
+        let expected: Vec<&str> = evidence.receipts.iter().map(|receipt| receipt.server.as_str()).collect();
+        Err(Error::OtherServer {
+            branch: name.to_owned(),
+            expected: expected.join(" and "),
+            found: session.server.clone(),
+        })
+    }
+
+    /// An operator ends the branch. A commit that is being repeated must not reload its receipt.
+    pub(crate) fn resolve(&self, name: &str) {
+        let mut retained = self.retained();
+        match retained.get_mut(name) {
+            Some(branch) if branch.is_committing => branch.evidence = None,
+            _ => drop(retained.remove(name)),
+        }
+    }
+
+    pub(crate) fn committed(&self, name: &str) {
+        self.retained().remove(name);
+    }
+
+    pub(crate) fn expire(&self) {
+        self.retained().retain(|_, branch| !branch.is_shared || branch.last_call.elapsed() < SHARED_LIFETIME);
+    }
+
+    fn retained(&self) -> MutexGuard<'_, BTreeMap<String, Retained>> {
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

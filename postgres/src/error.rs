@@ -7,6 +7,8 @@ use std::{fmt, io};
 use quorate::driver::transactions::ResourceError;
 use tokio_postgres::error::SqlState;
 
+const REPAIR: &str = "check whether the data has its changes, then prepare the missing ones, or none, under that name as this user";
+
 /// Why a call of the database failed. Its text includes the server's message.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -21,8 +23,8 @@ pub enum Error {
     PreparingDisabled,
     /// Your function committed or rolled back.
     TransactionEnded,
-    /// The prepared transaction of this name is missing, and was not committed by this process: a failover has lost
-    /// it, or an operator has ended it.
+    /// The prepared transaction of this name is missing, and this server lacks its commit: a failover has lost it, an operator has
+    /// ended it, or the server has [replaced](crate::Options::accepted_server) another. See [a lost branch](crate#a-lost-branch).
     Vanished(String),
     /// This field of the [options](crate::Options) is 0.
     ZeroLimit(&'static str),
@@ -35,6 +37,19 @@ pub enum Error {
     NotReplicated,
     /// A connection pooler shares the server's sessions among its clients, as pgbouncer does in transaction mode.
     SharedSessions,
+    /// The prepared transaction of this name is missing, and the server cannot show whether it has committed. For example, it was
+    /// promoted and then restarted. See [a lost branch](crate#a-lost-branch).
+    Unproven(String),
+    /// The address leads to another server or database than the one where a commit is due.
+    #[non_exhaustive]
+    OtherServer {
+        /// The name of the prepared transaction.
+        branch: String,
+        /// The identity of the database that has prepared it, as `SYSTEM_IDENTIFIER/OID`.
+        expected: String,
+        /// The identity of the database that has answered.
+        found: String,
+    },
 }
 
 impl Error {
@@ -94,7 +109,13 @@ impl fmt::Display for Error {
             }
             Self::Vanished(name) => write!(
                 f,
-                "the prepared transaction {name} is gone, by a failover or by hand: check the data, then restart this node"
+                "the prepared transaction {name} is gone, by a failover, a move or by hand: {REPAIR}"
+            ),
+            Self::Unproven(name) => write!(f, "the prepared transaction {name} is gone, and may have committed: {REPAIR}"),
+            Self::OtherServer { branch, expected, found } => write!(
+                f,
+                "{branch} is due at the server {expected}, but the address leads to {found}: correct the address, \
+                 or set accepted_server to {found:?} if the first one is lost for good"
             ),
             Self::ZeroLimit(field) => write!(f, "{field} is 0: nothing could ever run"),
             Self::Interrupted => {

@@ -7,15 +7,15 @@ mod hosts;
 #[cfg(feature = "events")]
 pub mod outbox;
 mod pool;
+mod receipt;
 mod server;
 mod session;
 #[cfg(all(unix, feature = "testing"))]
 pub mod testing;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::driver::transactions::{BranchId, Outcome, Resource, ResourceError, Vote, Work};
@@ -23,10 +23,11 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, NoTls, Socket};
 
 use durability::barrier;
-use ending::{Receipt, Retained};
+use ending::{Branches, Evidence};
 pub use error::Error;
 pub use pool::Call;
 use pool::{Lane, Pool};
+use receipt::Receipt;
 use server::Profile;
 use session::literal;
 pub use tokio_postgres;
@@ -48,13 +49,22 @@ pub struct Options {
     /// The most branches that are [prepared at a time](Resource::max_prepared). By default, half of the server's
     /// `max_prepared_transactions`, which all its databases share. Lower it if more than two resources or coordinators use one server.
     pub max_prepared: Option<usize>,
+    /// The identity of a server that replaces a lost one, as [`Error::OtherServer`] names it. It then gets new work, and each commit that
+    /// was due at another server is reported as [`Error::Vanished`]. None by default.
+    pub accepted_server: Option<String>,
 }
 
 impl Options {
     /// The defaults for the database of `config`.
     #[must_use]
     pub const fn new(config: Config) -> Self {
-        Self { config, connections: 8, timeout: Duration::from_secs(10), max_prepared: None }
+        Self {
+            config,
+            connections: 8,
+            timeout: Duration::from_secs(10),
+            max_prepared: None,
+            accepted_server: None,
+        }
     }
 }
 
@@ -70,8 +80,7 @@ pub struct Postgres<W> {
     apply: Arc<dyn Apply<W>>,
     profile: Arc<Profile>,
     max_prepared: Option<usize>,
-    /// The branches that this value has prepared, until they have ended.
-    receipts: Mutex<BTreeMap<String, Retained>>,
+    branches: Arc<Branches>,
 }
 
 impl<W> fmt::Debug for Postgres<W> {
@@ -147,8 +156,9 @@ impl<W: Work> Postgres<W> {
         if max_prepared == Some(0) {
             return Err(Error::ZeroLimit("max_prepared"));
         }
+        let branches = Arc::new(Branches::new(options.accepted_server.clone()));
         let pool = Pool::start(options, tls)?;
-        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, receipts: Mutex::default() })
+        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, branches })
     }
 
     /// Checks the server now. If that fails, the first prepare repeats it.
@@ -175,16 +185,19 @@ impl<W: Work> Postgres<W> {
 
     /// Commits or rolls back the prepared transaction `name` by hand, for example by the report of a
     /// write-off. The result is false if there is no such transaction. Both results wait for a synchronous standby.
+    ///
+    /// If this value keeps failing to commit that branch, its next attempt succeeds. On three nodes, that is the value of the leader.
     pub fn resolve(&self, name: &str, outcome: Outcome) -> Call<bool> {
-        self.receipts().remove(name);
+        self.branches.resolve(name);
         self.end(name.to_owned(), outcome, None)
     }
 
-    /// Ends the prepared transaction `name` durably. With the `receipt` of a commit, a loss is an error.
-    fn end(&self, name: String, outcome: Outcome, receipt: Option<Arc<Receipt>>) -> Call<bool> {
+    /// Ends the prepared transaction `name` durably. With the `evidence` of a commit, a loss is an error.
+    fn end(&self, name: String, outcome: Outcome, evidence: Option<Arc<Evidence>>) -> Call<bool> {
+        let branches = Arc::clone(&self.branches);
         self.pool.call(Lane::Ending, async move |session| {
-            let was_prepared = match receipt {
-                Some(receipt) => receipt.commit(session, &name).await?,
+            let was_prepared = match evidence {
+                Some(evidence) => branches.commit(session, &name, &evidence).await?,
                 None => ending::end(session, &name, outcome).await?,
             };
             if !was_prepared {
@@ -193,32 +206,32 @@ impl<W: Work> Postgres<W> {
             Ok(was_prepared)
         })
     }
-
-    fn receipts(&self) -> MutexGuard<'_, BTreeMap<String, Retained>> {
-        self.receipts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<W: Work> Resource<W> for Postgres<W> {
     async fn prepare(&self, id: &BranchId, work: &W) -> Result<Vote, ResourceError> {
         let (apply, branch, work) = (Arc::clone(&self.apply), id.clone(), work.clone());
         let profile = Arc::clone(&self.profile);
+        let branches = Arc::clone(&self.branches);
         let end = format!("PREPARE TRANSACTION {}", literal(&id.to_string()));
         let prepare = self.pool.call(Lane::Work, async move |session| {
+            branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
-            session.in_transaction(apply.apply(&session.client, &branch, &work), query, &end).await
+            let ((), row) =
+                session.in_transaction(apply.apply(&session.client, &branch, &work), query, &end).await?;
+            Ok(Receipt::new(&session.server, row))
         });
-        let ((), row) = prepare.await.map_err(Error::into_resource_error)?;
-        self.receipts().insert(id.to_string(), Retained::new(Receipt::new(row), id));
+        let receipt = prepare.await.map_err(Error::into_resource_error)?;
+        self.branches.prepared(id, receipt);
         Ok(Vote::Yes)
     }
 
-    /// A missing transaction counts as committed before, unless this value has prepared it and finds that it was lost.
+    /// A missing transaction counts as committed before only if its receipt shows that, or if it has no receipt.
     async fn commit(&self, id: &BranchId, _: &W) -> Result<(), ResourceError> {
         let name = id.to_string();
-        let receipt = self.receipts().get_mut(&name).map(Retained::renew);
-        self.end(name.clone(), Outcome::Commit, receipt).await?;
-        self.receipts().remove(&name);
+        let evidence = self.branches.begin_commit(id);
+        self.end(name.clone(), Outcome::Commit, evidence).await?;
+        self.branches.committed(&name);
         Ok(())
     }
 
@@ -233,12 +246,15 @@ impl<W: Work> Resource<W> for Postgres<W> {
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)";
         let prefix = prefix.to_owned();
         let profile = Arc::clone(&self.profile);
+        let branches = Arc::clone(&self.branches);
         let list = self.pool.call(Lane::Ending, async move |session| {
+            // A leader whose scans fail yields to a replica that may have the right address.
+            branches.check_server(session)?;
             profile.read_slots(&session.client).await?;
             session.client.query(query, &[&prefix]).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
         });
         let ids = list.await?;
-        self.receipts().retain(|_, receipt| !receipt.has_expired());
+        self.branches.expire();
         Ok(ids)
     }
 

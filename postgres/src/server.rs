@@ -5,9 +5,10 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use crate::Error;
-use crate::ending::Receipt;
+use crate::receipt::Receipt;
 use crate::session::first_row;
 
 /// How often two connections are compared. Other clients of a busy pooler can hide the sharing in one round.
@@ -46,6 +47,23 @@ impl Profile {
     pub(crate) fn slots(&self) -> Option<usize> {
         Some(self.slots.load(Ordering::Relaxed)).filter(|slots| *slots > 0)
     }
+}
+
+/// The identity of a database: the `system_identifier` of its server, and its own oid. Standbys and other physical copies share it.
+pub(crate) async fn identity(client: &Client) -> Result<String, Error> {
+    let database = "'/' || (SELECT oid FROM pg_database WHERE datname = current_database())";
+    let denials =
+        [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::UNDEFINED_FUNCTION, SqlState::FEATURE_NOT_SUPPORTED];
+    let [identity] =
+        match first_row(client, &format!("SELECT system_identifier || {database} FROM pg_control_system()"))
+            .await
+        {
+            Err(error) if error.code().is_some_and(|code| denials.contains(code)) => {
+                first_row(client, &format!("SELECT 'unknown' || {database}")).await?
+            }
+            row => row?,
+        };
+    Ok(identity)
 }
 
 /// Checks that each of two connections has a server process of its own, and retains it. Changes no setting.

@@ -21,6 +21,7 @@ use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, Socket};
 
 use crate::Error;
 use crate::durability::is_cancelled_wait;
+use crate::server::identity;
 
 /// Changes only the settings that would lose an acknowledged commit. Also returns the level of `synchronous_commit`.
 const DURABLE: &str = "SELECT set_config(name, value, false)
@@ -36,6 +37,8 @@ const LEVELS: [&str; 5] = ["off", "local", "remote_write", "on", "remote_apply"]
 pub(crate) struct Session {
     pub(crate) client: Client,
     task: JoinHandle<()>,
+    /// The [`identity`] of the database.
+    pub(crate) server: String,
     /// The current user at the start of the connection.
     user: String,
     /// The timeout of a call, as a value of `statement_timeout`.
@@ -72,6 +75,7 @@ impl Session {
         Ok(Self {
             client,
             task,
+            server: String::new(),
             user: String::new(),
             timeout_millis,
             max_silence_millis: timeout_millis,
@@ -91,6 +95,7 @@ impl Session {
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
         let [user, is_in_recovery, max_silence] = first_row(&self.client, &settings).await?;
+        self.server = identity(&self.client).await?;
         self.user = user;
         self.max_silence_millis = max_silence.parse().unwrap_or(timeout_millis);
         self.is_on_standby = is_in_recovery == "t";

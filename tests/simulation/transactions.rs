@@ -8,6 +8,7 @@ mod fixture;
 mod local;
 mod order;
 mod places;
+mod receipts;
 mod remote;
 #[cfg(feature = "raft")]
 mod replicated;
@@ -23,6 +24,18 @@ fn scripted(test: fn(Sim)) {
 }
 
 impl fixture::Account {
+    /// Lets prepares add these receipts, and commits fail.
+    fn stall_with_receipts(&self, lines: &[&str]) {
+        self.state().receipts = lines.iter().map(|line| (*line).to_owned()).collect();
+        self.state().failing.insert("commit");
+    }
+
+    /// Waits for another commit, and returns its receipts.
+    fn next_receipts(&self) -> Vec<String> {
+        self.state().calls.clear();
+        self.await_call("commit").receipts().map(str::to_owned).collect()
+    }
+
     /// Waits for at least one whole scan.
     fn await_scan(&self) {
         let before = self.state().scans;

@@ -31,6 +31,8 @@ pub struct State {
     /// The answer to a prepare, if not yes.
     pub vote: Option<Vote>,
     pub max_prepared: Option<usize>,
+    /// The receipts that a prepare adds.
+    pub receipts: Vec<String>,
 }
 
 impl Account {
@@ -69,6 +71,7 @@ impl Resource<i64> for Account {
     async fn prepare(&self, id: &BranchId, amount: &i64) -> Result<Vote, ResourceError> {
         assert_ne!(*amount, i64::MIN, "a bug in the resource");
         let vote = self.state().vote.unwrap_or(Vote::Yes);
+        self.state().receipts.iter().for_each(|line| id.add_receipt(line));
         if vote == Vote::Yes {
             self.state().prepared.insert(id.to_string(), *amount);
         }

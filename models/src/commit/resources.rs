@@ -14,8 +14,8 @@ use quorate::commit::{Config, Mode, TxId, Vote, coordinator, participant};
 use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId, Permutation, Permute, RequestId};
 use quorate::internal::commit::{
-    Action, Answer, Call, CallFailure, CallLimits, Catalog, Dispatcher, Error, Event as Report, Host, Notice,
-    Owner, Request, Roster, Slot, Timer,
+    Action, Answer, Call, CallFailure, CallLimits, CallSuccess, Catalog, Dispatcher, Error, Event as Report,
+    Host, Notice, Owner, Receipt, Request, Roster, Slot, Timer,
 };
 use quorate::ledger::Output;
 use quorate::time::Time;
@@ -41,6 +41,7 @@ const OWN_WRITES: &str = "a caller is answered after its resources have finished
 const ONE_CALL: &str = "a branch has one call at a time, and one prepare";
 const CONFIRMED: &str = "a commit is confirmed only after it is carried out";
 const ORPHANS: &str = "the scan reports no branch that has committed";
+const RECEIPT: &str = "a commit gets the receipt of its prepare";
 
 #[cfg_attr(fuzzing, inline)]
 pub(super) fn add_worlds(protocol: Protocol) -> Protocol {
@@ -90,6 +91,8 @@ enum Step {
     ReadList(Slot),
     ReturnList(Slot),
     Tick,
+    /// As `Submit`, for a yes vote with a receipt.
+    Prepared(Receipt),
 }
 
 impl Act<Node> for Step {
@@ -97,6 +100,7 @@ impl Act<Node> for Step {
         match self {
             Self::Run(request) => Some(Request::Coordinator(request)),
             Self::Submit(slot, request) => Some(Request::Participant(slot, request)),
+            Self::Prepared(receipt) => Some(Request::Prepared(receipt)),
             _ => None,
         }
     }
@@ -137,7 +141,7 @@ struct Database {
 struct History {
     /// `None` while the node is down.
     dispatcher: Option<Dispatcher<()>>,
-    submitted: VecDeque<(Slot, participant::Request)>,
+    submitted: VecDeque<Step>,
     databases: BTreeMap<Slot, Database>,
     /// Whether the first tick has arrived. Ticks are notices, so none overtakes those of the start.
     has_started: bool,
@@ -156,6 +160,11 @@ impl Permute for History {
 
 const fn owner(slot: Slot) -> Owner {
     Owner { store: STORE, slot, is_shared: false }
+}
+
+/// Only every second resource sets receipts.
+fn receipt_of(slot: Slot) -> Option<String> {
+    (slot.0 % 2 == 1).then(|| slot.0.to_string())
 }
 
 impl ResourcesSpec {
@@ -204,9 +213,11 @@ impl History {
                 let is_done = matches!(request, participant::Request::Done { .. });
                 let is_open = self.database(slot).branch == Branch::Prepared;
                 ensure(!(is_done && is_open && self.has(Branch::Committed)), CONFIRMED)?;
-                self.submitted.push_back((slot, request));
+                self.submitted.push_back(Step::Submit(slot, request));
             }
-            Action::Call { owner, tx, call } => {
+            Action::Request(Request::Prepared(receipt)) => self.submitted.push_back(Step::Prepared(receipt)),
+            Action::Call { owner, tx, call, receipt } => {
+                ensure(!matches!(call, Call::Commit(_)) || receipt == receipt_of(owner.slot), RECEIPT)?;
                 self.tx = Some(tx);
                 let database = self.database(owner.slot);
                 let is_prepare = matches!(call, Call::Prepare(_));
@@ -243,7 +254,7 @@ impl History {
                 self.has_run = true;
                 self.dispatch(|dispatcher, _| drop(dispatcher.begin(RUN, spec.branches(), Time::ZERO)))?;
             }
-            Step::Submit(..) => drop(self.submitted.pop_front()),
+            Step::Submit(..) | Step::Prepared(_) => drop(self.submitted.pop_front()),
             Step::Return(slot, vote) => self.return_call(slot, vote)?,
             Step::LatePrepare(slot) => {
                 let database = self.database(slot);
@@ -286,7 +297,8 @@ impl History {
                 database.branch = Branch::Aborted;
             }
         }
-        let result = vote.ok_or_else(|| CallFailure(Arc::new(std::fmt::Error)));
+        let success = vote.map(|vote| CallSuccess { vote, receipt: receipt_of(slot) });
+        let result = success.ok_or_else(|| CallFailure(Arc::new(std::fmt::Error)));
         self.dispatch(|dispatcher, out| dispatcher.returned(slot, tx, call, result, out))
     }
 
@@ -327,7 +339,7 @@ impl Spec for ResourcesSpec {
         {
             steps.push(Step::Run(request));
         }
-        steps.extend(history.submitted.front().map(|(slot, request)| Step::Submit(*slot, *request)));
+        steps.extend(history.submitted.front().cloned());
         steps.extend(
             (history.ticks < self.ticks && history.has_started && history.has_run).then_some(Step::Tick),
         );
@@ -369,8 +381,9 @@ impl Spec for ResourcesSpec {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let mut properties =
-            Vec::from([ATOMIC, TRUE_ANSWER, OWN_WRITES, ONE_CALL, CONFIRMED].map(Property::observed));
+        let mut properties = Vec::from(
+            [ATOMIC, TRUE_ANSWER, OWN_WRITES, ONE_CALL, CONFIRMED, RECEIPT].map(Property::observed),
+        );
         properties.extend([
             Property::sometimes("a caller is told of a commit", |world: &World<Self>| {
                 world.history().told_commit == Some(true)

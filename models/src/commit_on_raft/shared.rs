@@ -29,6 +29,7 @@ const ORPHANS: &str = "the scan reports no branch that has committed";
 const ONCE: &str = "a request is prepared at most once, under a new id";
 const TRUE_ANSWER: &str = "a caller is told the true outcome";
 const FINISHES: &str = "a leader with a majority ends every branch";
+const RECEIPT: &str = "a commit gets the receipt of its prepare";
 const BOUNDED: &str = "prepared branches stay within their limit";
 const FAIR: &str = "a slow resource leaves a place for transactions without it";
 
@@ -166,8 +167,9 @@ impl Spec for SharedSpec {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let mut properties =
-            Vec::from([ATOMIC, BARRED, ORPHANS, ONCE, TRUE_ANSWER, FINISHES].map(Property::observed));
+        let mut properties = Vec::from(
+            [ATOMIC, BARRED, ORPHANS, ONCE, TRUE_ANSWER, FINISHES, RECEIPT].map(Property::observed),
+        );
         properties.push(Property::sometimes("a forwarded transaction commits", |world: &World<Self>| {
             world.history().0.told.values().any(|is_commit| *is_commit)
         }));

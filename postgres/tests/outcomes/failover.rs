@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use quorate::driver::transactions::{BranchId, Setup};
 use quorate::time::Delay;
-use quorate_postgres::Postgres;
 use quorate_postgres::tokio_postgres::{Client, NoTls};
+use quorate_postgres::{Error, Postgres};
 
 use crate::fixture::{Fixture, TIMEOUT, assert_fails, branch, commit, entries, prepare, text, wait};
+use crate::receipts::{Coordinator, leave_due_commit};
 
 pub(crate) fn the_scan_reports_a_branch_that_it_aborts(fixture: &mut Fixture) {
     let (name, names) = channel();
@@ -61,6 +62,7 @@ pub(crate) fn each_branch_commits_or_is_reported(fixture: &mut Fixture) {
     repeated.extend(first.is_err().then_some(HALF_REPLICATED));
     prepare(&asynchronous, LOST, "").unwrap();
     prepare(&asynchronous, LOST_AFTER_AN_ATTEMPT, "").unwrap();
+    leave_due_commit(fixture, "failover", "options='-c synchronous_commit=local'");
 
     // Unlike a kill, this waits until the sessions have ended, so none of them commits any more.
     let end_sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'bank'";
@@ -91,4 +93,12 @@ pub(crate) fn each_branch_commits_or_is_reported(fixture: &mut Fixture) {
         is_gone(&asynchronous, LOST_AFTER_AN_ATTEMPT),
     ];
     assert_eq!((entries(&mut admin), reported), (vec![1, 2], [true; 3]));
+
+    // The new primary passes the position of the lost prepare. Its crash then replaces the position of its promotion.
+    admin.batch_execute("CREATE TABLE filler AS SELECT generate_series(1, 1000)").unwrap();
+    let restarted = || Coordinator::start(fixture, "failover", fixture.connect(""));
+    assert!(restarted().failure(|error| matches!(error, Error::Vanished(_))));
+    fixture.standby.stop();
+    fixture.standby.start();
+    assert!(restarted().failure(|error| matches!(error, Error::Unproven(_))));
 }

@@ -50,6 +50,11 @@ impl Fixture {
         Self { primary, standby, dir }
     }
 
+    /// A server that is no copy of the primary.
+    pub(crate) fn other_server(&self) -> Server {
+        Server::create(&Installation::find().unwrap(), &self.dir.path().join("other")).unwrap()
+    }
+
     /// Removes what the previous case has left behind.
     pub(crate) fn reset(&self) {
         self.standby.start();

@@ -5,6 +5,7 @@
 mod connections;
 mod failover;
 mod fixture;
+mod receipts;
 mod roles;
 mod silence;
 mod standby;
@@ -53,6 +54,10 @@ fn outcomes_are_durable_or_reported() {
         standby::a_retry_leaves_no_session_waiting,
         standby::the_relay_reads_only_replicated_rows,
         standby::a_consumer_can_wait_for_a_duplicate,
+        receipts::a_reloaded_receipt_counts_as_sent,
+        receipts::a_loss_is_reported_until_it_is_repaired,
+        receipts::another_server_is_refused_while_a_commit_is_due,
+        receipts::a_server_may_deny_its_identifier,
         failover::the_scan_reports_a_branch_that_it_aborts,
         // This case is last, because it promotes the standby.
         failover::each_branch_commits_or_is_reported,

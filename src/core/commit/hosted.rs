@@ -9,6 +9,7 @@
 // | `host.rs`, `records.rs` | several machines on one store |
 // | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
 // | `dispatcher.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
+// | `receipts.rs` | the evidence that a resource stores with its vote |
 // | `admission.rs` | the bound on prepared branches |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
@@ -18,6 +19,7 @@ mod branch;
 mod dispatcher;
 mod finished;
 mod host;
+mod receipts;
 mod records;
 mod reports;
 mod roster;
@@ -25,13 +27,14 @@ mod shape;
 mod waiters;
 mod worker;
 
-pub use branch::{BranchId, InvalidBranchId, Owner};
+pub use branch::{BranchId, InvalidBranchId, Owner, ReceiptCarrier};
 pub use dispatcher::{Action, AfterReport, CallLimits, Dispatcher};
 pub use finished::discard_finished;
 pub use host::{Cell, Entry, Host, Main, Notice, Request, Timer, Work};
+pub use receipts::Receipt;
 pub use records::{AdapterCell, Catalog, Slot, Stored};
 pub use reports::{CallFailure, Error, Event, Status};
 pub use roster::Roster;
 pub use shape::ShapeError;
 pub use waiters::Answer;
-pub use worker::Call;
+pub use worker::{Call, CallSuccess};

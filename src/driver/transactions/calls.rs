@@ -1,16 +1,21 @@
 //! Carries out the actions of the [`Dispatcher`]: calls the resources, and completes the replies.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::resource::DynResource;
 use super::waiters::Waiters;
-use super::{BranchId, OnEvent, ResourceError, Role, TxId, Vote, Work};
+use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
 use crate::driver::node::Shared;
 use crate::driver::runtime::{Tasks, catching};
 use crate::driver::stepper::Application;
 use crate::driver::{Runtime, lock};
-use crate::internal::commit::{Action, Call, CallFailure, Dispatcher, Host, Notice, Owner, Request, Slot};
+use crate::internal::commit::{
+    Action, Call, CallFailure, CallSuccess, Dispatcher, Host, Notice, Owner, ReceiptCarrier, Request, Slot,
+};
+
+/// The most bytes of the receipts of one branch.
+const RECEIPT_BYTES_MAX: usize = 4 << 10;
 
 /// The resources of a node. The event loop and the running calls own them.
 pub(super) struct Calls<W> {
@@ -68,8 +73,8 @@ impl<W: Work> Calls<W> {
     fn carry_out(self: &Arc<Self>, action: Action<W>) -> Vec<Action<W>> {
         match action {
             Action::Submit(..) | Action::Request(_) => unreachable!("`decide` has taken it"),
-            Action::Call { owner, tx, call } => {
-                if let Err(cause) = self.spawn(Arc::clone(self).call(owner, tx, call.clone())) {
+            Action::Call { owner, tx, call, receipt } => {
+                if let Err(cause) = self.spawn(Arc::clone(self).call(owner, tx, call.clone(), receipt)) {
                     return self.decide(|it, out| it.returned(owner.slot, tx, call, Err(cause), out));
                 }
             }
@@ -94,8 +99,8 @@ impl<W: Work> Calls<W> {
         node.tasks.spawn(node.task_name.clone(), Some("call"), task).map_err(|error| failure(error.into()))
     }
 
-    async fn call(self: Arc<Self>, owner: Owner, tx: TxId, call: Call<W>) {
-        let result = call_resource(&*self.resources[&owner.slot], &owner.branch(tx), &call).await;
+    async fn call(self: Arc<Self>, owner: Owner, tx: TxId, call: Call<W>, receipt: Option<String>) {
+        let result = call_resource(&*self.resources[&owner.slot], owner, tx, &call, receipt).await;
         self.step(|it, out| it.returned(owner.slot, tx, call, result, out));
     }
 
@@ -112,9 +117,13 @@ impl<W: Work> Calls<W> {
 
 pub(super) async fn call_resource<W: Work>(
     resource: &dyn DynResource<W>,
-    id: &BranchId,
+    owner: Owner,
+    tx: TxId,
     call: &Call<W>,
-) -> Result<Vote, CallFailure> {
+    receipt: Option<String>,
+) -> Result<CallSuccess, CallFailure> {
+    let carrier = Arc::new(Carrier { stored: receipt.unwrap_or_default(), added: Mutex::default() });
+    let id = &owner.branch_with(tx, Arc::<Carrier>::clone(&carrier));
     let result = guarded(async {
         match call {
             Call::Prepare(work) => resource.call_prepare(id, work).await,
@@ -122,7 +131,31 @@ pub(super) async fn call_resource<W: Work>(
             Call::Abort => resource.call_abort(id).await.map(|()| Vote::No),
         }
     });
-    result.await
+    let vote = result.await?;
+    let added = core::mem::take(&mut *lock(&carrier.added));
+    let bytes = added.len();
+    if bytes > RECEIPT_BYTES_MAX {
+        return Err(failure(
+            format!("the receipts have {bytes} bytes: shorten them to {RECEIPT_BYTES_MAX}").into(),
+        ));
+    }
+    Ok(CallSuccess { vote, receipt: (bytes > 0).then_some(added) })
+}
+
+/// The receipts of one call. They travel in its id, and so pass through any resource that wraps another one.
+struct Carrier {
+    stored: String,
+    added: Mutex<String>,
+}
+
+impl ReceiptCarrier for Carrier {
+    fn add(&self, line: &str) {
+        lock(&self.added).extend([line, "\n"]);
+    }
+
+    fn stored(&self) -> &str {
+        &self.stored
+    }
 }
 
 /// The ids of the prepared branches, and their current limit.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::calls::{call_resource, failure, list_branches};
 use super::resource::DynResource;
 use super::waiters::{Waiter, Waiters};
-use super::{BranchId, Error, OnEvent, Reply, Vote, Work};
+use super::{Error, OnEvent, Reply, TxId, Work};
 use crate::commit::coordinator::Refusal;
 use crate::driver::Handle;
 use crate::driver::node::Shared;
@@ -17,7 +17,7 @@ use crate::driver::service::Cluster;
 use crate::driver::service::cluster::{Clustered, Desk, Watched};
 use crate::driver::stepper::Application;
 use crate::id::RequestId;
-use crate::internal::commit::{Call, CallFailure, Owner, Stored};
+use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
 use crate::internal::commit_on_raft::{
     Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost, Tenure,
 };
@@ -90,9 +90,9 @@ struct Router<W> {
 impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
     fn on_notice(&mut self, notice: Notice, node: &Driver<W>) {
         match notice {
-            Notice::Call { tenure, resource, owner, tx, call } => {
+            Notice::Call { tenure, resource, owner, tx, call, receipt } => {
                 let result =
-                    unpack_and_call(Arc::clone(&self.resources[&resource]), owner.branch(tx), call.clone());
+                    unpack_and_call(Arc::clone(&self.resources[&resource]), owner, tx, call.clone(), receipt);
                 spawn(node, tenure, result, move |result| Progress::Returned {
                     slot: owner.slot,
                     tx,
@@ -156,9 +156,11 @@ fn spawn<W: Work, T>(
 
 async fn unpack_and_call<W: Work>(
     resource: Arc<dyn DynResource<W>>,
-    id: BranchId,
+    owner: Owner,
+    tx: TxId,
     call: Call<Packed>,
-) -> Result<Vote, CallFailure> {
+    receipt: Option<String>,
+) -> Result<CallSuccess, CallFailure> {
     let unpack = |work: &[u8]| {
         let explain = |error| {
             format!("this release cannot read the work ({error}): let the release that wrote it lead")
@@ -170,7 +172,7 @@ async fn unpack_and_call<W: Work>(
         Call::Commit(work) => Call::Commit(unpack(&work)?),
         Call::Abort => Call::Abort,
     };
-    call_resource(&*resource, &id, &call).await
+    call_resource(&*resource, owner, tx, &call, receipt).await
 }
 
 impl<W: Work> Clustered for Replica<W> {

@@ -30,7 +30,8 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// Applies the prepared work durably. A repeated call must succeed, and change nothing.
     ///
     /// The outcome is forgotten after a success. So a repeated call that finds the work applied must also wait until
-    /// that is durable, for example at a synchronous replica.
+    /// that is durable, for example at a synchronous replica. A [receipt](BranchId::add_receipt) can tell a repetition from a
+    /// branch that was lost.
     ///
     /// # Errors
     /// The call is repeated until it succeeds.

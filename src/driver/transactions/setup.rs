@@ -53,6 +53,10 @@ pub struct Setup<W> {
     /// The timeouts and limits of Raft, if the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
     pub raft: Option<crate::raft::Config>,
+    /// As [`Member::max_level`](crate::on_raft::Member::max_level), if the setup is replicated. At 0 the replicas store no
+    /// [receipts](super::BranchId::add_receipt), and so can return to a release without them.
+    #[cfg(feature = "raft")]
+    pub max_level: u8,
     #[cfg(feature = "raft")]
     pub(super) replication: Option<super::replicated::Replication>,
     pub(super) own: OwnAddress,
@@ -96,6 +100,8 @@ impl<W: Work> Setup<W> {
             parallel_prepares: false,
             #[cfg(feature = "raft")]
             raft: None,
+            #[cfg(feature = "raft")]
+            max_level: u8::MAX,
             #[cfg(feature = "raft")]
             replication: None,
             own: OwnAddress::new(None),

@@ -131,6 +131,9 @@ fn replicas_commit_decided_transfers_and_abort_the_rest() {
     });
     stored.into_iter().for_each(|tx| wait_for_end(&replicas[0], tx));
 
+    // The stored branches have ended without receipts. New ones get them.
+    wait_until("level 1", || replicas.iter().all(|it| it.cluster().unwrap().health().status.level == 1));
+
     // An election on a loaded machine aborts a transaction, or hides its outcome.
     let new = eventually("a new transaction", || match reply(replicas[1].run(transfer(1))) {
         Err(Error::Aborted { .. } | Error::NoLeader | Error::Unknown { .. }) => None,

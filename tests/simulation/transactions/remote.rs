@@ -197,3 +197,21 @@ fn the_caller_learns_why_a_remote_resource_refused() {
         assert!(error().ends_with("because \"far\" did not prepare: prepare is broken"));
     });
 }
+
+#[test]
+fn a_served_resource_retains_receipts_in_one_or_two_phases() {
+    scripted(|_| {
+        let fixture = Fixture::new();
+        let transactions = fixture.coordinator();
+        let mut server = fixture.server();
+        for (branches, receipt) in [(&TRANSFER[..], "two phases"), (&[("far", 1)], "one phase")] {
+            fixture.far.stall_with_receipts(&[receipt]);
+            answer(transactions.run(branches.iter().copied())).unwrap();
+            stop!(server);
+            server = fixture.server();
+            assert_eq!(fixture.far.next_receipts(), [receipt]);
+            fixture.far.state().failing.clear();
+            fixture.far.settled();
+        }
+    });
+}

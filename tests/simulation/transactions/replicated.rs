@@ -391,3 +391,42 @@ fn failed_scans_far_apart_move_no_leadership() {
         }
     });
 }
+
+#[test]
+fn a_successor_gets_the_receipts() {
+    on_three_nodes(async |fixture| {
+        let [leader, follower, _] = fixture.roles().await;
+        fixture.b.stall_with_receipts(&["of b"]);
+        transfer(&follower).await.unwrap();
+        leader.destroy();
+        leader.stopped().await;
+        assert_eq!(fixture.b.next_receipts(), ["of b"]);
+    });
+}
+
+#[test]
+fn receipts_wait_for_their_level() {
+    scripted(|_| {
+        let account = Account::default();
+        let open = |max_level| {
+            let mut setup = replica(COORDINATOR).shared("a", account.clone());
+            setup.max_level = max_level;
+            setup.open(DIRECTORY).unwrap()
+        };
+        replica::<i64>(COORDINATOR).create(DIRECTORY).unwrap();
+        for (max_level, stored) in [(0, &[][..]), (1, &["of a"])] {
+            account.stall_with_receipts(&["of a"]);
+            let first = open(max_level);
+            answer(first.run([("a", 1)])).unwrap();
+            assert_eq!(account.next_receipts(), ["of a"]);
+            stop!(first);
+
+            let second = open(max_level);
+            assert_eq!(account.next_receipts(), stored);
+            account.state().failing.clear();
+            account.settled();
+            second.shutdown();
+            second.join().unwrap();
+        }
+    });
+}

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use quorate::commit::{self, TxId, Vote};
 use quorate::id::{NodeId, RequestId};
-use quorate::internal::commit::{self as hosted, Answer, Call, CallFailure, Error, Event, Status};
+use quorate::internal::commit::{
+    self as hosted, Answer, Call, CallFailure, CallSuccess, Error, Event, Status,
+};
 use quorate::internal::commit_on_raft::{Notice, Progress, Question, Request, Timer};
 use quorate::machine::{Input, InputOf};
 use quorate::time::Time;
@@ -130,7 +132,7 @@ impl Callers {
     fn carry_out(&mut self, notice: Notice) -> Result<Option<Request>, &'static str> {
         Ok(match notice {
             Notice::Call { tenure, owner, tx, call, .. } => {
-                let mut result = Ok(Vote::Yes);
+                let mut result = Ok(CallSuccess { vote: Vote::Yes, receipt: None });
                 match &call {
                     Call::Prepare(work) if work[0] == BAD_WORK => {
                         self.record(tx, false)?;

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use quorate::commit::Vote;
 use quorate::id::{NodeId, RequestId};
-use quorate::internal::commit::{self as hosted, Answer, BranchId, Call, Error, Event, Owner, Slot};
+use quorate::internal::commit::{
+    self as hosted, Answer, BranchId, Call, CallSuccess, Error, Event, Owner, Slot,
+};
 use quorate::internal::commit_on_raft::{Notice, Packed, Progress, Question, Request, Tenure, Timer};
 use quorate::machine::{Input, InputOf};
 use quorate::{on_raft, raft};
 use quorate_check::spec::ensure;
 
 use super::group::{Group, NODES, Node, Partition, RESOURCES, raft_timer};
-use super::{ATOMIC, Act, BARRED, BOUNDED, FAIR, FINISHES, ONCE, ORPHANS, SharedSpec, TRUE_ANSWER};
+use super::{ATOMIC, Act, BARRED, BOUNDED, FAIR, FINISHES, ONCE, ORPHANS, RECEIPT, SharedSpec, TRUE_ANSWER};
 
 type Checked = Result<(), &'static str>;
 
@@ -165,11 +167,8 @@ impl Site {
         match self.pending.remove(at) {
             ((node, tenure, Owner { slot, .. }, Some(id)), Pending::Call(call)) => {
                 self.apply(&id, &call)?;
-                self.progress(
-                    node,
-                    tenure,
-                    Progress::Returned { slot, tx: id.tx(), call, result: Ok(Vote::Yes) },
-                )
+                let result = Ok(CallSuccess { vote: Vote::Yes, receipt: Some(id.to_string()) });
+                self.progress(node, tenure, Progress::Returned { slot, tx: id.tx(), call, result })
             }
             ((node, tenure, owner, _), Pending::Listed(ids)) => {
                 self.return_list(node, tenure, owner.slot, ids)
@@ -216,7 +215,10 @@ impl Site {
     /// Does what the driver does.
     fn carry_out(&mut self, node: NodeId, notice: Notice) -> Checked {
         match notice {
-            Notice::Call { tenure, owner, tx, call, .. } => {
+            Notice::Call { tenure, owner, tx, call, receipt, .. } => {
+                if matches!(call, Call::Commit(_)) {
+                    ensure(receipt == Some(owner.branch(tx).to_string()), RECEIPT)?;
+                }
                 if let Call::Prepare(work) = &call {
                     let branch = Branch { run: work[0], slot: owner.slot, state: State::Asked };
                     ensure(

@@ -2,7 +2,11 @@
 
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use core::cmp::Ordering;
 use core::fmt;
+use core::hash::{Hash, Hasher};
+use core::panic::RefUnwindSafe;
 use core::str::FromStr;
 
 use super::Slot;
@@ -14,10 +18,21 @@ use crate::id::NodeId;
 /// Its text is `quorate-STORE-RESOURCE-COORDINATOR-NUMBER`: at most 70 ASCII letters, digits and hyphens. `STORE` is a
 /// random number that is durable in the directory of the node that calls the resource. The replicas of a coordinator
 /// have one such number, and write an `s` before `RESOURCE`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// The id that a resource receives also carries its [receipt](Self::add_receipt), and so do its clones. The text lacks the receipt, so
+/// a resource that wraps another one should pass on the id itself. Comparisons ignore the receipt.
+#[derive(Clone)]
 pub struct BranchId {
     owner: Owner,
     tx: TxId,
+    carrier: Option<Arc<dyn ReceiptCarrier>>,
+}
+
+/// Carries receipts between the driver and one call of a resource.
+pub trait ReceiptCarrier: Send + Sync + RefUnwindSafe {
+    fn add(&self, line: &str);
+    /// The lines that the prepare has added.
+    fn stored(&self) -> &str;
 }
 
 /// The store and the resource of a branch. Its text is the common prefix of their ids.
@@ -31,7 +46,12 @@ pub struct Owner {
 
 impl Owner {
     pub const fn branch(self, tx: TxId) -> BranchId {
-        BranchId { owner: self, tx }
+        BranchId { owner: self, tx, carrier: None }
+    }
+
+    /// The id for one call.
+    pub fn branch_with(self, tx: TxId, carrier: Arc<dyn ReceiptCarrier>) -> BranchId {
+        BranchId { owner: self, tx, carrier: Some(carrier) }
     }
 
     /// The transaction of the branch `id`, if that belongs to this owner.
@@ -52,6 +72,58 @@ impl BranchId {
     #[must_use]
     pub const fn is_shared(&self) -> bool {
         self.owner.is_shared
+    }
+
+    /// In `prepare`: adds a *receipt* to this branch, a line of text that is stored with its yes vote.
+    ///
+    /// A commit that finds no branch may be a repetition. But the branch may also be lost, or the call may have reached another server.
+    /// A receipt holds what tells these cases apart, such as the server's identity and its own id of the transaction.
+    ///
+    /// Resources that wrap each other share the id, so begin the line with a word of your own. More than 4 KiB in all fail the prepare.
+    /// An id that was parsed from text ignores this call.
+    pub fn add_receipt(&self, line: &str) {
+        if let Some(carrier) = &self.carrier {
+            carrier.add(line);
+        }
+    }
+
+    /// In `commit` and `abort`: the [receipts](Self::add_receipt) of this branch, also after a restart or a change of the leader.
+    ///
+    /// A branch without a yes vote has none. A replicated coordinator stores them only from level 1 on.
+    pub fn receipts(&self) -> impl Iterator<Item = &str> {
+        self.carrier.iter().flat_map(|carrier| carrier.stored().lines())
+    }
+}
+
+impl PartialEq for BranchId {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for BranchId {}
+
+impl PartialOrd for BranchId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for BranchId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.owner, self.tx).cmp(&(other.owner, other.tx))
+    }
+}
+
+impl Hash for BranchId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.owner, self.tx).hash(state);
+    }
+}
+
+impl fmt::Debug for BranchId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BranchId").field("owner", &self.owner).field("tx", &self.tx).finish()
     }
 }
 

@@ -11,7 +11,8 @@ use super::admission::{Admission, Applicant};
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
-    Answer, Call, CallFailure, Error, Event, Host, Main, Notice, Owner, Request, Roster, Slot, Work,
+    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt, Request,
+    Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{TxId, Vote, coordinator};
@@ -31,6 +32,7 @@ pub enum Action<W> {
         owner: Owner,
         tx: TxId,
         call: Call<W>,
+        receipt: Option<String>,
     },
     /// List the prepared branches of a resource, then call [`Dispatcher::listed`].
     List(Owner),
@@ -111,7 +113,9 @@ impl<W: Work> Dispatcher<W> {
             admission.inherit(owner.slot, unfinished.map(|(tx, _)| tx));
             let in_doubt =
                 participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
-            let worker = Some(Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx)));
+            let mut worker = Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx));
+            worker.receipts.extend(host.receipts(owner.slot).map(|it| (it.tx, it.text.clone())));
+            let worker = Some(worker);
             attached.insert(owner.slot, Attached { name, owner, worker, scan: Scan::Due(Time::ZERO) });
         }
         let waiters = Waiters::new(roster, limits.vote_timeout);
@@ -311,30 +315,37 @@ impl<W: Work> Dispatcher<W> {
         self.begin_calls(slot, out);
     }
 
-    /// Takes the result of a call. Only that of a prepare has a meaningful vote.
+    /// Takes the result of a call.
     pub fn returned(
         &mut self,
         slot: Slot,
         tx: TxId,
         call: Call<W>,
-        result: Result<Vote, CallFailure>,
+        result: Result<CallSuccess, CallFailure>,
         out: &mut Vec<Action<W>>,
     ) {
         let Some(Attached { name, worker, .. }) = self.attached.get_mut(&slot) else { return };
-        if slot == Slot::MAIN && matches!((&call, &result), (Call::Prepare(_), Ok(Vote::No) | Err(_))) {
+        let has_declined = matches!(result, Ok(CallSuccess { vote: Vote::No, .. }) | Err(_));
+        if slot == Slot::MAIN && matches!(call, Call::Prepare(_)) && has_declined {
             let reason = result.as_ref().err().map(CallFailure::to_reason);
             out.push(Action::Request(Request::Decline { tx, reason }));
         }
         let has_finished = match (call, result) {
-            (Call::Prepare(_), Ok(vote)) => {
+            (Call::Prepare(_), Ok(CallSuccess { vote, receipt })) => {
                 if vote == Vote::No {
                     self.waiters.blame(tx, name, None);
                 }
                 let has_left_nothing = vote != Vote::Yes;
                 let is_wanted =
                     worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, has_left_nothing));
-                if is_wanted {
-                    out.push(Action::Submit(slot, participant::Request::Vote { tx, vote }));
+                if is_wanted && let Some(worker) = worker {
+                    out.push(match receipt.filter(|_| vote == Vote::Yes) {
+                        Some(text) => {
+                            worker.receipts.insert(tx, text.clone());
+                            Action::Request(Request::Prepared(Receipt { slot, tx, text }))
+                        }
+                        None => Action::Submit(slot, participant::Request::Vote { tx, vote }),
+                    });
                 }
                 is_wanted && has_left_nothing
             }
@@ -429,8 +440,10 @@ impl<W: Work> Dispatcher<W> {
 
 impl<W> Attached<W> {
     fn begin_calls(&mut self, out: &mut Vec<Action<W>>) {
-        while let Some((tx, call)) = self.worker.as_mut().and_then(Worker::pop) {
-            out.push(Action::Call { owner: self.owner, tx, call });
+        let Some(worker) = &mut self.worker else { return };
+        while let Some((tx, call)) = worker.pop() {
+            let receipt = worker.receipts.get(&tx).cloned();
+            out.push(Action::Call { owner: self.owner, tx, call, receipt });
         }
     }
 }

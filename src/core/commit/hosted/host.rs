@@ -17,16 +17,17 @@ use alloc::vec::Vec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::records::{AdapterCell, CATALOG, Catalog, Part, Slot, Stored};
+use super::receipts::{Receipt, Receipts};
+use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, Slot, Stored};
 use super::shape::{ShapeError, ShapeTracker};
 use crate::Payload;
 use crate::commit::{
     Config, Coordinator, Member, Message, Participant, TxId, Vote, coordinator, participant,
 };
-use crate::durable::{DurableState, Record, Recover, RecoverError};
+use crate::durable::{DurableState, Record, Recover, RecoverError, replay};
 use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
-use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Never};
 use crate::time::Delay;
 
 /// The node decodes [`Message::Declined`].
@@ -41,6 +42,8 @@ impl<W: Payload + Serialize + DeserializeOwned> Work for W {}
 pub enum Request<W> {
     Coordinator(coordinator::Request<W>),
     Participant(Slot, participant::Request),
+    /// A yes vote that has a receipt.
+    Prepared(Receipt),
     /// An operator's request to the main participant, which has no id of its own. Followed by [`Notice::Handled`].
     Operator(RequestId, participant::Request),
     /// A clean stop has begun. Answered by [`Notice::Unfinished`], which is repeated with each change.
@@ -168,7 +171,7 @@ impl<W: Work> Main<W> for Participant<W> {
 }
 
 pub type Cell<M> = Stored<<M as Machine>::Cell, AdapterCell>;
-pub type Entry<W, M> = Stored<<M as Machine>::Entry, participant::Entry<W>>;
+pub type Entry<W, M> = Stored<<M as Machine>::Entry, Stored<participant::Entry<W>, Receipt>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Host<W, M> {
@@ -178,6 +181,8 @@ pub struct Host<W, M> {
     /// One for each participant.
     shapes: BTreeMap<Slot, ShapeTracker>,
     catalog: Catalog,
+    receipts: Receipts,
+    stores_receipts: bool,
     /// The replicas of other coordinators, each with the id of its coordinator.
     replicas: BTreeMap<NodeId, NodeId>,
     /// Messages between the main machine and a local participant, and its own acknowledgements. Empty between steps.
@@ -212,31 +217,74 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         for slot in slots.filter(|slot| *slot != Slot::MAIN && !main.has_written_off(slot.node())) {
             let cell =
                 |cell| if let Stored::Adapter(AdapterCell::Local(cell)) = cell { Some(cell) } else { None };
-            let part = Part { store, slot, cell, entry: Stored::into_adapter };
+            let entry = |entry: Entry<W, M>| entry.into_adapter()?.into_main();
+            let part = Part { store, slot, cell, entry };
             locals.insert(slot, Participant::recover(member(slot.node()), &part, 0)?);
         }
-        Ok(Self {
+        let mut host = Self {
             me,
             main,
             locals,
             shapes: BTreeMap::new(),
             catalog,
+            receipts: Receipts::default(),
+            stores_receipts: true,
             replicas: BTreeMap::new(),
             mail: VecDeque::new(),
             delayed: BTreeMap::new(),
             tick: config.resend_interval,
             is_draining: false,
             unfinished: None,
-        })
+        };
+        replay(store, RECEIPTS, |index, entry| {
+            let receipt = entry.into_adapter().and_then(Stored::into_adapter).ok_or(MISPLACED)?;
+            let is_needed = host.needs_receipt(receipt.slot, receipt.tx);
+            host.receipts.restore(index, receipt, is_needed)
+        })?;
+        Ok(host)
+    }
+
+    /// Whether a commit or an abort may still follow the yes vote of a branch.
+    fn needs_receipt(&self, slot: Slot, tx: TxId) -> bool {
+        // A resource that this start lacks may return later.
+        let Some(participant) = self.participant(slot) else {
+            return !self.main.has_written_off(slot.node());
+        };
+        let is_in_doubt = participant.phase(tx) == Some(participant::Phase::InDoubt { heuristic: None });
+        is_in_doubt || participant.has_unapplied_outcome(tx)
+    }
+
+    pub(super) fn receipts(&self, slot: Slot) -> impl Iterator<Item = &Receipt> {
+        self.receipts.of(slot)
+    }
+
+    /// Turn it off while a replica cannot read receipts.
+    pub const fn set_stores_receipts(&mut self, stores_receipts: bool) {
+        self.stores_receipts = stores_receipts;
+    }
+
+    fn persist_receipt<C: Context<Self>>(&mut self, receipt: Receipt, cx: &mut C) {
+        let emit = |effect: EffectOf<Receipts>, cx: &mut C| match effect {
+            Effect::Persist(Record::Append { index, entries, .. }) => {
+                let entries = entries.map(|receipt| Stored::Adapter(Stored::Adapter(receipt)));
+                cx.persist(Record::Append { log: RECEIPTS, index, entries });
+            }
+            Effect::Persist(Record::Discard { upto, .. }) => {
+                cx.persist(Record::Discard { log: RECEIPTS, upto })
+            }
+            // A journal has no other effects.
+            _ => {}
+        };
+        self.receipts.step(Input::Request(receipt), &mut InnerContext::<Self, _, _, Never>::new(cx, emit));
     }
 
     /// Checks that this type reads the unfinished work as it was stored, and begins to track the shape of new work.
     pub fn track_shapes(&mut self, store: &dyn DurableState<Cell<M>, Entry<W, M>>) -> Result<(), ShapeError> {
         for slot in self.locals.keys().copied().chain([Slot::MAIN]) {
             let Some(participant) = self.participant(slot) else { continue };
-            let entry = |stored| match stored {
+            let entry = |stored: Entry<W, M>| match stored {
                 Stored::Main(entry) => M::participant_entry(entry),
-                Stored::Adapter(entry) => Some(entry),
+                Stored::Adapter(entry) => entry.into_main(),
             };
             let journal = Part { store, slot, cell: |_| None, entry };
             let tracker = ShapeTracker::recover(&journal, participant.in_flight() > 0)?;
@@ -304,8 +352,19 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     fn request(&mut self, request: Request<W>, cx: &mut impl Context<Self>) {
         if let Request::Participant(slot, participant::Request::Done { tx }) = request {
             self.mail.extend(self.delayed.remove(&(slot, tx)).map(|message| Mail::From(slot, message)));
+            self.receipts.release(slot, tx);
         }
         match request {
+            Request::Prepared(receipt) => {
+                let yes = participant::Request::Vote { tx: receipt.tx, vote: Vote::Yes };
+                let vote = Request::Participant(receipt.slot, yes);
+                // The vote may come after an abort.
+                let phase = self.participant(receipt.slot).and_then(|it| it.phase(receipt.tx));
+                if self.stores_receipts && phase == Some(participant::Phase::Preparing) {
+                    self.persist_receipt(receipt, cx);
+                }
+                self.request(vote, cx);
+            }
             Request::Operator(id, request) => {
                 self.request(Request::Participant(Slot::MAIN, request), cx);
                 cx.notify(Notice::Handled(id));
@@ -410,7 +469,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                 cx.persist(slot.place(
                     record,
                     |cell| Stored::Adapter(AdapterCell::Local(cell)),
-                    Stored::Adapter,
+                    |entry| Stored::Adapter(Stored::Main(entry)),
                 ));
             }
             Effect::Send { to, message, .. } if to == me => mail.push_back(Mail::From(slot, message)),

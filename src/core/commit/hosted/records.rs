@@ -1,4 +1,4 @@
-//! The layout of the store: the records of the main machine, the catalog, and one journal for each local resource.
+//! The layout of the store: the records of the main machine, the catalog, the receipts, and one journal for each local resource.
 //!
 //! The main machine's records are encoded as if it ran alone. So the store of a plain coordinator or participant opens
 //! without a migration.
@@ -22,6 +22,8 @@ use crate::id::{CellId, LogId, NodeId, no_nodes_inside};
 pub(super) const CATALOG: CellId = CellId(15);
 /// The cell of the [`Shape`] of a served resource.
 const MAIN_SHAPE: CellId = CellId(14);
+/// The journal of the [receipts](super::Receipt).
+pub(super) const RECEIPTS: LogId = LogId(15);
 /// The most local resources in the life of a store.
 pub(super) const SLOTS_MAX: u8 = 60;
 /// The variant number of [`Stored::Adapter`]. The enums of the main machines stay far below it.
@@ -128,6 +130,8 @@ pub enum AdapterCell {
     Catalog(Catalog),
     Local(participant::Cell),
     Shape(Shape),
+    /// The active level of a replicated coordinator.
+    Level(u8),
 }
 
 /// A cell or an entry. `M` must be an enum.

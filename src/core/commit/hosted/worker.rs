@@ -3,9 +3,10 @@
 //! Prepares have a limit of their own. They may wait for locks that only a commit or an abort releases.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
 use alloc::sync::Arc;
 
-use crate::commit::TxId;
+use crate::commit::{TxId, Vote};
 
 /// A call of a resource for one branch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -13,6 +14,13 @@ pub enum Call<W> {
     Prepare(Arc<W>),
     Commit(Arc<W>),
     Abort,
+}
+
+/// The result of a call that has succeeded. Only that of a prepare has a meaning.
+#[derive(Clone, Debug)]
+pub struct CallSuccess {
+    pub vote: Vote,
+    pub receipt: Option<String>,
 }
 
 /// A branch that is not finished.
@@ -40,6 +48,8 @@ struct Lane {
 pub(super) struct Worker<W> {
     /// Bounded by the participant's `max_transactions`, and by what a scan finds.
     branches: BTreeMap<TxId, Branch<W>>,
+    /// The receipts of the branches that have not ended.
+    pub(super) receipts: BTreeMap<TxId, String>,
     prepares: Lane,
     endings: Lane,
     /// The branches whose commit or abort has failed, the longest waiting first.
@@ -52,6 +62,7 @@ impl<W> Worker<W> {
         let branches = in_doubt.map(|tx| (tx, Branch::IDLE)).collect();
         Self {
             branches,
+            receipts: BTreeMap::new(),
             prepares: Lane::default(),
             endings: Lane::default(),
             failed: VecDeque::new(),
@@ -108,6 +119,7 @@ impl<W> Worker<W> {
     /// A commit or an abort has succeeded.
     pub(super) fn ended(&mut self, tx: TxId) {
         self.endings.running = self.endings.running.saturating_sub(1);
+        self.receipts.remove(&tx);
         // The resource works again, so the other failed calls need not wait for the next round.
         if self.branches.remove(&tx).is_some_and(|branch| branch.has_failed) {
             self.retry(1);

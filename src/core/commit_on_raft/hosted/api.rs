@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{GroupNotice, SharedHost, Verdict};
 use crate::commit::hosted::{
-    self, AfterReport, Answer, Call, CallFailure, CallLimits, Error, Event, Owner, Roster, Slot, Stored,
+    self, AfterReport, Answer, Call, CallFailure, CallLimits, CallSuccess, Error, Event, Owner, Roster, Slot,
+    Stored,
 };
-use crate::commit::{self, TxId, Vote, coordinator};
+use crate::commit::{self, TxId, coordinator};
 use crate::id::{LogId, NodeId, RequestId};
 use crate::on_raft::{self, forwarding::Attempt};
 use crate::raft::MemberChange;
@@ -78,7 +79,7 @@ pub enum Request {
 /// The arguments of the dispatcher's methods with these names.
 #[derive(Debug)]
 pub enum Progress {
-    Returned { slot: Slot, tx: TxId, call: Call<Packed>, result: Result<Vote, CallFailure> },
+    Returned { slot: Slot, tx: TxId, call: Call<Packed>, result: Result<CallSuccess, CallFailure> },
     Listed(Slot, Result<Vec<String>, CallFailure>),
     Reported(AfterReport),
 }
@@ -92,6 +93,7 @@ pub enum Notice {
         owner: Owner,
         tx: TxId,
         call: Call<Packed>,
+        receipt: Option<String>,
     },
     List {
         tenure: Tenure,

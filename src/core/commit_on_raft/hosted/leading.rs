@@ -10,7 +10,7 @@ use super::{Notice, Packed, Progress, Question, Replica, Stop, Tenure};
 use crate::commit::Vote;
 use crate::commit::coordinator::{self, Refusal};
 use crate::commit::hosted::{
-    self, Action, Call, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
+    self, Action, Call, CallSuccess, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
 };
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
@@ -151,11 +151,11 @@ impl<W: Work> Replica<W> {
 
     /// The result of this abort is late too, and so is ignored. After a failure, the scan removes the branch.
     fn abort_late_prepare(&self, tenure: Tenure, progress: &Progress, cx: &mut impl Context<Self>) {
-        if let &Progress::Returned { slot, tx, call: Call::Prepare(_), result: Ok(Vote::Yes) | Err(_) } =
-            progress
+        if let &Progress::Returned { slot, tx, call: Call::Prepare(_), ref result } = progress
+            && matches!(result, Ok(CallSuccess { vote: Vote::Yes, .. }) | Err(_))
             && let Some((resource, owner)) = self.called.get(&slot).cloned()
         {
-            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort });
+            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort, receipt: None });
         }
     }
 
@@ -178,9 +178,9 @@ impl<W: Work> Replica<W> {
         match action {
             Action::Submit(slot, request) => leading.backlog.push_back(Request::Participant(slot, request)),
             Action::Request(request) => leading.backlog.push_back(request),
-            Action::Call { owner, tx, call } => {
+            Action::Call { owner, tx, call, receipt } => {
                 let resource = leading.roster.name(owner.slot.node());
-                cx.notify(Notice::Call { tenure, resource, owner, tx, call });
+                cx.notify(Notice::Call { tenure, resource, owner, tx, call, receipt });
             }
             Action::List(owner) => {
                 let resource = leading.roster.name(owner.slot.node());

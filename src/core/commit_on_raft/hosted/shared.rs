@@ -4,12 +4,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Charter, Packed};
-use crate::commit::hosted::{Catalog, Host, Request};
+use crate::commit::hosted::{AdapterCell, Catalog, Host, Request, Stored};
 use crate::commit::{Coordinator, coordinator, participant};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{CellId, LogId};
 use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, RecordOf};
 use crate::on_raft::Replicated;
+
+/// From this level on, the log has the receipts of branches.
+const RECEIPTS_LEVEL: u8 = 1;
 
 type Inner = Host<Packed, Coordinator<Packed>>;
 
@@ -67,6 +70,19 @@ impl Recover for SharedHost {
 
 impl Replicated for SharedHost {
     const PARTS_LEVEL: Option<u8> = Some(0);
+    const LEVEL: u8 = RECEIPTS_LEVEL;
+
+    fn level_cell(level: u8) -> Option<Self::Cell> {
+        Some(Stored::Adapter(AdapterCell::Level(level)))
+    }
+
+    fn level_in(cell: &Self::Cell) -> u8 {
+        if let Stored::Adapter(AdapterCell::Level(level)) = cell { *level } else { 0 }
+    }
+
+    fn set_level(&mut self, level: u8) {
+        self.0.set_stores_receipts(level >= RECEIPTS_LEVEL);
+    }
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         // Work is bytes, so every record can be encoded.

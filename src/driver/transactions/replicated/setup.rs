@@ -157,6 +157,7 @@ impl<W: Work> Setup<W> {
         member.max_pending_steps = size("transactions.max_pending_steps", member.max_pending_steps, &[4]);
         member.compact_after_bytes =
             size("transactions.compact_after_bytes", member.compact_after_bytes, &[512, 4096]);
+        member.max_level = self.max_level;
         member.validate()?;
         Ok(member)
     }

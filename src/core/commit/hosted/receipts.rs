@@ -1,0 +1,146 @@
+//! The durable receipts of prepared branches: see [`BranchId::add_receipt`](super::BranchId::add_receipt).
+//!
+//! **A receipt is persisted before its yes vote.** So every prefix of the records that lets a branch commit has its receipt.
+//!
+//! Receipts have a journal of their own, which a release without them never reads. The end of a receipt needs no entry: recovery
+//! asks the participant whether the branch is unfinished, and no id is reused.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use super::Slot;
+use crate::commit::TxId;
+use crate::durable::{Journal, Limits, RecoverError, compact};
+use crate::machine::{Context, Input, InputOf, Machine, Never};
+
+/// The journal is compacted above this number of entries.
+const COMPACT_ABOVE_ENTRIES: u64 = 256;
+
+/// The receipt of one branch, and its entry in the journal.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+pub struct Receipt {
+    pub slot: Slot,
+    pub tx: TxId,
+    #[cfg_attr(feature = "check", permute(skip))]
+    pub text: String,
+}
+
+/// The receipts of unfinished branches, whose number the participants bound. A request persists one more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Receipts {
+    /// Each with the index of its last entry.
+    held: BTreeMap<(Slot, TxId), (Receipt, u64)>,
+    journal: Journal<(Slot, TxId)>,
+}
+
+impl Receipts {
+    /// Applies one entry at recovery.
+    pub(super) fn restore(
+        &mut self,
+        index: u64,
+        receipt: Receipt,
+        is_needed: bool,
+    ) -> Result<(), RecoverError> {
+        self.journal.restore(index)?;
+        if is_needed {
+            self.hold(receipt, index);
+        }
+        Ok(())
+    }
+
+    pub(super) fn of(&self, slot: Slot) -> impl Iterator<Item = &Receipt> {
+        self.held.values().map(|(receipt, _)| receipt).filter(move |receipt| receipt.slot == slot)
+    }
+
+    /// The branch has ended.
+    pub(super) fn release(&mut self, slot: Slot, tx: TxId) {
+        self.journal.release(self.held.remove(&(slot, tx)).map(|(_, index)| index));
+    }
+
+    fn append(&mut self, receipt: Receipt, cx: &mut impl Context<Self>) {
+        let index = self.journal.next_index();
+        self.journal.append_event(receipt.clone(), cx);
+        self.hold(receipt, index);
+    }
+
+    fn hold(&mut self, receipt: Receipt, index: u64) {
+        let branch = (receipt.slot, receipt.tx);
+        let earlier = self.held.insert(branch, (receipt, index));
+        self.journal.set_owner(branch, earlier.map(|(_, index)| index));
+    }
+}
+
+impl Machine for Receipts {
+    type Config = ();
+    type Message = Never;
+    type Timer = Never;
+    type Request = Receipt;
+    type Cell = Never;
+    type Entry = Receipt;
+    type Notice = Never;
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        let Input::Request(receipt) = input else { return };
+        self.append(receipt, cx);
+        let copy = |receipts: &mut Self, branch, cx: &mut _| {
+            if let Some((receipt, _)) = receipts.held.get(&branch) {
+                receipts.append(receipt.clone(), cx);
+            }
+        };
+        compact(self, |receipts| &mut receipts.journal, Limits::soft(COMPACT_ABOVE_ENTRIES), copy, cx);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test")]
+mod tests {
+    use super::*;
+    use crate::commit::Coordinator;
+    use crate::commit::hosted::{AdapterCell, Cell, Entry, Stored};
+    use crate::durable::{Image, JOURNAL, replay};
+    use crate::id::NodeId;
+    use crate::machine::Effect;
+    use crate::time::Time;
+    use crate::wire;
+
+    fn receipt(number: u64) -> Receipt {
+        Receipt { slot: Slot(2), tx: TxId { coordinator: NodeId(100), number }, text: "a".into() }
+    }
+
+    /// These types are not exported, so `tests/golden` cannot pin them. Never change the bytes.
+    #[test]
+    fn the_bytes_of_receipts_and_levels_are_pinned() {
+        let entry =
+            wire::decode::<Entry<(), Coordinator<()>>>(&[wire::VERSION, 127, 127, 2, 100, 5, 1, b'a']);
+        assert_eq!(entry.unwrap(), Stored::Adapter(Stored::Adapter(receipt(5))));
+        let cell = wire::decode::<Cell<Coordinator<()>>>(&[wire::VERSION, 127, 3, 1]);
+        assert_eq!(cell.unwrap(), Stored::Adapter(AdapterCell::Level(1)));
+    }
+
+    #[test]
+    fn compaction_retains_an_unfinished_receipt() {
+        let mut receipts = Receipts::default();
+        let mut disk = Image::default();
+        for number in 1..4 * COMPACT_ABOVE_ENTRIES {
+            let (next, effects) = receipts.stepped(Input::Request(receipt(number)), Time::ZERO, &[]);
+            receipts = next;
+            for effect in effects {
+                if let Effect::Persist(record) = effect {
+                    disk.apply(record).unwrap();
+                }
+            }
+            if number > 1 {
+                receipts.release(Slot(2), receipt(number).tx);
+            }
+        }
+        let mut recovered = Receipts::default();
+        replay(&disk, JOURNAL, |index, entry| recovered.restore(index, entry.clone(), entry == receipt(1)))
+            .unwrap();
+        assert_eq!(recovered, receipts);
+        assert!(recovered.of(Slot(2)).eq([&receipt(1)]));
+        assert!(recovered.journal.len() <= COMPACT_ABOVE_ENTRIES);
+    }
+}
