@@ -76,6 +76,7 @@
 // | `repair.rs` | a snapshot replaces what the disk cannot read |
 // | `forwarding.rs` | for adapters: requests reach the leader through any replica |
 // | `health.rs` | for adapters: the health of a replica |
+// | `yielding.rs` | for adapters: a leader whose calls keep failing hands over |
 // | `permute.rs` | a replica with its nodes renamed: for checks |
 
 mod api;
@@ -93,6 +94,8 @@ mod permute;
 mod repair;
 mod replica;
 mod retirement;
+#[cfg(feature = "commit")]
+pub(crate) mod yielding;
 
 use crate::durable::{Image, Recover};
 use crate::machine::{Machine, RecordOf};

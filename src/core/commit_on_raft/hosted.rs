@@ -47,6 +47,7 @@ use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
 };
 use crate::on_raft::forwarding::{Forwarder, Porter};
+use crate::on_raft::yielding::{YIELD, Yielding};
 use crate::on_raft::{self, Managed, OnRaft};
 use crate::time::{Delay, Time};
 use crate::wire::Encoding;
@@ -81,8 +82,7 @@ pub struct Replica<W> {
     asking: Asking,
     porter: Porter,
     stop: Stop,
-    /// The earliest time at which this replica gives up another leadership because of a resource.
-    next_yield: Time,
+    yielding: Yielding<Slot>,
     is_ticking: bool,
     work: PhantomData<fn() -> W>,
 }
@@ -104,6 +104,7 @@ impl<W: Work> Replica<W> {
         let charter = Arc::clone(&member.machine);
         Ok(Self {
             asking: Asking::new(Forwarder::new(member.raft.me, charter.random)),
+            yielding: Yielding::new(member.raft.me, charter.leader_timeout),
             group: Group::recover(member, store, 0)?,
             charter,
             notices: VecDeque::new(),
@@ -113,7 +114,6 @@ impl<W: Work> Replica<W> {
             max_prepared: BTreeMap::new(),
             porter: Porter::default(),
             stop: Stop::NotRequested,
-            next_yield: Time::ZERO,
             is_ticking: false,
             work: PhantomData,
         })
@@ -218,7 +218,7 @@ impl<W: Work> Replica<W> {
                 self.stop = Stop::Retiring;
                 self.step_group(Input::Request(on_raft::Request::Retire), cx);
             } else if let Some(to) = self.take_due_transfer(cx.now()) {
-                let transfer = on_raft::Request::TransferLeadership { id: yielding::YIELD, to };
+                let transfer = on_raft::Request::TransferLeadership { id: YIELD, to };
                 self.step_group(Input::Request(transfer), cx);
             } else {
                 return;

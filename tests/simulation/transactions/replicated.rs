@@ -230,6 +230,8 @@ fn a_leader_yields_once_if_its_scans_fail() {
         }
         leaders.dedup();
         assert!((3..=4).contains(&leaders.len()), "each replica yields once: {leaders:?}");
+        let follows_ring = leaders.windows(2).all(|pair| pair[1].0 == pair[0].0 % 3 + 1);
+        assert!(follows_ring, "each replica gets a turn: {leaders:?}");
     });
 }
 

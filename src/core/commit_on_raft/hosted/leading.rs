@@ -26,8 +26,6 @@ pub(super) struct Leading {
     /// Each replica bounds the number of its own.
     pub(super) callers: BTreeMap<RequestId, Caller>,
     last_id: RequestId,
-    /// The resources whose last scan has failed, and the time of the first such scan in a row.
-    pub(super) failing_since: BTreeMap<Slot, Time>,
     /// The leader accepts no request, and transfers its leadership at this time at the latest.
     pub(super) yields_at: Option<Time>,
 }
@@ -93,13 +91,13 @@ impl<W: Work> Replica<W> {
             backlog: VecDeque::new(),
             callers: BTreeMap::new(),
             last_id: RequestId(0),
-            failing_since: BTreeMap::new(),
             yields_at: None,
         };
         for (resource, limit) in &self.max_prepared {
             leading.limit_prepared(resource, *limit);
         }
         self.tenure = Tenure(self.tenure.0.wrapping_add(1));
+        self.yielding.forget_failures();
         self.leading = Some(leading);
     }
 
