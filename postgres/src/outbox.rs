@@ -84,10 +84,15 @@ impl Outbox for PostgresOutbox<'_> {
     type Error = Error;
 
     async fn unsent(&mut self, limit: usize) -> Result<Vec<OutboxRow>, Error> {
-        let select = "SELECT uuid_send(id), key, kind, data FROM quorate_outbox WHERE sent_at IS NULL ORDER BY number LIMIT $1";
+        self.unsent_except(limit, &[]).await
+    }
+
+    async fn unsent_except(&mut self, limit: usize, held: &[String]) -> Result<Vec<OutboxRow>, Error> {
+        let select = "SELECT uuid_send(id), key, kind, data FROM quorate_outbox
+            WHERE sent_at IS NULL AND key <> ALL ($2) ORDER BY number LIMIT $1";
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         // One round trip, without a named statement: a pooler may change the session between two of them.
-        let rows = self.0.query_typed(select, &[(&limit, Type::INT8)]).await?;
+        let rows = self.0.query_typed(select, &[(&limit, Type::INT8), (&held, Type::TEXT_ARRAY)]).await?;
         if !rows.is_empty() {
             // A failover must not undo the cause of a published message.
             wait_for_standby(self.0).await?;

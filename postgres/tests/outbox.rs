@@ -77,6 +77,21 @@ async fn a_message_takes_effect_once_at_each_consumer(server: &Server) {
     assert_eq!(count(&client, "SELECT count(*) FROM effects").await, 2);
 }
 
+async fn a_row_that_fails_holds_back_only_its_key(server: &Server) {
+    let client = connect(server).await;
+    let failing = enqueue(&client, TEXT, "", &[]).await.unwrap();
+    for key in [TEXT, TEXT, "other"] {
+        enqueue(&client, key, "", &[]).await.unwrap();
+    }
+    let mut outbox = PostgresOutbox::new(&client);
+    relay(&mut outbox, 2, |row| std::future::ready(if row.id == failing { Err(()) } else { Ok(()) }))
+        .await
+        .unwrap_err();
+    let unsent =
+        client.query("DELETE FROM quorate_outbox WHERE sent_at IS NULL RETURNING key", &[]).await.unwrap();
+    assert!(unsent.iter().map(|row| row.get::<_, &str>(0)).eq([TEXT; 3]));
+}
+
 /// Enqueues one message for each of the keys from `first` to `last`.
 fn bulk(first: u32, last: u32) -> String {
     format!(
@@ -117,6 +132,7 @@ fn outbox_and_inbox_keep_their_promises() {
     let cases = async {
         a_late_commit_is_sent_and_keeps_the_order_of_its_key(&server).await;
         a_message_takes_effect_once_at_each_consumer(&server).await;
+        a_row_that_fails_holds_back_only_its_key(&server).await;
         a_bulk_change_fits_and_locks_only_its_keys(&server).await;
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

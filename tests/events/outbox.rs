@@ -57,3 +57,26 @@ fn a_refused_row_holds_back_only_its_own_key() {
     assert_eq!((round(&mut table), round(&mut table)), (Ok(2), Ok(0)));
     assert_eq!(ids("a"), [9, 7, 6]);
 }
+
+#[test]
+fn a_relay_reads_past_keys_that_are_held_back() {
+    let keys = ["bad", "also bad", "good"].into_iter().flat_map(|key| [key; 25]);
+    let rows = keys.zip(0..).map(|(key, id)| OutboxRow::new(EventId(id), key, "paid", Vec::new())).collect();
+    let mut table = Table { rows, ..Table::default() };
+    let publish =
+        |row: OutboxRow| std::future::ready(if [0, 25].contains(&row.id.0) { Err(()) } else { Ok(()) });
+    assert_eq!(relay(&mut table, 10, publish).wait(), Err(RelayError::Publish { id: EventId(0), error: () }));
+    assert_eq!(table.sent, (50..60).map(EventId).collect());
+}
+
+#[test]
+fn a_relay_gives_up_on_a_destination_that_is_down() {
+    let rows = (0..1000).map(|id| OutboxRow::new(EventId(id), id.to_string(), "paid", Vec::new())).collect();
+    let mut attempts = 0;
+    let publish = |_| {
+        attempts += 1;
+        std::future::ready(Err::<(), ()>(()))
+    };
+    relay(&mut Table { rows, ..Table::default() }, 10, publish).wait().unwrap_err();
+    assert_eq!(attempts, 160);
+}

@@ -42,7 +42,7 @@ pub use interests::{Changes, ChangesQuery, Interest, Interests, SubscriberId};
 pub use line::{Line, LineRound, PlaceId};
 pub use publisher::Publisher;
 pub use repository::{Generations, Operation, RootRead, run_in_memory};
-pub use round::Round;
+pub use round::{Round, Rounds};
 pub use runner::{Runner, ViewProgress};
 pub use settler::Settler;
 pub use tally::{FlushMark, ItemNumber, Tally};

@@ -43,6 +43,26 @@ pub trait Outbox {
     /// The database has failed.
     async fn unsent(&mut self, limit: usize) -> Result<Vec<OutboxRow>, Self::Error>;
 
+    /// As [`unsent`](Self::unsent), without the rows of the `held` keys, which are sorted. A relay calls it after rows of those keys have failed.
+    ///
+    /// By default it calls `unsent` with growing limits, and so reads all rows that it skips. Let your database skip them instead.
+    ///
+    /// # Errors
+    /// The database has failed.
+    async fn unsent_except(&mut self, limit: usize, held: &[String]) -> Result<Vec<OutboxRow>, Self::Error> {
+        let mut window = limit;
+        loop {
+            window = window.saturating_mul(2);
+            let mut rows = self.unsent(window).await?;
+            let is_all = rows.len() < window;
+            rows.retain(|row| held.binary_search(&row.key).is_err());
+            if is_all || rows.len() >= limit {
+                rows.truncate(limit);
+                return Ok(rows);
+            }
+        }
+    }
+
     /// Marks exactly these rows as sent. Another relay may have marked them already.
     ///
     /// # Errors
