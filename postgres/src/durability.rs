@@ -33,8 +33,8 @@ pub(crate) fn is_cancelled_wait(notice: &DbError) -> bool {
 
 /// The barrier of rule 2, on a connection of the pool.
 ///
-/// A session that waits for a standby does not notice that its client has left. Each retry would leave one behind,
-/// until the server has no connections left. So the server must end the wait after the timeout of a call. `statement_timeout` does
+/// A session that waits for a standby does not notice that its client has left. A client that has crashed cancels
+/// nothing, so the server must end the wait after the timeout of a call. `statement_timeout` does
 /// not cover a plain `COMMIT`, but it covers one inside a `DO` block.
 pub(crate) async fn barrier(session: &Session) -> Result<(), Error> {
     let client = &session.client;

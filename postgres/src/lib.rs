@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod abandon;
 mod durability;
 mod ending;
 mod error;
@@ -45,6 +46,8 @@ pub struct Options {
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.
+    ///
+    /// A call that times out is cancelled at the server. Its connection is never reused, and counts until its session has ended.
     pub timeout: Duration,
     /// The most branches that are [prepared at a time](Resource::max_prepared). By default, half of the server's
     /// `max_prepared_transactions`, which all its databases share. Lower it if more than two resources or coordinators use one server.

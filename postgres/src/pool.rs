@@ -1,19 +1,22 @@
 //! The connections of one database, on a thread of their own. So callers need no particular runtime.
 
 use std::cell::RefCell;
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OnceCell, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
-use tokio_postgres::Socket;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{CancelToken, Socket};
 
+use crate::abandon::abandon;
 use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options, hosts};
@@ -27,18 +30,22 @@ pub(crate) enum Lane {
 
 type Job = Box<dyn FnOnce(Rc<Connections>) + Send>;
 type Connect = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Session, Error>>>>>;
+type Cancel = Box<dyn Fn(CancelToken) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// Dropping it ends the thread, and closes the connections.
 pub(crate) struct Pool(mpsc::UnboundedSender<Job>);
 
-struct Connections {
-    connect: Connect,
+pub(crate) struct Connections {
+    pub(crate) connect: Connect,
+    pub(crate) cancel: Cancel,
+    /// Admits one connection beside the lanes, which ends abandoned sessions.
+    pub(crate) terminating: Mutex<()>,
     /// Set once it is known that no pooler shares the sessions.
     has_own_sessions: OnceCell<()>,
     /// Each with the end of its last call.
     idle: RefCell<Vec<(Session, Instant)>>,
-    lanes: [Semaphore; 2],
-    timeout: Duration,
+    lanes: [Arc<Semaphore>; 2],
+    pub(crate) timeout: Duration,
 }
 
 impl Pool {
@@ -54,13 +61,20 @@ impl Pool {
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Io)?;
         let (sender, mut jobs) = mpsc::unbounded_channel::<Job>();
         let serve = move || {
+            let cancel_tls = tls.clone();
+            let cancel: Cancel = Box::new(move |token| {
+                let tls = cancel_tls.clone();
+                Box::pin(async move { drop(token.cancel_query(tls).await) })
+            });
             let connect: Connect = Box::new(move || {
                 let (config, tls) = (config.clone(), tls.clone());
                 Box::pin(async move { hosts::connect(&config, tls, timeout).await })
             });
-            let lanes = [(); 2].map(|()| Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
+            let lanes = [(); 2].map(|()| Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS))));
             let shared = Rc::new(Connections {
                 connect,
+                cancel,
+                terminating: Mutex::new(()),
                 has_own_sessions: OnceCell::new(),
                 idle: RefCell::default(),
                 lanes,
@@ -86,12 +100,19 @@ impl Pool {
         lane: Lane,
         call: impl AsyncFnOnce(&Session) -> Result<T, Error> + Send + 'static,
     ) -> Call<T> {
+        self.submit(async move |connections| connections.run(lane, Instant::now(), call).await)
+    }
+
+    /// Runs `job` on the thread of the connections.
+    pub(crate) fn submit<T: Send + 'static>(
+        &self,
+        job: impl AsyncFnOnce(&Rc<Connections>) -> Result<T, Error> + Send + 'static,
+    ) -> Call<T> {
         let (reply, result) = oneshot::channel();
         // The thread lives as long as the sender.
         let _ = self.0.send(Box::new(move |shared| {
             spawn_local(async move {
-                let result = tokio::time::timeout(shared.timeout, shared.run(lane, call)).await;
-                let _ = reply.send(result.unwrap_or(Err(Error::Timeout(shared.timeout))));
+                let _ = reply.send(job(&shared).await);
             });
         }));
         Call(result)
@@ -99,20 +120,32 @@ impl Pool {
 }
 
 impl Connections {
-    /// After a timeout or a panic the session is dropped, so its state never reaches another call.
-    async fn run<T>(
-        &self,
+    /// After a timeout or a panic the session is abandoned, so its state never reaches another call.
+    pub(crate) async fn run<T>(
+        self: &Rc<Self>,
         lane: Lane,
+        begun: Instant,
         call: impl AsyncFnOnce(&Session) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let _permit = self.lanes[lane as usize].acquire().await;
+        let place = self.in_time(begun, Arc::clone(&self.lanes[lane as usize]).acquire_owned()).await?;
         self.close_unused();
         let idle = self.idle.borrow_mut().pop();
         let session = match idle {
             Some((session, _)) => session,
-            None => self.open().await?,
+            None => self.in_time(begun, self.open()).await??,
         };
-        let result = call(&session).await;
+        let ended = self.in_time(begun, catching(call(&session))).await;
+        let result = match ended {
+            Ok(Ok(result)) => result,
+            Ok(Err(error)) | Err(error) => {
+                let connections = Rc::clone(self);
+                spawn_local(async move {
+                    abandon(&connections, session).await;
+                    drop(place);
+                });
+                return Err(error);
+            }
+        };
         if session.has_cancelled_wait() {
             // The server has reported success, but a failover could undo it.
             return result.and(Err(Error::NotReplicated));
@@ -125,6 +158,12 @@ impl Connections {
             self.idle.borrow_mut().push((session, Instant::now()));
         }
         result
+    }
+
+    /// Limits a part of the call that has `begun` at this time.
+    pub(crate) async fn in_time<T>(&self, begun: Instant, part: impl Future<Output = T>) -> Result<T, Error> {
+        let remaining = self.timeout.saturating_sub(begun.elapsed());
+        tokio::time::timeout(remaining, part).await.map_err(|_| Error::Timeout(self.timeout))
     }
 
     /// Closes the sessions that were idle for the timeout of a call. A replica that no longer leads would otherwise retain the
@@ -141,6 +180,16 @@ impl Connections {
         self.has_own_sessions.get_or_try_init(check).await?;
         session.configure().await
     }
+}
+
+/// Turns a panic into an error.
+async fn catching<T>(call: impl Future<Output = T>) -> Result<T, Error> {
+    let mut call = pin!(call);
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx))) {
+        Ok(polled) => polled.map(Ok),
+        Err(_) => Poll::Ready(Err(Error::Interrupted)),
+    })
+    .await
 }
 
 /// The future result of a call that is already submitted. It works with any executor. Dropping it does not cancel the

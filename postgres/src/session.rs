@@ -17,7 +17,7 @@ use std::time::Duration;
 use quorate::driver::transactions::ResourceError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, Socket};
+use tokio_postgres::{AsyncMessage, CancelToken, Client, Config, SimpleQueryMessage, Socket};
 
 use crate::Error;
 use crate::durability::is_cancelled_wait;
@@ -30,13 +30,19 @@ const DURABLE: &str = "SELECT set_config(name, value, false)
     SHOW synchronous_commit";
 /// Returns to the user and the role of the connection's start.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
+/// A condition that finds this session in `pg_stat_activity`. Another server or a later session may have the same process id.
+const PROCESS: &str =
+    "format('pid = %s AND pg_postmaster_start_time() = %L AND backend_start <= %L AND application_name = %L',
+    pg_backend_pid(), pg_postmaster_start_time(), now(), current_setting('application_name'))";
 /// The values of `synchronous_commit`, weakest first.
 const LEVELS: [&str; 5] = ["off", "local", "remote_write", "on", "remote_apply"];
 
 /// A connection, and the task that drives its socket.
 pub(crate) struct Session {
     pub(crate) client: Client,
-    task: JoinHandle<()>,
+    task: SocketTask,
+    /// The result of [`PROCESS`].
+    process: String,
     /// The [`identity`] of the database.
     pub(crate) server: String,
     /// The current user at the start of the connection.
@@ -74,7 +80,8 @@ impl Session {
         let timeout_millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
         Ok(Self {
             client,
-            task,
+            task: SocketTask(task),
+            process: String::new(),
             server: String::new(),
             user: String::new(),
             timeout_millis,
@@ -90,16 +97,22 @@ impl Session {
         let timeout_millis = self.timeout_millis;
         // Without a limit, the statement of a caller that gave up could wait for ever.
         let settings = format!(
-            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis})
+            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS}
             FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'; {DURABLE};
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
-        let [user, is_in_recovery, max_silence] = first_row(&self.client, &settings).await?;
+        let [user, is_in_recovery, max_silence, process] = first_row(&self.client, &settings).await?;
         self.server = identity(&self.client).await?;
         self.user = user;
+        self.process = process;
         self.max_silence_millis = max_silence.parse().unwrap_or(timeout_millis);
         self.is_on_standby = is_in_recovery == "t";
         Ok(self)
+    }
+
+    /// Drops the client. The connection then ends as soon as the server has answered the running statements.
+    pub(crate) fn close(self) -> Closing {
+        Closing { token: self.client.cancel_token(), process: self.process, task: self.task }
     }
 
     /// Whether the server has ever cancelled a wait of this session for the standby.
@@ -174,9 +187,25 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+/// A session without a client.
+pub(crate) struct Closing {
+    pub(crate) token: CancelToken,
+    pub(crate) process: String,
+    task: SocketTask,
+}
+
+impl Closing {
+    pub(crate) async fn ended(&mut self) {
+        let _ = (&mut self.task.0).await;
+    }
+}
+
+/// Dropping it closes the socket.
+struct SocketTask(JoinHandle<()>);
+
+impl Drop for SocketTask {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_postgres::{Options, Postgres};
 use crate::fixture::{Database, Fixture, execute, text, wait};
 
 /// Connects with a short timeout, which a loaded machine may miss a few times.
-fn impatient(mut options: Options) -> Database {
+pub(crate) fn impatient(mut options: Options) -> Database {
     options.timeout = Duration::from_secs(1);
     let mut database = None;
     wait("a connection", || {
