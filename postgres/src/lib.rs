@@ -5,6 +5,7 @@ mod durability;
 mod ending;
 mod error;
 mod hosts;
+mod locks;
 #[cfg(feature = "events")]
 pub mod outbox;
 mod pool;
@@ -26,11 +27,12 @@ use tokio_postgres::{Client, Config, NoTls, Socket};
 use durability::barrier;
 use ending::{Branches, Evidence};
 pub use error::Error;
+use locks::{Attempt, run_prepare};
 pub use pool::Call;
 use pool::{Lane, Pool};
 use receipt::Receipt;
 use server::Profile;
-use session::literal;
+use session::{Session, literal};
 pub use tokio_postgres;
 
 /// The limit of prepared branches until the server has answered once.
@@ -42,7 +44,7 @@ const FIRST_MAX_PREPARED: usize = 2;
 pub struct Options {
     /// The server, the database and the user. All of it is used as it is.
     pub config: Config,
-    /// The most connections for work, which may wait for locks. As many are for commits and aborts. 8 by default.
+    /// The most connections for work; half of them may [wait for locks](crate#a-locked-row). As many are for commits and aborts. 8 by default.
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.
@@ -96,7 +98,7 @@ impl<W: Work> Postgres<W> {
     /// Connects without TLS. `config` is a connection string or URL, as for psql. Blocks until the server has answered.
     ///
     /// `apply` runs the statements of one branch in an open transaction, which it must not end. An error aborts the
-    /// distributed transaction.
+    /// distributed transaction. After a [wait for a lock](crate#a-locked-row), the statements may be rolled back and run again.
     ///
     /// # Errors
     /// The text is invalid, the server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
@@ -181,7 +183,7 @@ impl<W: Work> Postgres<W> {
         statements: impl AsyncFnOnce(&Client) -> Result<T, ResourceError> + Send + 'static,
     ) -> Call<T> {
         self.pool.call(Lane::Work, async |session| {
-            let (value, []) = session.in_transaction(statements(&session.client), "", "COMMIT").await?;
+            let (value, []) = session.in_transaction("", statements(&session.client), "", "COMMIT").await?;
             Ok(value)
         })
     }
@@ -217,13 +219,14 @@ impl<W: Work> Resource<W> for Postgres<W> {
         let profile = Arc::clone(&self.profile);
         let branches = Arc::clone(&self.branches);
         let end = format!("PREPARE TRANSACTION {}", literal(&id.to_string()));
-        let prepare = self.pool.call(Lane::Work, async move |session| {
+        let once = async move |session: &Session, attempt: &Attempt| {
             branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
-            let ((), row) =
-                session.in_transaction(apply.apply(&session.client, &branch, &work), query, &end).await?;
+            let statements = attempt.watch(session, apply.apply(&session.client, &branch, &work));
+            let ((), row) = session.in_transaction(&attempt.settings(), statements, query, &end).await?;
             Ok(Receipt::new(&session.server, row))
-        });
+        };
+        let prepare = self.pool.submit(async move |connections| run_prepare(connections, once).await);
         let receipt = prepare.await.map_err(Error::into_resource_error)?;
         self.branches.prepared(id, receipt);
         Ok(Vote::Yes)

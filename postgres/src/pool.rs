@@ -17,6 +17,7 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{CancelToken, Socket};
 
 use crate::abandon::abandon;
+use crate::locks::LockWaits;
 use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options, hosts};
@@ -45,6 +46,7 @@ pub(crate) struct Connections {
     /// Each with the end of its last call.
     idle: RefCell<Vec<(Session, Instant)>>,
     lanes: [Arc<Semaphore>; 2],
+    pub(crate) lock_waits: LockWaits,
     pub(crate) timeout: Duration,
 }
 
@@ -70,7 +72,8 @@ impl Pool {
                 let (config, tls) = (config.clone(), tls.clone());
                 Box::pin(async move { hosts::connect(&config, tls, timeout).await })
             });
-            let lanes = [(); 2].map(|()| Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS))));
+            let connections = connections.min(Semaphore::MAX_PERMITS);
+            let lanes = [(); 2].map(|()| Arc::new(Semaphore::new(connections)));
             let shared = Rc::new(Connections {
                 connect,
                 cancel,
@@ -78,6 +81,7 @@ impl Pool {
                 has_own_sessions: OnceCell::new(),
                 idle: RefCell::default(),
                 lanes,
+                lock_waits: LockWaits::new(connections),
                 timeout,
             });
             LocalSet::new().block_on(&runtime, async {

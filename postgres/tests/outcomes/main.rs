@@ -44,6 +44,7 @@ fn outcomes_are_durable_or_reported() {
         silence::a_frozen_coordinator_loses_its_locks,
         silence::a_silent_host_does_not_hide_the_primary,
         silence::an_idle_pool_closes_its_connections,
+        waits::a_lock_stops_only_the_branches_that_need_it,
         waits::a_call_that_times_out_leaves_no_session,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,

@@ -1,8 +1,12 @@
 //! Calls that wait at the server.
 
-use quorate_postgres::Error;
+use std::thread;
 
-use crate::fixture::{Fixture, text, wait};
+use quorate::driver::transactions::BranchId;
+use quorate_postgres::tokio_postgres::{Client, NoTls};
+use quorate_postgres::{Error, Postgres};
+
+use crate::fixture::{Fixture, commit, entries, execute, prepare, text, wait};
 use crate::silence::impatient;
 
 pub(crate) fn a_call_that_times_out_leaves_no_session(fixture: &mut Fixture) {
@@ -19,5 +23,31 @@ pub(crate) fn a_call_that_times_out_leaves_no_session(fixture: &mut Fixture) {
         wait("a free place", || database.transaction(async |_| Ok(())).wait().is_ok());
         let waiting = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'late' AND wait_event IN ('PgSleep', 'SyncRep')";
         wait("the end of the session", || text(&mut admin, waiting) == "0");
+    }
+}
+
+/// Of two connections, one may wait for a lock. Two further prepares may queue.
+pub(crate) fn a_lock_stops_only_the_branches_that_need_it(fixture: &mut Fixture) {
+    const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
+
+    for hides_errors in [false, true] {
+        fixture.reset();
+        let apply = async move |client: &Client, id: &BranchId, work: &String| {
+            execute(client, id, work)
+                .await
+                .map_err(|error| if hides_errors { "hidden".into() } else { error })
+        };
+        let mut options = fixture.options("");
+        options.connections = 2;
+        let database = &Postgres::connect_with(options, NoTls, apply).unwrap();
+        let run = |number, first| prepare(database, number, first).and_then(|()| commit(database, number));
+        prepare(database, 1, LOCK).unwrap();
+        thread::scope(|scope| {
+            let waiting = [2, 3, 4, 5].map(|number| scope.spawn(move || run(number, LOCK)));
+            wait("the queue to overflow", || waiting.iter().any(|it| it.is_finished()));
+            run(6, "").unwrap();
+            commit(database, 1).unwrap();
+        });
+        assert_eq!(entries(&mut fixture.admin()).len(), 5, "all but one have committed, each once");
     }
 }
