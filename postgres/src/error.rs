@@ -9,6 +9,19 @@ use tokio_postgres::error::SqlState;
 
 const REPAIR: &str = "check whether the data has its changes, then prepare the missing ones, or none, under that name as this user";
 
+/// pgbouncer sends one code for a refused login and for a server that is down. Only its texts differ, which it never translates.
+const POOLER_REFUSALS: [&str; 9] = [
+    "authentication failed",
+    "no such database",
+    "no such user",
+    "does not exist",
+    "login rejected",
+    "not allowed",
+    "wrong password type",
+    "SSL required",
+    "unsupported startup parameter",
+];
+
 /// Why a call of the database failed. Its text includes the server's message.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -66,6 +79,11 @@ impl Error {
         let Self::Database(error) = self else {
             return matches!(self, Self::Timeout(_) | Self::NotReplicated);
         };
+        if let Some(cause) = error.as_db_error()
+            && *cause.code() == SqlState::PROTOCOL_VIOLATION
+        {
+            return !POOLER_REFUSALS.iter().any(|text| cause.message().contains(text));
+        }
         match error.code().map(SqlState::code) {
             // A failed connection, a server that starts or stops, and too many connections.
             Some(code) => code.starts_with("08") || code.starts_with("57P") || code == "53300",

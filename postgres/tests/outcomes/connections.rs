@@ -86,6 +86,16 @@ pub(crate) fn pgbouncer_works_only_in_session_mode(fixture: &mut Fixture) {
     assert_eq!(entries(&mut fixture.admin()), [0, 1]);
 }
 
+pub(crate) fn a_refusal_of_pgbouncer_is_no_outage(fixture: &mut Fixture) {
+    let round_robin = 0;
+    let Some(bouncer) = Bouncer::start(fixture, round_robin) else { return };
+    for refused in ["misspelt", "session password=wrong", "session user=nobody"] {
+        assert!(Postgres::open(&bouncer.address(refused), execute).is_err(), "{refused}");
+    }
+    let outage = Postgres::connect(&bouncer.address("down"), execute).unwrap_err();
+    assert!(outage.is_unavailable(), "{outage}");
+}
+
 pub(crate) fn the_relay_works_in_transaction_mode(fixture: &mut Fixture) {
     let round_robin = 1;
     let Some(bouncer) = Bouncer::start(fixture, round_robin) else { return };
@@ -130,11 +140,12 @@ impl Bouncer {
         let databases = ["session", "transaction", "statement"]
             .map(|mode| format!("{mode} = host={place} dbname=postgres user=bank pool_mode={mode}\n"));
         let settings = format!(
-            "[databases]\n{}[pgbouncer]\nlisten_port = {port}\nunix_socket_dir = {place}\n\
-             auth_type = any\nserver_round_robin = {round_robin}\n",
+            "[databases]\n{}down = host={place} port=1\n[pgbouncer]\nlisten_port = {port}\nunix_socket_dir = {place}\n\
+             auth_type = md5\nauth_file = users\nserver_round_robin = {round_robin}\n",
             databases.concat()
         );
         fs::write(dir.join("pgbouncer.ini"), settings).unwrap();
+        fs::write(dir.join("users"), "\"bank\" \"right\"\n").unwrap();
         let owner = fs::metadata(&dir).unwrap();
         let mut command = Command::new(program);
         command.uid(owner.uid()).gid(owner.gid()).current_dir(&dir).args(["--quiet", "pgbouncer.ini"]);
@@ -153,7 +164,7 @@ impl Bouncer {
     }
 
     fn address(&self, mode: &str) -> String {
-        format!("host={} port={} user=bank dbname={mode}", self.dir.display(), self.port)
+        format!("host={} port={} user=bank password=right dbname={mode}", self.dir.display(), self.port)
     }
 }
 
