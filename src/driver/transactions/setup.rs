@@ -306,7 +306,7 @@ impl<W: Work> Setup<W> {
     fn open_store<M: Role<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
         let open = || WalStore::open(directory, self.options.identity);
         match open() {
-            // A new store has a new prefix, so it leaves the branches of a lost one alone.
+            // A new store has a new prefix, so it leaves the branches of a lost one alone. The scan reports them.
             Err(StoreError::Missing { .. }) if !self.has_network() => {
                 self.create(directory)?;
                 open()
@@ -419,7 +419,10 @@ fn print_events() -> OnEvent {
     Box::new(move |event| {
         let is_grave = matches!(
             event,
-            Event::HeuristicDamage { .. } | Event::OrphanAborted { .. } | Event::Unfinished { .. }
+            Event::HeuristicDamage { .. }
+                | Event::OrphanAborted { .. }
+                | Event::ForeignBranch { .. }
+                | Event::Unfinished { .. }
         );
         if lock(&throttle).admits(()) || is_grave {
             print_problem(&event);

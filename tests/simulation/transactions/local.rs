@@ -223,3 +223,29 @@ fn an_operator_is_served_while_callers_fill_the_node() {
         assert!(waiting.into_iter().all(|reply| answer(reply).is_err()));
     });
 }
+
+#[test]
+fn a_new_store_reports_the_branch_of_a_lost_one_once() {
+    scripted(|sim| {
+        let account = Account::default();
+        account.state().failing.insert("commit");
+        let (report, events) = channel();
+        let lost = patient(Setup::new()).resource("a", account.clone()).open("/lost").unwrap();
+        answer(lost.run([("a", 1)])).unwrap();
+        stop!(lost);
+
+        let setup =
+            Setup::new().resource("a", account.clone()).on_event(move |event| drop(report.send(event)));
+        let _new = setup.open(DIRECTORY).unwrap();
+        sim.block_on(sim.sleep(Duration::from_secs(4)));
+        assert!(events.try_recv().is_err(), "the branch of a running coordinator is no problem");
+        sim.block_on(sim.sleep(Duration::from_secs(30)));
+        let left = account.await_call("prepare");
+        let events: Vec<_> = events.try_iter().collect();
+        assert!(
+            matches!(&events[..], [Event::ForeignBranch { branch, .. }] if *branch == left),
+            "{events:?}"
+        );
+        assert_eq!(account.count("abort"), 0);
+    });
+}

@@ -54,6 +54,11 @@ impl Owner {
         BranchId { owner: self, tx, carrier: Some(carrier) }
     }
 
+    /// The branch `id`, if it belongs to another store.
+    pub(super) fn foreign(self, id: &str) -> Option<BranchId> {
+        id.parse::<BranchId>().ok().filter(|id| id.owner.store != self.store)
+    }
+
     /// The transaction of the branch `id`, if that belongs to this owner.
     pub(super) fn transaction(self, id: &str) -> Option<TxId> {
         id.parse::<BranchId>().ok().filter(|id| id.owner == self).map(|id| id.tx)

@@ -11,8 +11,8 @@ use super::admission::{Admission, Applicant};
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
-    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt, Request,
-    Roster, Slot, Work,
+    Answer, BranchId, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt,
+    Request, Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{TxId, Vote, coordinator};
@@ -68,6 +68,8 @@ struct Attached<W> {
     /// `None` once the resource is written off, or the node has stopped.
     worker: Option<Worker<W>>,
     scan: Scan,
+    /// The branches of other stores in the last list, each with the time of its report. `None` once it is reported.
+    foreign: BTreeMap<BranchId, Option<Time>>,
 }
 
 /// The search for prepared branches that are neither in doubt nor being called.
@@ -116,7 +118,10 @@ impl<W: Work> Dispatcher<W> {
             let mut worker = Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx));
             worker.receipts.extend(host.receipts(owner.slot).map(|it| (it.tx, it.text.clone())));
             let worker = Some(worker);
-            attached.insert(owner.slot, Attached { name, owner, worker, scan: Scan::Due(Time::ZERO) });
+            attached.insert(
+                owner.slot,
+                Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), foreign: BTreeMap::new() },
+            );
         }
         let waiters = Waiters::new(roster, limits.vote_timeout);
         Self {
@@ -391,7 +396,11 @@ impl<W: Work> Dispatcher<W> {
         now: Time,
         out: &mut Vec<Action<W>>,
     ) {
-        let Some(Attached { name, owner, worker, scan }) = self.attached.get_mut(&slot) else { return };
+        let Some(attached) = self.attached.get_mut(&slot) else { return };
+        if let Ok(ids) = &ids {
+            attached.report_foreign(ids, now, self.limits.vote_timeout, out);
+        }
+        let Attached { name, owner, worker, scan, .. } = attached;
         let ids = match ids {
             Ok(ids) => ids,
             Err(CallFailure(cause)) => {
@@ -439,6 +448,21 @@ impl<W: Work> Dispatcher<W> {
 }
 
 impl<W> Attached<W> {
+    /// Reports the branches of other stores that have been listed for `patience`. This store may be the successor of a lost one.
+    fn report_foreign(&mut self, ids: &[String], now: Time, patience: Duration, out: &mut Vec<Action<W>>) {
+        let earlier = core::mem::take(&mut self.foreign);
+        for branch in ids.iter().filter_map(|id| self.owner.foreign(id)) {
+            let mut due = earlier.get(&branch).copied().unwrap_or(Some(now.after(patience)));
+            if due.take_if(|due| *due <= now).is_some() {
+                out.push(Action::Report(Event::ForeignBranch {
+                    resource: self.name.clone(),
+                    branch: branch.clone(),
+                }));
+            }
+            self.foreign.insert(branch, due);
+        }
+    }
+
     fn begin_calls(&mut self, out: &mut Vec<Action<W>>) {
         let Some(worker) = &mut self.worker else { return };
         while let Some((tx, call)) = worker.pop() {

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 
+use super::BranchId;
 use crate::commit::{Outcome, Rejection, TxId, coordinator, participant};
 use crate::id::NodeId;
 
@@ -187,6 +188,10 @@ pub enum Event {
     /// A transaction has failed with [`Error::Busy`]: it got no place among the `limit` prepared branches of `resource` in time.
     #[non_exhaustive]
     Crowded { resource: String, limit: usize },
+    /// The scans have listed a branch of another store for longer than `vote_timeout`. Its coordinator may be slow, down or lost. This one
+    /// never ends that branch, and reports it once in each start or leadership.
+    #[non_exhaustive]
+    ForeignBranch { resource: String, branch: BranchId },
 }
 
 impl fmt::Display for Event {
@@ -223,6 +228,11 @@ impl fmt::Display for Event {
             Self::Crowded { resource, limit } => write!(
                 f,
                 "{resource:?} had no place for a transaction, with max_prepared at {limit}: raise it, or repair the slow resource"
+            ),
+            Self::ForeignBranch { resource, branch } => write!(
+                f,
+                "{branch} of another store holds its locks at {resource:?}: unless that coordinator is only slow, \
+                 start it on its own directory, or end the branch by hand if the directory is lost"
             ),
             Self::Rejected { from, reason } => write!(f, "rejected a message from {from}: {reason}"),
             Self::OrphanAborted { resource, tx } => write!(
