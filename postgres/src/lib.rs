@@ -42,7 +42,7 @@ const FIRST_MAX_PREPARED: usize = 2;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// The server, the database and the user. All of it is used as it is.
+    /// The server, the database and the user. All of it is used as it is. Without an `application_name`, that is `quorate`.
     pub config: Config,
     /// The most connections for work; half of them may [wait for locks](crate#a-locked-row). As many are for commits and aborts. 8 by default.
     pub connections: usize,

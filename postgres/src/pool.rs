@@ -55,9 +55,14 @@ impl Pool {
         options: Options,
         tls: impl MakeTlsConnect<Socket, Stream: 'static> + Clone + Send + 'static,
     ) -> Result<Self, Error> {
-        let Options { config, connections, timeout, .. } = options;
+        let Options { mut config, connections, timeout, .. } = options;
         if connections == 0 || timeout.is_zero() {
             return Err(Error::ZeroLimit(if connections == 0 { "connections" } else { "timeout" }));
+        }
+        let is_named_in_options =
+            config.get_options().is_some_and(|options| options.contains("application_name"));
+        if config.get_application_name().is_none() && !is_named_in_options {
+            config.application_name("quorate");
         }
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Io)?;

@@ -65,6 +65,7 @@ fn a_database_is_a_resource() {
     statements_that_break_their_transaction_are_not_prepared(&server);
     errors_name_their_cause(&server);
     options_are_kept_and_commits_are_synchronous(&server);
+    sessions_have_a_name(&server);
     a_call_that_hangs_times_out(&server);
     a_transaction_that_vanished_is_not_taken_for_committed(&server);
     a_prepared_transaction_survives_a_killed_server(&mut server);
@@ -146,6 +147,14 @@ fn options_are_kept_and_commits_are_synchronous(server: &Server) {
         ),
     ] {
         assert_eq!(text(&connect(server, &format!("options='{options}'")).unwrap(), settings), expected);
+    }
+}
+
+fn sessions_have_a_name(server: &Server) {
+    for (more, name) in
+        [("", "quorate"), ("application_name=mine", "mine"), ("options='-c application_name=mine'", "mine")]
+    {
+        assert_eq!(text(&connect(server, more).unwrap(), "SHOW application_name"), name);
     }
 }
 
