@@ -246,11 +246,10 @@ impl<W: Work> Resource<W> for Postgres<W> {
         Ok(())
     }
 
-    /// **Also lists the branches of other coordinators** that are older than half of [`Options::timeout`], so that they are reported.
     async fn prepared(&self, prefix: &str) -> Result<Vec<String>, ResourceError> {
         // The view shows all databases of the server, but a session can finish only the transactions of its own.
-        let query = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()
-            AND (starts_with(gid, $1) OR (starts_with(gid, 'quorate-') AND prepared < now() - $2::int * interval '0.5 ms'))";
+        let query =
+            "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)";
         let prefix = prefix.to_owned();
         let profile = Arc::clone(&self.profile);
         let branches = Arc::clone(&self.branches);
@@ -258,7 +257,7 @@ impl<W: Work> Resource<W> for Postgres<W> {
             // A leader whose scans fail yields to a replica that may have the right address.
             branches.check_server(session)?;
             profile.read_slots(&session.client).await?;
-            let rows = session.client.query(query, &[&prefix, &session.timeout_millis]).await?;
+            let rows = session.client.query(query, &[&prefix]).await?;
             rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
         });
         let ids = list.await?;

@@ -44,7 +44,7 @@ fn outcomes_are_durable_or_reported() {
         connections::the_relay_works_in_transaction_mode,
         silence::a_frozen_coordinator_loses_its_locks,
         silence::a_silent_host_does_not_hide_the_primary,
-        silence::old_branches_of_other_stores_are_listed,
+        receipts::a_new_store_reports_the_branch_of_a_lost_one,
         silence::an_idle_pool_closes_its_connections,
         waits::a_lock_stops_only_the_branches_that_need_it,
         waits::a_call_that_times_out_leaves_no_session,

@@ -138,3 +138,17 @@ pub(crate) fn a_server_may_deny_its_identifier(fixture: &mut Fixture) {
     Coordinator::start(fixture, "denied", fixture.connect("")).await_end(&id);
     admin.batch_execute("GRANT ALL ON FUNCTION pg_control_system TO PUBLIC").unwrap();
 }
+
+pub(crate) fn a_new_store_reports_the_branch_of_a_lost_one(fixture: &mut Fixture) {
+    let id = leave_due_commit(fixture, "without a volume", "");
+    let (report, events) = channel();
+    let mut setup = Setup::new()
+        .resource("bob", CutOff(fixture.connect("")))
+        .on_event(move |event| drop(report.send(event)));
+    setup.config.vote_timeout = Delay::exactly(Duration::from_secs(2));
+    setup.config.prepare_timeout = setup.config.vote_timeout;
+    setup.scan_interval = Duration::from_millis(50);
+    let _transactions = setup.open(fixture.dir.path().join("new")).unwrap();
+    let event = events.recv_timeout(TIMEOUT).unwrap();
+    assert!(matches!(&event, Event::ForeignBranch { branch, .. } if *branch == id), "{event}");
+}

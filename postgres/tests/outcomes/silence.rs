@@ -5,10 +5,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use postgres::NoTls;
-use quorate::driver::transactions::Resource;
 use quorate_postgres::{Options, Postgres};
 
-use crate::fixture::{Database, Fixture, block_on, branch, execute, prepare, text, wait};
+use crate::fixture::{Database, Fixture, execute, text, wait};
 
 /// Connects with a short timeout, which a loaded machine may miss a few times.
 pub(crate) fn impatient(mut options: Options) -> Database {
@@ -61,12 +60,4 @@ pub(crate) fn an_idle_pool_closes_its_connections(fixture: &mut Fixture) {
     let sessions = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'deposed'";
     wait("the end of the sessions", || text(&mut admin, sessions) == "0");
     wait("a new session", || database.transaction(async |_| Ok(())).wait().is_ok());
-}
-
-pub(crate) fn old_branches_of_other_stores_are_listed(fixture: &mut Fixture) {
-    fixture.admin().batch_execute("BEGIN; PREPARE TRANSACTION 'of another program'").unwrap();
-    prepare(&fixture.connect(""), 1, "").unwrap();
-    let database = impatient(fixture.options(""));
-    let list = || block_on(database.prepared("quorate-00000000000000b8-1-"));
-    wait("the old branch", || list().is_ok_and(|ids| ids == [branch(1).to_string()]));
 }

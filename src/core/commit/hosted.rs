@@ -10,6 +10,7 @@
 // | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
 // | `dispatcher.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
 // | `receipts.rs` | the evidence that a resource stores with its vote |
+// | `survey.rs` | branches that another store has left |
 // | `admission.rs` | the bound on prepared branches |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
@@ -24,6 +25,7 @@ mod records;
 mod reports;
 mod roster;
 mod shape;
+mod survey;
 mod waiters;
 mod worker;
 

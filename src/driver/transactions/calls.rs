@@ -105,7 +105,8 @@ impl<W: Work> Calls<W> {
     }
 
     async fn list(self: Arc<Self>, owner: Owner) {
-        let listed = list_branches(&*self.resources[&owner.slot], owner).await;
+        let is_survey = lock(&self.waiters.state).dispatcher.is_surveying(owner.slot);
+        let listed = list_branches(&*self.resources[&owner.slot], owner, is_survey).await;
         self.step(|dispatcher, out| {
             if let Ok((_, Some(limit))) = listed {
                 dispatcher.limit_prepared(owner.slot, limit);
@@ -162,9 +163,18 @@ impl ReceiptCarrier for Carrier {
 pub(super) async fn list_branches<W>(
     resource: &dyn DynResource<W>,
     owner: Owner,
+    is_survey: bool,
 ) -> Result<(Vec<String>, Option<usize>), CallFailure> {
     let prefix = owner.to_string();
-    guarded(async { Ok((resource.call_prepared(&prefix).await?, resource.limit())) }).await
+    let (mut ids, limit) =
+        guarded(async { Ok((resource.call_prepared(&prefix).await?, resource.limit())) }).await?;
+    // A resource may know only the prefixes of single stores. So this call never fails a scan, and adds none of its own branches.
+    if is_survey && let Ok(all) = guarded(async { resource.call_prepared("quorate-").await }).await {
+        ids.extend(all.into_iter().filter(|id| !id.starts_with(&prefix)));
+        ids.sort_unstable();
+        ids.dedup();
+    }
+    Ok((ids, limit))
 }
 
 /// Turns a panic into an error.

@@ -100,7 +100,9 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
                     result,
                 });
             }
-            Notice::List { tenure, resource, owner } => self.list(node, tenure, resource, owner),
+            Notice::List { tenure, resource, owner, is_survey } => {
+                self.list(node, tenure, resource, owner, is_survey);
+            }
             Notice::Report(event) => (self.on_event)(event),
             Notice::Reported(tenure, step) => {
                 drop(node.inbox.request(Request::Progress(tenure, Progress::Reported(step))));
@@ -117,11 +119,11 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
 }
 
 impl<W: Work> Router<W> {
-    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner) {
+    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner, is_survey: bool) {
         let resource = Arc::clone(&self.resources[&name]);
         let inbox = Arc::clone(&node.inbox);
         let ids = async move {
-            let (ids, limit) = list_branches(&*resource, owner).await?;
+            let (ids, limit) = list_branches(&*resource, owner, is_survey).await?;
             if let Some(limit) = limit {
                 drop(inbox.request(Request::LimitPrepared { resource: name, limit }));
             }

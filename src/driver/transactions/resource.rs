@@ -44,9 +44,10 @@ pub trait Resource<W>: Send + Sync + 'static {
     fn abort(&self, id: &BranchId) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
     /// The ids of the prepared branches, as text. Those that do not begin with `prefix` belong to others: they may be
-    /// left out, and are never touched. If they are listed for long, they are [reported](super::Event::ForeignBranch).
+    /// left out, and are never touched.
     ///
-    /// Called at the start and then regularly, because a server can finish a prepare after its client has died.
+    /// Called at the start and then regularly, because a server can finish a prepare after its client has died. Now and then a further call
+    /// has the prefix of all stores, `quorate-`, only to [report](super::Event::ForeignBranch) branches that others have left.
     ///
     /// # Errors
     /// The call is repeated.

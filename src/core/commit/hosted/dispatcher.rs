@@ -8,11 +8,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::admission::{Admission, Applicant};
+use super::survey::Survey;
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
-    Answer, BranchId, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt,
-    Request, Roster, Slot, Work,
+    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt, Request,
+    Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{TxId, Vote, coordinator};
@@ -68,8 +69,7 @@ struct Attached<W> {
     /// `None` once the resource is written off, or the node has stopped.
     worker: Option<Worker<W>>,
     scan: Scan,
-    /// The branches of other stores in the last list, each with the time of its report. `None` once it is reported.
-    foreign: BTreeMap<BranchId, Option<Time>>,
+    survey: Survey,
 }
 
 /// The search for prepared branches that are neither in doubt nor being called.
@@ -120,7 +120,7 @@ impl<W: Work> Dispatcher<W> {
             let worker = Some(worker);
             attached.insert(
                 owner.slot,
-                Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), foreign: BTreeMap::new() },
+                Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), survey: Survey::new() },
             );
         }
         let waiters = Waiters::new(roster, limits.vote_timeout);
@@ -288,6 +288,7 @@ impl<W: Work> Dispatcher<W> {
             attached.begin_calls(out);
             if matches!(attached.scan, Scan::Due(due) if due <= now) {
                 attached.scan = Scan::Listing;
+                attached.survey.begin_scan(now);
                 out.push(Action::List(attached.owner));
             }
         }
@@ -388,6 +389,11 @@ impl<W: Work> Dispatcher<W> {
         self.admit(out);
     }
 
+    /// Whether the current [`Action::List`] of a resource also asks for the branches of other stores.
+    pub fn is_surveying(&self, slot: Slot) -> bool {
+        self.attached.get(&slot).is_some_and(|attached| attached.survey.is_running)
+    }
+
     /// Takes the ids that a resource has listed as prepared. A branch that is unknown in two lists is passed to its participant.
     pub fn listed(
         &mut self,
@@ -396,11 +402,9 @@ impl<W: Work> Dispatcher<W> {
         now: Time,
         out: &mut Vec<Action<W>>,
     ) {
-        let Some(attached) = self.attached.get_mut(&slot) else { return };
-        if let Ok(ids) = &ids {
-            attached.report_foreign(ids, now, self.limits.vote_timeout, out);
-        }
-        let Attached { name, owner, worker, scan, .. } = attached;
+        let Some(Attached { name, owner, worker, scan, survey }) = self.attached.get_mut(&slot) else {
+            return;
+        };
         let ids = match ids {
             Ok(ids) => ids,
             Err(CallFailure(cause)) => {
@@ -408,6 +412,9 @@ impl<W: Work> Dispatcher<W> {
                 return out.push(Action::Report(Event::Failed { resource: name.clone(), tx: None, cause }));
             }
         };
+        for branch in survey.listed(ids.iter().filter_map(|id| owner.foreign(id)), now, &self.limits) {
+            out.push(Action::Report(Event::ForeignBranch { resource: name.clone(), branch }));
+        }
         let own = ids.iter().filter_map(|id| owner.transaction(id));
         let unknown: BTreeSet<TxId> =
             own.filter(|tx| worker.as_ref().is_some_and(|worker| !worker.knows(*tx))).collect();
@@ -448,21 +455,6 @@ impl<W: Work> Dispatcher<W> {
 }
 
 impl<W> Attached<W> {
-    /// Reports the branches of other stores that have been listed for `patience`. This store may be the successor of a lost one.
-    fn report_foreign(&mut self, ids: &[String], now: Time, patience: Duration, out: &mut Vec<Action<W>>) {
-        let earlier = core::mem::take(&mut self.foreign);
-        for branch in ids.iter().filter_map(|id| self.owner.foreign(id)) {
-            let mut due = earlier.get(&branch).copied().unwrap_or(Some(now.after(patience)));
-            if due.take_if(|due| *due <= now).is_some() {
-                out.push(Action::Report(Event::ForeignBranch {
-                    resource: self.name.clone(),
-                    branch: branch.clone(),
-                }));
-            }
-            self.foreign.insert(branch, due);
-        }
-    }
-
     fn begin_calls(&mut self, out: &mut Vec<Action<W>>) {
         let Some(worker) = &mut self.worker else { return };
         while let Some((tx, call)) = worker.pop() {

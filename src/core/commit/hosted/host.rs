@@ -270,7 +270,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                 cx.persist(Record::Append { log: RECEIPTS, index, entries });
             }
             Effect::Persist(Record::Discard { upto, .. }) => {
-                cx.persist(Record::Discard { log: RECEIPTS, upto })
+                cx.persist(Record::Discard { log: RECEIPTS, upto });
             }
             // A journal has no other effects.
             _ => {}

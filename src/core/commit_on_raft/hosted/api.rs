@@ -99,6 +99,7 @@ pub enum Notice {
         tenure: Tenure,
         resource: String,
         owner: Owner,
+        is_survey: bool,
     },
     Report(Event),
     Reported(Tenure, AfterReport),

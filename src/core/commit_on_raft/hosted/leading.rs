@@ -182,7 +182,8 @@ impl<W: Work> Replica<W> {
             }
             Action::List(owner) => {
                 let resource = leading.roster.name(owner.slot.node());
-                cx.notify(Notice::List { tenure, resource, owner });
+                let is_survey = leading.dispatcher.is_surveying(owner.slot);
+                cx.notify(Notice::List { tenure, resource, owner, is_survey });
             }
             // The successor finishes these transactions.
             Action::Report(Event::Unfinished { .. }) => {}
