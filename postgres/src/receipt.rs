@@ -10,8 +10,8 @@
 //! A committed id alone proves nothing: a server that never saw the id gives it to another transaction. So on a new timeline, rule 2
 //! must have seen the promotion itself. A restart or a second promotion replaces that position, and the commit is then *unproven*.
 //!
-//! One loss remains undetected. A copy of the server's files that is started without a promotion retains the timeline. Once it has passed the
-//! position and committed the id, only rule 2 tells it from the original, and only if its last start was the recovery of that copy.
+//! One loss remains undetected. A copy of the server has the same timeline if it is started without a promotion, or if both were promoted from
+//! one primary. Once it has passed the position and committed the id, only rule 2 tells it from the original, and only until it restarts.
 
 use std::fmt;
 
@@ -26,6 +26,9 @@ const FORMAT: &str = "postgres";
 /// The current timeline. The control file would show a promotion only after the next checkpoint.
 const TIMELINE: &str = "('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int8";
 
+/// Names the server's last recovery. Two standbys of one primary can end theirs at the same position, and get the same timeline.
+const RECOVERY: &str = "pg_last_wal_replay_lsn() || '@' || extract(epoch FROM pg_postmaster_start_time())";
+
 /// What a server has shown just before it prepared a branch.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Receipt {
@@ -35,7 +38,7 @@ pub(crate) struct Receipt {
     xid: String,
     /// A position in the write-ahead log between the branch's writes and its prepare. Empty if the server shows none.
     position: String,
-    /// The end of the server's last recovery before the prepare. Empty if there was none.
+    /// The server's last [recovery](RECOVERY) before the prepare. Empty if there was none.
     recovered: String,
     timeline: String,
 }
@@ -50,7 +53,7 @@ pub(crate) enum Finding {
 impl Receipt {
     /// The query that precedes a prepare at this server, and returns the values for [`new`](Self::new).
     pub(crate) async fn query(client: &Client) -> Result<String, Error> {
-        let positions = format!("pg_current_wal_insert_lsn(), pg_last_wal_replay_lsn(), {TIMELINE}");
+        let positions = format!("pg_current_wal_insert_lsn(), {RECOVERY}, {TIMELINE}");
         let trial = format!("SELECT {positions}, pg_last_wal_receive_lsn()");
         let has_positions = match client.batch_execute(&trial).await.map_err(Error::from) {
             Ok(()) => true,
@@ -80,7 +83,7 @@ impl Receipt {
                 [&self.position, &self.recovered, &self.timeline].map(|it| literal(it));
             // Only a server that has been a standby since its last start shows a received position.
             let query = format!(
-                "SELECT pg_current_wal_insert_lsn() < {position} OR (replayed <= {position} AND replayed::text <> {recovered}),
+                "SELECT pg_current_wal_insert_lsn() < {position} OR (replayed <= {position} AND {RECOVERY} <> {recovered}),
                     {TIMELINE} = {timeline} OR ({TIMELINE} - 1 = {timeline} AND pg_last_wal_receive_lsn() IS NOT NULL)
                 FROM pg_last_wal_replay_lsn() AS replayed"
             );
