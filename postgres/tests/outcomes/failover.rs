@@ -3,12 +3,14 @@
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use quorate::driver::transactions::{BranchId, Setup};
+use quorate::driver::transactions::{BranchId, Resource, Setup};
 use quorate::time::Delay;
 use quorate_postgres::tokio_postgres::{Client, NoTls};
 use quorate_postgres::{Error, Postgres};
 
-use crate::fixture::{Fixture, TIMEOUT, assert_fails, branch, commit, entries, prepare, text, wait};
+use crate::fixture::{
+    Fixture, TIMEOUT, assert_fails, block_on, branch, commit, entries, prepare, text, wait,
+};
 use crate::receipts::{Coordinator, leave_due_commit};
 
 pub(crate) fn the_scan_reports_a_branch_that_it_aborts(fixture: &mut Fixture) {
@@ -34,6 +36,19 @@ pub(crate) fn the_scan_reports_a_branch_that_it_aborts(fixture: &mut Fixture) {
     let events: Vec<_> = events.try_iter().map(|event| event.to_string()).collect();
     let expected = format!("{tx}: the scan aborts a branch at \"bob\"");
     assert!(events.iter().any(|event| event.starts_with(&expected)), "{events:?}");
+}
+
+pub(crate) fn a_second_promoted_standby_reports_the_loss(fixture: &mut Fixture) {
+    let ([first, second], database) = fixture.siblings();
+    let shared: BranchId = "quorate-00000000000000a7-s1-100-1".parse().unwrap();
+    let work = "INSERT INTO entry VALUES (1)".to_owned();
+    block_on(database.prepare(&shared, &work)).unwrap();
+    first.stop();
+    let overtake = "INSERT INTO entry SELECT generate_series(1, 10000)";
+    second.connect().unwrap().batch_execute(overtake).unwrap();
+    wait("the report", || {
+        block_on(database.commit(&shared, &work)).unwrap_err().to_string().contains("is gone")
+    });
 }
 
 /// The standby has the commit, but the coordinator has not learned that.

@@ -55,6 +55,25 @@ impl Fixture {
         Server::create(&Installation::find().unwrap(), &self.dir.path().join("other")).unwrap()
     }
 
+    /// Two promoted copies of the standby, with the same timeline and position, and a resource for the first one that runs.
+    pub(crate) fn siblings(&self) -> ([Standby; 2], Database) {
+        self.standby.stop();
+        let siblings = ["first", "second"].map(|name| {
+            let dir = self.dir.path().join(name);
+            assert!(Command::new("cp").arg("-a").args([&self.standby.dir, &dir]).status().unwrap().success());
+            // Without the address of the primary, the copy receives nothing more.
+            fs::write(dir.join("data/postgresql.auto.conf"), "").unwrap();
+            let copy = Standby { binaries: self.standby.binaries.clone(), dir };
+            copy.start();
+            copy.promote();
+            copy
+        });
+        let [first, second] = siblings.each_ref().map(|it| it.dir.display());
+        let mut options = self.options("");
+        options.config = format!("host={first},{second} user=bank dbname=postgres").parse().unwrap();
+        (siblings, Postgres::connect_with(options, NoTls, execute).unwrap())
+    }
+
     /// Removes what the previous case has left behind.
     pub(crate) fn reset(&self) {
         self.standby.start();

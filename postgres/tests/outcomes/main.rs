@@ -63,6 +63,7 @@ fn outcomes_are_durable_or_reported() {
         receipts::a_loss_is_reported_until_it_is_repaired,
         receipts::another_server_is_refused_while_a_commit_is_due,
         receipts::a_server_may_deny_its_identifier,
+        failover::a_second_promoted_standby_reports_the_loss,
         failover::the_scan_reports_a_branch_that_it_aborts,
         // This case is last, because it promotes the standby.
         failover::each_branch_commits_or_is_reported,

@@ -123,10 +123,17 @@ fn varied(boot: &Boot, mut setup: Setup<Transfer>) -> Result<Setup<Transfer>, St
     if boot.is_first() {
         setup.create(boot.directory())?;
     }
+    let me = boot.me();
     Ok(setup.on_event(move |event| match event {
         Event::OrphanAborted { .. } => sim.count("orphan aborted"),
         Event::Rejected { reason: Rejection::TooLate, .. } => sim.count("prepare overtaken"),
         Event::InDoubt { .. } => sim.count("in doubt"),
+        // Only the two single coordinators share databases with another store.
+        Event::ForeignBranch { branch, .. }
+            if COORDINATORS.contains(&me) && !branch.is_shared() && branch.tx().coordinator != me =>
+        {
+            sim.count("branch of the other coordinator");
+        }
         Event::Failed { .. }
         | Event::NotPrepared { .. }
         | Event::Crowded { .. }
