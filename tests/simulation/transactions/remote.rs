@@ -199,12 +199,12 @@ fn the_caller_learns_why_a_remote_resource_refused() {
 }
 
 #[test]
-fn a_served_resource_retains_receipts_in_one_or_two_phases() {
+fn a_served_resource_retains_its_receipts() {
     scripted(|_| {
         let fixture = Fixture::new();
         let transactions = fixture.coordinator();
         let mut server = fixture.server();
-        for (branches, receipt) in [(&TRANSFER[..], "two phases"), (&[("far", 1)], "one phase")] {
+        for (branches, receipt) in [(&TRANSFER[..], "one of two"), (&[("far", 1)], "alone")] {
             fixture.far.stall_with_receipts(&[receipt]);
             answer(transactions.run(branches.iter().copied())).unwrap();
             stop!(server);

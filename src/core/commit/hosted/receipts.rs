@@ -97,11 +97,13 @@ impl Machine for Receipts {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test")]
 mod tests {
+    use alloc::sync::Arc;
+
     use super::*;
-    use crate::commit::Coordinator;
-    use crate::commit::hosted::{AdapterCell, Cell, Entry, Stored};
+    use crate::commit::hosted::{AdapterCell, Catalog, Cell, Entry, Host, Request, Stored};
+    use crate::commit::{Config, Coordinator, Message, Participant};
     use crate::durable::{Image, JOURNAL, replay};
-    use crate::id::NodeId;
+    use crate::id::{ClusterId, NodeId};
     use crate::machine::Effect;
     use crate::time::Time;
     use crate::wire;
@@ -118,6 +120,34 @@ mod tests {
         assert_eq!(entry.unwrap(), Stored::Adapter(Stored::Adapter(receipt(5))));
         let cell = wire::decode::<Cell<Coordinator<()>>>(&[wire::VERSION, 127, 3, 1]);
         assert_eq!(cell.unwrap(), Stored::Adapter(AdapterCell::Level(1)));
+    }
+
+    /// Only a plain coordinator leaves the decision to a served resource. The vote is then the commit.
+    #[test]
+    fn a_one_phase_commit_has_its_receipt_after_any_crash() {
+        let receipt = Receipt { slot: Slot::MAIN, ..receipt(1) };
+        let tx = receipt.tx;
+        let me = NodeId(1);
+        let config = Arc::new(Config::new(ClusterId(1), [me, tx.coordinator]));
+        let recover = |disk: &Image<_, _>| {
+            let catalog = Catalog { store: 7, names: [].into() };
+            Host::<(), Participant<()>>::recover(me, &config, catalog, [].into_iter(), disk).unwrap()
+        };
+        let mut disk = Image::default();
+        let mut host = recover(&disk);
+        let ask = Input::Message { from: tx.coordinator, message: Message::OnePhase { tx, work: () } };
+        for input in [Input::Start, ask, Input::Request(Request::Prepared(receipt.clone()))] {
+            let (next, effects) = host.stepped(input, Time::ZERO, &[]);
+            host = next;
+            for effect in effects {
+                let Effect::Persist(record) = effect else { continue };
+                disk.apply(record).unwrap();
+                let recovered = recover(&disk);
+                let is_due = recovered.participant(Slot::MAIN).unwrap().has_unapplied_outcome(tx);
+                assert_eq!(recovered.receipts(Slot::MAIN).next(), is_due.then_some(&receipt));
+            }
+        }
+        assert!(recover(&disk).receipts(Slot::MAIN).eq([&receipt]));
     }
 
     #[test]
