@@ -1,21 +1,23 @@
 #![doc = include_str!("../README.md")]
 
+mod abandon;
 mod durability;
 mod ending;
 mod error;
 mod hosts;
+mod locks;
 #[cfg(feature = "events")]
 pub mod outbox;
 mod pool;
+mod receipt;
 mod server;
 mod session;
 #[cfg(all(unix, feature = "testing"))]
 pub mod testing;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::driver::transactions::{BranchId, Outcome, Resource, ResourceError, Vote, Work};
@@ -23,12 +25,14 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, NoTls, Socket};
 
 use durability::barrier;
-use ending::{Receipt, Retained};
+use ending::{Branches, Evidence};
 pub use error::Error;
+use locks::{Attempt, run_prepare};
 pub use pool::Call;
 use pool::{Lane, Pool};
+use receipt::Receipt;
 use server::Profile;
-use session::literal;
+use session::{Session, literal};
 pub use tokio_postgres;
 
 /// The limit of prepared branches until the server has answered once.
@@ -38,23 +42,34 @@ const FIRST_MAX_PREPARED: usize = 2;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// The server, the database and the user. All of it is used as it is.
+    /// The server, the database and the user. All of it is used as it is. Without an `application_name`, that is `quorate`.
     pub config: Config,
-    /// The most connections for work, which may wait for locks. As many are for commits and aborts. 8 by default.
+    /// The most connections for work; half of them may [wait for locks](crate#a-locked-row). As many are for commits and aborts. 8 by default.
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.
+    ///
+    /// A call that times out is cancelled at the server. Its connection is never reused, and counts until its session has ended.
     pub timeout: Duration,
     /// The most branches that are [prepared at a time](Resource::max_prepared). By default, half of the server's
     /// `max_prepared_transactions`, which all its databases share. Lower it if more than two resources or coordinators use one server.
     pub max_prepared: Option<usize>,
+    /// The identity of a server that replaces a lost one, as [`Error::OtherServer`] names it. It then gets new work, and each commit that
+    /// was due at another server is reported as [`Error::Vanished`]. None by default.
+    pub accepted_server: Option<String>,
 }
 
 impl Options {
     /// The defaults for the database of `config`.
     #[must_use]
     pub const fn new(config: Config) -> Self {
-        Self { config, connections: 8, timeout: Duration::from_secs(10), max_prepared: None }
+        Self {
+            config,
+            connections: 8,
+            timeout: Duration::from_secs(10),
+            max_prepared: None,
+            accepted_server: None,
+        }
     }
 }
 
@@ -70,8 +85,7 @@ pub struct Postgres<W> {
     apply: Arc<dyn Apply<W>>,
     profile: Arc<Profile>,
     max_prepared: Option<usize>,
-    /// The branches that this value has prepared, until they have ended.
-    receipts: Mutex<BTreeMap<String, Retained>>,
+    branches: Arc<Branches>,
 }
 
 impl<W> fmt::Debug for Postgres<W> {
@@ -84,7 +98,7 @@ impl<W: Work> Postgres<W> {
     /// Connects without TLS. `config` is a connection string or URL, as for psql. Blocks until the server has answered.
     ///
     /// `apply` runs the statements of one branch in an open transaction, which it must not end. An error aborts the
-    /// distributed transaction.
+    /// distributed transaction. After a [wait for a lock](crate#a-locked-row), the statements may be rolled back and run again.
     ///
     /// # Errors
     /// The text is invalid, the server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
@@ -147,8 +161,9 @@ impl<W: Work> Postgres<W> {
         if max_prepared == Some(0) {
             return Err(Error::ZeroLimit("max_prepared"));
         }
+        let branches = Arc::new(Branches::new(options.accepted_server.clone()));
         let pool = Pool::start(options, tls)?;
-        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, receipts: Mutex::default() })
+        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, branches })
     }
 
     /// Checks the server now. If that fails, the first prepare repeats it.
@@ -168,23 +183,26 @@ impl<W: Work> Postgres<W> {
         statements: impl AsyncFnOnce(&Client) -> Result<T, ResourceError> + Send + 'static,
     ) -> Call<T> {
         self.pool.call(Lane::Work, async |session| {
-            let (value, []) = session.in_transaction(statements(&session.client), "", "COMMIT").await?;
+            let (value, []) = session.in_transaction("", statements(&session.client), "", "COMMIT").await?;
             Ok(value)
         })
     }
 
     /// Commits or rolls back the prepared transaction `name` by hand, for example by the report of a
     /// write-off. The result is false if there is no such transaction. Both results wait for a synchronous standby.
+    ///
+    /// If this value keeps failing to commit that branch, its next attempt succeeds. On three nodes, that is the value of the leader.
     pub fn resolve(&self, name: &str, outcome: Outcome) -> Call<bool> {
-        self.receipts().remove(name);
+        self.branches.resolve(name);
         self.end(name.to_owned(), outcome, None)
     }
 
-    /// Ends the prepared transaction `name` durably. With the `receipt` of a commit, a loss is an error.
-    fn end(&self, name: String, outcome: Outcome, receipt: Option<Arc<Receipt>>) -> Call<bool> {
+    /// Ends the prepared transaction `name` durably. With the `evidence` of a commit, a loss is an error.
+    fn end(&self, name: String, outcome: Outcome, evidence: Option<Arc<Evidence>>) -> Call<bool> {
+        let branches = Arc::clone(&self.branches);
         self.pool.call(Lane::Ending, async move |session| {
-            let was_prepared = match receipt {
-                Some(receipt) => receipt.commit(session, &name).await?,
+            let was_prepared = match evidence {
+                Some(evidence) => branches.commit(session, &name, &evidence).await?,
                 None => ending::end(session, &name, outcome).await?,
             };
             if !was_prepared {
@@ -193,32 +211,33 @@ impl<W: Work> Postgres<W> {
             Ok(was_prepared)
         })
     }
-
-    fn receipts(&self) -> MutexGuard<'_, BTreeMap<String, Retained>> {
-        self.receipts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<W: Work> Resource<W> for Postgres<W> {
     async fn prepare(&self, id: &BranchId, work: &W) -> Result<Vote, ResourceError> {
         let (apply, branch, work) = (Arc::clone(&self.apply), id.clone(), work.clone());
         let profile = Arc::clone(&self.profile);
+        let branches = Arc::clone(&self.branches);
         let end = format!("PREPARE TRANSACTION {}", literal(&id.to_string()));
-        let prepare = self.pool.call(Lane::Work, async move |session| {
+        let once = async move |session: &Session, attempt: &Attempt| {
+            branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
-            session.in_transaction(apply.apply(&session.client, &branch, &work), query, &end).await
-        });
-        let ((), row) = prepare.await.map_err(Error::into_resource_error)?;
-        self.receipts().insert(id.to_string(), Retained::new(Receipt::new(row), id));
+            let statements = attempt.watch(session, apply.apply(&session.client, &branch, &work));
+            let ((), row) = session.in_transaction(&attempt.settings(), statements, query, &end).await?;
+            Ok(Receipt::new(&session.server, row))
+        };
+        let prepare = self.pool.submit(async move |connections| run_prepare(connections, once).await);
+        let receipt = prepare.await.map_err(Error::into_resource_error)?;
+        self.branches.prepared(id, receipt);
         Ok(Vote::Yes)
     }
 
-    /// A missing transaction counts as committed before, unless this value has prepared it and finds that it was lost.
+    /// A missing transaction counts as committed before only if its receipt shows that, or if it has no receipt.
     async fn commit(&self, id: &BranchId, _: &W) -> Result<(), ResourceError> {
         let name = id.to_string();
-        let receipt = self.receipts().get_mut(&name).map(Retained::renew);
-        self.end(name.clone(), Outcome::Commit, receipt).await?;
-        self.receipts().remove(&name);
+        let evidence = self.branches.begin_commit(id);
+        self.end(name.clone(), Outcome::Commit, evidence).await?;
+        self.branches.committed(&name);
         Ok(())
     }
 
@@ -233,12 +252,16 @@ impl<W: Work> Resource<W> for Postgres<W> {
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)";
         let prefix = prefix.to_owned();
         let profile = Arc::clone(&self.profile);
+        let branches = Arc::clone(&self.branches);
         let list = self.pool.call(Lane::Ending, async move |session| {
+            // A leader whose scans fail yields to a replica that may have the right address.
+            branches.check_server(session)?;
             profile.read_slots(&session.client).await?;
-            session.client.query(query, &[&prefix]).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
+            let rows = session.client.query(query, &[&prefix]).await?;
+            rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
         });
         let ids = list.await?;
-        self.receipts().retain(|_, receipt| !receipt.has_expired());
+        self.branches.expire();
         Ok(ids)
     }
 

@@ -17,10 +17,11 @@ use std::time::Duration;
 use quorate::driver::transactions::ResourceError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, Socket};
+use tokio_postgres::{AsyncMessage, CancelToken, Client, Config, SimpleQueryMessage, Socket};
 
 use crate::Error;
 use crate::durability::is_cancelled_wait;
+use crate::server::identity;
 
 /// Changes only the settings that would lose an acknowledged commit. Also returns the level of `synchronous_commit`.
 const DURABLE: &str = "SELECT set_config(name, value, false)
@@ -29,19 +30,29 @@ const DURABLE: &str = "SELECT set_config(name, value, false)
     SHOW synchronous_commit";
 /// Returns to the user and the role of the connection's start.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
+/// A condition that finds this session in `pg_stat_activity`. Another server or a later session may have the same process id.
+const PROCESS: &str =
+    "format('pid = %s AND pg_postmaster_start_time() = %L AND backend_start <= %L AND application_name = %L',
+    pg_backend_pid(), pg_postmaster_start_time(), now(), current_setting('application_name'))";
 /// The values of `synchronous_commit`, weakest first.
 const LEVELS: [&str; 5] = ["off", "local", "remote_write", "on", "remote_apply"];
 
 /// A connection, and the task that drives its socket.
 pub(crate) struct Session {
     pub(crate) client: Client,
-    task: JoinHandle<()>,
+    task: SocketTask,
+    /// The result of [`PROCESS`].
+    process: String,
+    /// The [`identity`] of the database.
+    pub(crate) server: String,
     /// The current user at the start of the connection.
     user: String,
     /// The timeout of a call, as a value of `statement_timeout`.
     pub(crate) timeout_millis: i32,
     /// The shorter of that timeout and the session's own `idle_in_transaction_session_timeout`.
     max_silence_millis: i32,
+    /// The session's own `lock_timeout`; the longest duration if it has none.
+    pub(crate) lock_timeout: Duration,
     has_cancelled_wait: Rc<Cell<bool>>,
     is_reusable: Cell<bool>,
     /// Such a session serves one call. The next connection may reach the primary again.
@@ -71,10 +82,13 @@ impl Session {
         let timeout_millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
         Ok(Self {
             client,
-            task,
+            task: SocketTask(task),
+            process: String::new(),
+            server: String::new(),
             user: String::new(),
             timeout_millis,
             max_silence_millis: timeout_millis,
+            lock_timeout: Duration::MAX,
             has_cancelled_wait,
             is_reusable: Cell::new(true),
             is_on_standby: false,
@@ -86,15 +100,25 @@ impl Session {
         let timeout_millis = self.timeout_millis;
         // Without a limit, the statement of a caller that gave up could wait for ever.
         let settings = format!(
-            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis})
+            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS},
+                (SELECT nullif(setting, '0') FROM pg_settings WHERE name = 'lock_timeout')
             FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'; {DURABLE};
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
-        let [user, is_in_recovery, max_silence] = first_row(&self.client, &settings).await?;
+        let [user, is_in_recovery, max_silence, process, lock_timeout] =
+            first_row(&self.client, &settings).await?;
+        self.server = identity(&self.client).await?;
         self.user = user;
+        self.lock_timeout = lock_timeout.parse().map_or(Duration::MAX, Duration::from_millis);
+        self.process = process;
         self.max_silence_millis = max_silence.parse().unwrap_or(timeout_millis);
         self.is_on_standby = is_in_recovery == "t";
         Ok(self)
+    }
+
+    /// Drops the client. The connection then ends as soon as the server has answered the running statements.
+    pub(crate) fn close(self) -> Closing {
+        Closing { token: self.client.cancel_token(), process: self.process, task: self.task }
     }
 
     /// Whether the server has ever cancelled a wait of this session for the standby.
@@ -111,10 +135,11 @@ impl Session {
         self.is_reusable.set(is_reusable);
     }
 
-    /// Runs `body` in a transaction, then `query`, and then the statement `end`. Also returns the row of `query`, which
+    /// Runs `settings` and `body` in a transaction, then `query`, and then the statement `end`. Also returns the row of `query`, which
     /// may be empty.
     pub(crate) async fn in_transaction<T, const N: usize>(
         &self,
+        settings: &str,
         body: impl Future<Output = Result<T, ResourceError>>,
         query: &str,
         end: &str,
@@ -123,7 +148,9 @@ impl Session {
         // server must release the locks by itself.
         let limit = format!("SET LOCAL idle_in_transaction_session_timeout = {}", self.max_silence_millis);
         // No query may precede `body`, or it could not set the isolation level.
-        self.client.batch_execute(&format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}")).await?;
+        self.client
+            .batch_execute(&format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}; {settings}"))
+            .await?;
         let attempt = async {
             let value = body.await.map_err(Error::from_statements)?;
             let restore = self.before_end().await?;
@@ -169,9 +196,25 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+/// A session without a client.
+pub(crate) struct Closing {
+    pub(crate) token: CancelToken,
+    pub(crate) process: String,
+    task: SocketTask,
+}
+
+impl Closing {
+    pub(crate) async fn ended(&mut self) {
+        let _ = (&mut self.task.0).await;
+    }
+}
+
+/// Dropping it closes the socket.
+struct SocketTask(JoinHandle<()>);
+
+impl Drop for SocketTask {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 

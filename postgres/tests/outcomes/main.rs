@@ -5,9 +5,11 @@
 mod connections;
 mod failover;
 mod fixture;
+mod receipts;
 mod roles;
 mod silence;
 mod standby;
+mod waits;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -38,10 +40,14 @@ fn outcomes_are_durable_or_reported() {
         connections::the_limit_of_branches_follows_the_server,
         connections::another_replica_may_commit_a_shared_branch,
         connections::pgbouncer_works_only_in_session_mode,
+        connections::a_refusal_of_pgbouncer_is_no_outage,
         connections::the_relay_works_in_transaction_mode,
         silence::a_frozen_coordinator_loses_its_locks,
         silence::a_silent_host_does_not_hide_the_primary,
+        receipts::a_new_store_reports_the_branch_of_a_lost_one,
         silence::an_idle_pool_closes_its_connections,
+        waits::a_lock_stops_only_the_branches_that_need_it,
+        waits::a_call_that_times_out_leaves_no_session,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,
         roles::a_branch_that_another_role_owns_ends,
@@ -53,6 +59,11 @@ fn outcomes_are_durable_or_reported() {
         standby::a_retry_leaves_no_session_waiting,
         standby::the_relay_reads_only_replicated_rows,
         standby::a_consumer_can_wait_for_a_duplicate,
+        receipts::a_reloaded_receipt_counts_as_sent,
+        receipts::a_loss_is_reported_until_it_is_repaired,
+        receipts::another_server_is_refused_while_a_commit_is_due,
+        receipts::a_server_may_deny_its_identifier,
+        failover::a_second_promoted_standby_reports_the_loss,
         failover::the_scan_reports_a_branch_that_it_aborts,
         // This case is last, because it promotes the standby.
         failover::each_branch_commits_or_is_reported,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::calls::{call_resource, failure, list_branches};
 use super::resource::DynResource;
 use super::waiters::{Waiter, Waiters};
-use super::{BranchId, Error, OnEvent, Reply, Vote, Work};
+use super::{Error, OnEvent, Reply, TxId, Work};
 use crate::commit::coordinator::Refusal;
 use crate::driver::Handle;
 use crate::driver::node::Shared;
@@ -17,7 +17,7 @@ use crate::driver::service::Cluster;
 use crate::driver::service::cluster::{Clustered, Desk, Watched};
 use crate::driver::stepper::Application;
 use crate::id::RequestId;
-use crate::internal::commit::{Call, CallFailure, Owner, Stored};
+use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
 use crate::internal::commit_on_raft::{
     Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost, Tenure,
 };
@@ -90,9 +90,9 @@ struct Router<W> {
 impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
     fn on_notice(&mut self, notice: Notice, node: &Driver<W>) {
         match notice {
-            Notice::Call { tenure, resource, owner, tx, call } => {
+            Notice::Call { tenure, resource, owner, tx, call, receipt } => {
                 let result =
-                    unpack_and_call(Arc::clone(&self.resources[&resource]), owner.branch(tx), call.clone());
+                    unpack_and_call(Arc::clone(&self.resources[&resource]), owner, tx, call.clone(), receipt);
                 spawn(node, tenure, result, move |result| Progress::Returned {
                     slot: owner.slot,
                     tx,
@@ -100,7 +100,9 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
                     result,
                 });
             }
-            Notice::List { tenure, resource, owner } => self.list(node, tenure, resource, owner),
+            Notice::List { tenure, resource, owner, is_survey } => {
+                self.list(node, tenure, resource, owner, is_survey);
+            }
             Notice::Report(event) => (self.on_event)(event),
             Notice::Reported(tenure, step) => {
                 drop(node.inbox.request(Request::Progress(tenure, Progress::Reported(step))));
@@ -117,11 +119,11 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
 }
 
 impl<W: Work> Router<W> {
-    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner) {
+    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner, is_survey: bool) {
         let resource = Arc::clone(&self.resources[&name]);
         let inbox = Arc::clone(&node.inbox);
         let ids = async move {
-            let (ids, limit) = list_branches(&*resource, owner).await?;
+            let (ids, limit) = list_branches(&*resource, owner, is_survey).await?;
             if let Some(limit) = limit {
                 drop(inbox.request(Request::LimitPrepared { resource: name, limit }));
             }
@@ -156,9 +158,11 @@ fn spawn<W: Work, T>(
 
 async fn unpack_and_call<W: Work>(
     resource: Arc<dyn DynResource<W>>,
-    id: BranchId,
+    owner: Owner,
+    tx: TxId,
     call: Call<Packed>,
-) -> Result<Vote, CallFailure> {
+    receipt: Option<String>,
+) -> Result<CallSuccess, CallFailure> {
     let unpack = |work: &[u8]| {
         let explain = |error| {
             format!("this release cannot read the work ({error}): let the release that wrote it lead")
@@ -170,7 +174,7 @@ async fn unpack_and_call<W: Work>(
         Call::Commit(work) => Call::Commit(unpack(&work)?),
         Call::Abort => Call::Abort,
     };
-    call_resource(&*resource, &id, &call).await
+    call_resource(&*resource, owner, tx, &call, receipt).await
 }
 
 impl<W: Work> Clustered for Replica<W> {

@@ -30,7 +30,8 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// Applies the prepared work durably. A repeated call must succeed, and change nothing.
     ///
     /// The outcome is forgotten after a success. So a repeated call that finds the work applied must also wait until
-    /// that is durable, for example at a synchronous replica.
+    /// that is durable, for example at a synchronous replica. A [receipt](BranchId::add_receipt) can tell a repetition from a
+    /// branch that was lost.
     ///
     /// # Errors
     /// The call is repeated until it succeeds.
@@ -45,7 +46,8 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// The ids of the prepared branches, as text. Those that do not begin with `prefix` belong to others: they may be
     /// left out, and are never touched.
     ///
-    /// Called at the start and then regularly, because a server can finish a prepare after its client has died.
+    /// Called at the start and then regularly, because a server can finish a prepare after its client has died. Now and then a further call
+    /// has the prefix of all stores, `quorate-`, only to [report](super::Event::ForeignBranch) branches that others have left.
     ///
     /// # Errors
     /// The call is repeated.

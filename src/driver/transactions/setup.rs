@@ -53,6 +53,10 @@ pub struct Setup<W> {
     /// The timeouts and limits of Raft, if the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]
     pub raft: Option<crate::raft::Config>,
+    /// As [`Member::max_level`](crate::on_raft::Member::max_level), if the setup is replicated. At 0 the replicas store no
+    /// [receipts](super::BranchId::add_receipt), and so can return to a release without them.
+    #[cfg(feature = "raft")]
+    pub max_level: u8,
     #[cfg(feature = "raft")]
     pub(super) replication: Option<super::replicated::Replication>,
     pub(super) own: OwnAddress,
@@ -96,6 +100,8 @@ impl<W: Work> Setup<W> {
             parallel_prepares: false,
             #[cfg(feature = "raft")]
             raft: None,
+            #[cfg(feature = "raft")]
+            max_level: u8::MAX,
             #[cfg(feature = "raft")]
             replication: None,
             own: OwnAddress::new(None),
@@ -300,7 +306,7 @@ impl<W: Work> Setup<W> {
     fn open_store<M: Role<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
         let open = || WalStore::open(directory, self.options.identity);
         match open() {
-            // A new store has a new prefix, so it leaves the branches of a lost one alone.
+            // A new store has a new prefix, so it leaves the branches of a lost one alone. The scan reports them.
             Err(StoreError::Missing { .. }) if !self.has_network() => {
                 self.create(directory)?;
                 open()
@@ -413,7 +419,10 @@ fn print_events() -> OnEvent {
     Box::new(move |event| {
         let is_grave = matches!(
             event,
-            Event::HeuristicDamage { .. } | Event::OrphanAborted { .. } | Event::Unfinished { .. }
+            Event::HeuristicDamage { .. }
+                | Event::OrphanAborted { .. }
+                | Event::ForeignBranch { .. }
+                | Event::Unfinished { .. }
         );
         if lock(&throttle).admits(()) || is_grave {
             print_problem(&event);

@@ -8,10 +8,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::admission::{Admission, Applicant};
+use super::survey::Survey;
 use super::waiters::{Verdict, Waiters};
 use super::worker::Worker;
 use super::{
-    Answer, Call, CallFailure, Error, Event, Host, Main, Notice, Owner, Request, Roster, Slot, Work,
+    Answer, Call, CallFailure, CallSuccess, Error, Event, Host, Main, Notice, Owner, Receipt, Request,
+    Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
 use crate::commit::{TxId, Vote, coordinator};
@@ -31,6 +33,7 @@ pub enum Action<W> {
         owner: Owner,
         tx: TxId,
         call: Call<W>,
+        receipt: Option<String>,
     },
     /// List the prepared branches of a resource, then call [`Dispatcher::listed`].
     List(Owner),
@@ -66,6 +69,7 @@ struct Attached<W> {
     /// `None` once the resource is written off, or the node has stopped.
     worker: Option<Worker<W>>,
     scan: Scan,
+    survey: Survey,
 }
 
 /// The search for prepared branches that are neither in doubt nor being called.
@@ -111,8 +115,13 @@ impl<W: Work> Dispatcher<W> {
             admission.inherit(owner.slot, unfinished.map(|(tx, _)| tx));
             let in_doubt =
                 participant.transactions().filter(|(_, phase)| *phase == Phase::InDoubt { heuristic: None });
-            let worker = Some(Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx)));
-            attached.insert(owner.slot, Attached { name, owner, worker, scan: Scan::Due(Time::ZERO) });
+            let mut worker = Worker::new(limits.max_calls, in_doubt.map(|(tx, _)| tx));
+            worker.receipts.extend(host.receipts(owner.slot).map(|it| (it.tx, it.text.clone())));
+            let worker = Some(worker);
+            attached.insert(
+                owner.slot,
+                Attached { name, owner, worker, scan: Scan::Due(Time::ZERO), survey: Survey::new() },
+            );
         }
         let waiters = Waiters::new(roster, limits.vote_timeout);
         Self {
@@ -279,6 +288,7 @@ impl<W: Work> Dispatcher<W> {
             attached.begin_calls(out);
             if matches!(attached.scan, Scan::Due(due) if due <= now) {
                 attached.scan = Scan::Listing;
+                attached.survey.begin_scan(now);
                 out.push(Action::List(attached.owner));
             }
         }
@@ -311,30 +321,37 @@ impl<W: Work> Dispatcher<W> {
         self.begin_calls(slot, out);
     }
 
-    /// Takes the result of a call. Only that of a prepare has a meaningful vote.
+    /// Takes the result of a call.
     pub fn returned(
         &mut self,
         slot: Slot,
         tx: TxId,
         call: Call<W>,
-        result: Result<Vote, CallFailure>,
+        result: Result<CallSuccess, CallFailure>,
         out: &mut Vec<Action<W>>,
     ) {
         let Some(Attached { name, worker, .. }) = self.attached.get_mut(&slot) else { return };
-        if slot == Slot::MAIN && matches!((&call, &result), (Call::Prepare(_), Ok(Vote::No) | Err(_))) {
+        let has_declined = matches!(result, Ok(CallSuccess { vote: Vote::No, .. }) | Err(_));
+        if slot == Slot::MAIN && matches!(call, Call::Prepare(_)) && has_declined {
             let reason = result.as_ref().err().map(CallFailure::to_reason);
             out.push(Action::Request(Request::Decline { tx, reason }));
         }
         let has_finished = match (call, result) {
-            (Call::Prepare(_), Ok(vote)) => {
+            (Call::Prepare(_), Ok(CallSuccess { vote, receipt })) => {
                 if vote == Vote::No {
                     self.waiters.blame(tx, name, None);
                 }
                 let has_left_nothing = vote != Vote::Yes;
                 let is_wanted =
                     worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, has_left_nothing));
-                if is_wanted {
-                    out.push(Action::Submit(slot, participant::Request::Vote { tx, vote }));
+                if is_wanted && let Some(worker) = worker {
+                    out.push(match receipt.filter(|_| vote == Vote::Yes) {
+                        Some(text) => {
+                            worker.receipts.insert(tx, text.clone());
+                            Action::Request(Request::Prepared(Receipt { slot, tx, text }))
+                        }
+                        None => Action::Submit(slot, participant::Request::Vote { tx, vote }),
+                    });
                 }
                 is_wanted && has_left_nothing
             }
@@ -372,6 +389,11 @@ impl<W: Work> Dispatcher<W> {
         self.admit(out);
     }
 
+    /// Whether the current [`Action::List`] of a resource also asks for the branches of other stores.
+    pub fn is_surveying(&self, slot: Slot) -> bool {
+        self.attached.get(&slot).is_some_and(|attached| attached.survey.is_running)
+    }
+
     /// Takes the ids that a resource has listed as prepared. A branch that is unknown in two lists is passed to its participant.
     pub fn listed(
         &mut self,
@@ -380,7 +402,9 @@ impl<W: Work> Dispatcher<W> {
         now: Time,
         out: &mut Vec<Action<W>>,
     ) {
-        let Some(Attached { name, owner, worker, scan }) = self.attached.get_mut(&slot) else { return };
+        let Some(Attached { name, owner, worker, scan, survey }) = self.attached.get_mut(&slot) else {
+            return;
+        };
         let ids = match ids {
             Ok(ids) => ids,
             Err(CallFailure(cause)) => {
@@ -388,6 +412,9 @@ impl<W: Work> Dispatcher<W> {
                 return out.push(Action::Report(Event::Failed { resource: name.clone(), tx: None, cause }));
             }
         };
+        for branch in survey.listed(ids.iter().filter_map(|id| owner.foreign(id)), now, &self.limits) {
+            out.push(Action::Report(Event::ForeignBranch { resource: name.clone(), branch }));
+        }
         let own = ids.iter().filter_map(|id| owner.transaction(id));
         let unknown: BTreeSet<TxId> =
             own.filter(|tx| worker.as_ref().is_some_and(|worker| !worker.knows(*tx))).collect();
@@ -429,8 +456,10 @@ impl<W: Work> Dispatcher<W> {
 
 impl<W> Attached<W> {
     fn begin_calls(&mut self, out: &mut Vec<Action<W>>) {
-        while let Some((tx, call)) = self.worker.as_mut().and_then(Worker::pop) {
-            out.push(Action::Call { owner: self.owner, tx, call });
+        let Some(worker) = &mut self.worker else { return };
+        while let Some((tx, call)) = worker.pop() {
+            let receipt = worker.receipts.get(&tx).cloned();
+            out.push(Action::Call { owner: self.owner, tx, call, receipt });
         }
     }
 }

@@ -10,7 +10,7 @@ use super::{Notice, Packed, Progress, Question, Replica, Stop, Tenure};
 use crate::commit::Vote;
 use crate::commit::coordinator::{self, Refusal};
 use crate::commit::hosted::{
-    self, Action, Call, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
+    self, Action, Call, CallSuccess, Dispatcher, Error, Event, Owner, Request, Roster, Slot, Work,
 };
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
@@ -26,8 +26,6 @@ pub(super) struct Leading {
     /// Each replica bounds the number of its own.
     pub(super) callers: BTreeMap<RequestId, Caller>,
     last_id: RequestId,
-    /// The resources whose last scan has failed, and the time of the first such scan in a row.
-    pub(super) failing_since: BTreeMap<Slot, Time>,
     /// The leader accepts no request, and transfers its leadership at this time at the latest.
     pub(super) yields_at: Option<Time>,
 }
@@ -93,13 +91,13 @@ impl<W: Work> Replica<W> {
             backlog: VecDeque::new(),
             callers: BTreeMap::new(),
             last_id: RequestId(0),
-            failing_since: BTreeMap::new(),
             yields_at: None,
         };
         for (resource, limit) in &self.max_prepared {
             leading.limit_prepared(resource, *limit);
         }
         self.tenure = Tenure(self.tenure.0.wrapping_add(1));
+        self.yielding.forget_failures();
         self.leading = Some(leading);
     }
 
@@ -151,11 +149,11 @@ impl<W: Work> Replica<W> {
 
     /// The result of this abort is late too, and so is ignored. After a failure, the scan removes the branch.
     fn abort_late_prepare(&self, tenure: Tenure, progress: &Progress, cx: &mut impl Context<Self>) {
-        if let &Progress::Returned { slot, tx, call: Call::Prepare(_), result: Ok(Vote::Yes) | Err(_) } =
-            progress
+        if let &Progress::Returned { slot, tx, call: Call::Prepare(_), ref result } = progress
+            && matches!(result, Ok(CallSuccess { vote: Vote::Yes, .. }) | Err(_))
             && let Some((resource, owner)) = self.called.get(&slot).cloned()
         {
-            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort });
+            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort, receipt: None });
         }
     }
 
@@ -178,13 +176,14 @@ impl<W: Work> Replica<W> {
         match action {
             Action::Submit(slot, request) => leading.backlog.push_back(Request::Participant(slot, request)),
             Action::Request(request) => leading.backlog.push_back(request),
-            Action::Call { owner, tx, call } => {
+            Action::Call { owner, tx, call, receipt } => {
                 let resource = leading.roster.name(owner.slot.node());
-                cx.notify(Notice::Call { tenure, resource, owner, tx, call });
+                cx.notify(Notice::Call { tenure, resource, owner, tx, call, receipt });
             }
             Action::List(owner) => {
                 let resource = leading.roster.name(owner.slot.node());
-                cx.notify(Notice::List { tenure, resource, owner });
+                let is_survey = leading.dispatcher.is_surveying(owner.slot);
+                cx.notify(Notice::List { tenure, resource, owner, is_survey });
             }
             // The successor finishes these transactions.
             Action::Report(Event::Unfinished { .. }) => {}
