@@ -77,7 +77,8 @@ pub struct WireNode<Mc: Machine> {
 /// What a node knows about a peer.
 #[derive(Default)]
 pub(super) struct Peer {
-    pub(super) capabilities: Capabilities,
+    /// `None` until it has sent a greeting or a message.
+    pub(super) capabilities: Option<Capabilities>,
     pub(super) heard_at: Time,
     /// When a greeting was last sent to it.
     pub(super) greeted_at: Option<Time>,
@@ -156,12 +157,18 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         let address = self.address_of(to);
         let mut packet = greeting(address, Mc::CAPABILITIES, origin);
         let is_urgent = Mc::is_urgent(&message);
-        let capabilities = self.peers.get(&to).map_or(Capabilities::NONE, |peer| peer.capabilities);
+        let capabilities = self.peers.get(&to).and_then(|peer| peer.capabilities);
         let max_body = u32::try_from(self.options.max_message_bytes()).unwrap_or(u32::MAX);
-        match Mc::for_peer(message, capabilities) {
-            Some(message) => frame::encode(address, &message, max_body, &mut packet)?,
+        // The form for an older release may be too long. That is an error only if the peer turns out to need it.
+        let may_fit_later = capabilities.is_none()
+            && Mc::CAPABILITIES != Capabilities::NONE
+            && frame::encode(address, &message, max_body, &mut Vec::new()).is_ok();
+        let adapted = Mc::for_peer(message, capabilities.unwrap_or_default());
+        match adapted.map(|message| frame::encode(address, &message, max_body, &mut packet)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) if !may_fit_later => return Err(error),
             // The peer may have more capabilities than this node knows. An empty keep-alive asks for them.
-            None => packet.extend(frame::keep_alive(address)),
+            None | Some(Err(_)) => packet.extend(frame::keep_alive(address)),
         }
         self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
         if packet.len() <= self.options.max_packet_bytes {

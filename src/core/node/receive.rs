@@ -181,6 +181,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
                 self.receive_packet(Provenance::new(Some(from)), &packet, is_reassembled, now)?;
             }
         } else if frame.is_message() {
+            peer.capabilities.get_or_insert_default();
             // The greeting precedes the decoding, which fails if the peer overestimates this node's capabilities.
             if peer.greeted_at.is_none_or(|at| now.since(at) >= GREETING_INTERVAL) {
                 self.greet(from, now);
@@ -191,7 +192,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             // The peer asks for the capabilities. The answer has a body, so it causes no further answer.
             self.greet(from, now);
         } else if let Some(capabilities) = frame.capabilities() {
-            peer.capabilities = capabilities;
+            peer.capabilities = Some(capabilities);
         }
         Ok(())
     }
