@@ -12,6 +12,7 @@
 // | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |
 // | `compactions.rs` | the same for a list that is compacted while it changes |
 // | `check.rs` | the same for a user's type, in a test |
+// | `releases.rs` | a group with a member that lacks short digests |
 // | `worlds.rs` | the list of worlds and their bounds |
 // | `fuzz.rs` | fuzzing of histories, of a group of replicas, and of decoders |
 // | `simulation.rs` | deterministic simulation of long runs by a seed |
@@ -23,6 +24,7 @@ mod lists;
 pub mod properties;
 mod record_map;
 mod records;
+mod releases;
 mod simulation;
 mod spec;
 mod store;

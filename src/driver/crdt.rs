@@ -124,7 +124,7 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     /// Removes and returns a state from before changes [may have been lost](Update::Lost), the oldest first. Compare it with the present
-    /// state, and make the missing changes again. Up to four such states wait, and only in memory.
+    /// state, and make only the missing changes again: there may be none. Up to four such states wait, and only in memory.
     #[must_use]
     pub fn take_lost(&self) -> Option<Crdt<S>> {
         lock(&self.0.hub.lost).pop_front()

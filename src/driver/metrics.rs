@@ -139,7 +139,8 @@ counters! {
     messages_too_long,
     /// Frames received and passed to the machine.
     frames_received,
-    /// Connections closed because a frame was of another cluster, for another node or from an unknown one.
+    /// Connections closed because a frame was of another cluster, for another node or from an unknown one. A replica of a CRDT also
+    /// counts each report that two processes have the id of one peer.
     rejected_identity,
     /// Connections closed because a frame claimed to be longer than allowed.
     rejected_too_long,

@@ -8,6 +8,8 @@ mod adapter;
 mod backups;
 mod clocks;
 mod convergence;
+#[cfg(feature = "wire")]
+mod datagrams;
 #[cfg(feature = "std")]
 mod driver;
 #[cfg(feature = "serde")]
@@ -23,6 +25,8 @@ mod list_order;
 #[cfg(feature = "wire")]
 mod list_runs;
 #[cfg(feature = "wire")]
+mod list_strays;
+#[cfg(feature = "wire")]
 mod list_upgrade;
 #[cfg(feature = "wire")]
 mod lists;
@@ -35,6 +39,8 @@ mod reading;
 mod record_map;
 #[cfg(feature = "derive")]
 mod records;
+#[cfg(feature = "wire")]
+mod short_digests;
 #[path = "../support/tier.rs"]
 mod tier;
 #[cfg(feature = "wire")]

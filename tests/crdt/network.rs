@@ -34,7 +34,7 @@ pub struct Peer<S: DotStore> {
     pub machine: AntiEntropy<S>,
     pub disk: Image<Cell<S>, Changes<S>>,
     pub notices: Vec<Notice<S>>,
-    /// An old peer neither sends nor receives chunks.
+    /// An old peer neither sends nor receives chunks or short digests.
     pub is_old: bool,
 }
 
@@ -93,6 +93,15 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.step(node, Input::Request(Request::Change { id: ID, wall_ms: 0, op }));
     }
 
+    /// Restarts a node, makes a change, and lets one interval pass.
+    pub fn run(&mut self, node: usize, op: S::Op) {
+        self.restart(node);
+        self.change(node, op);
+        self.deliver(usize::MAX);
+        self.tick();
+        self.deliver(usize::MAX);
+    }
+
     pub fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
         let Peer { ledger, machine, disk, is_old, .. } = &mut self.peers[node];
         let cx = ledger.context(self.now, || 0).with_encoding_check(|message| wire::check(message).is_ok());
@@ -114,7 +123,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message<S>) {
-        let is_old = self.peers[to].is_old;
+        let is_old = self.peers[to].is_old || self.peers[from].is_old && matches!(message, Message::Short(_));
         let peer = if is_old { Capabilities::NONE } else { AntiEntropy::<S>::CAPABILITIES };
         let Some(message) = AntiEntropy::for_peer(message, peer) else { return };
         assert!(!is_old || matches!(message, Message::Exchange { .. }));

@@ -156,7 +156,8 @@ fn downgraded(newer: &Network<Document<Board>>) -> Network<Document<OlderBoard>>
 
 #[test]
 fn unknown_lists_and_counters_outlive_prunings() {
-    let mut newer = Network::<Document<Board>>::new(2, usize::MAX);
+    let mut newer =
+        Network::<Document<Board>>::configured(2, usize::MAX, |config| config.prune_after_epochs = 32);
     let mut model = Vec::new();
     for run in 0..36 {
         newer.restart(0);

@@ -102,7 +102,7 @@ fn a_lost_answer_to_a_retired_replica_is_repeated() {
 #[test]
 fn prunings_leave_one_copy_on_each_disk() {
     for nodes in [1, 2] {
-        let mut network = Notes::new(nodes, 10_000);
+        let mut network = Notes::configured(nodes, 10_000, |config| config.prune_after_epochs = 32);
         write(&mut network, 0, 0, 100_000);
         for _ in 0..140 {
             network.restart(0);

@@ -57,6 +57,56 @@ fn crdt_messages_and_records() {
     );
 }
 
+/// A replica computes the hash, so these files also pin that function.
+#[test]
+fn crdt_short_digests() {
+    use quorate::clock::Epoch;
+    use quorate::config::Member;
+    use quorate::crdt::sync::{AntiEntropy, Changes, Config, Digest, Incarnation, Message, Purpose};
+    use quorate::crdt::{Crdt, GCounter, Replica};
+    use quorate::machine::{Effect, Input, Machine};
+    use quorate::time::Time;
+    use serde_json::{from_value, json};
+
+    let mut state = Crdt::<GCounter>::default();
+    for epoch in (70_000..70_006).map(Epoch) {
+        let _ = state.apply(&mut Replica::new(NodeId(300), epoch), 1).unwrap();
+    }
+    let generation = json!({ "number": 2, "stable_events": 300, "author": 70_000 });
+    let snapshot =
+        json!({ "state": state, "prunings": { "300": { "generation": generation, "closed": [] } } });
+    let decisions = from_value(json!({ "302": { "version": 3, "is_member": true } })).unwrap();
+    let exchange = Message::Exchange {
+        digest: Digest { decisions, ..Digest::default() },
+        purpose: Purpose::Push,
+        changes: Changes::State(from_value(snapshot).unwrap()),
+    };
+    let member = Member { me: NodeId(301), config: Config::new(ClusterId(1), [300, 301].map(NodeId)).into() };
+    let replica = AntiEntropy::<GCounter>::new(Incarnation { member, epoch: Epoch(80_000) }).unwrap();
+    let received = |message| Input::Message { from: NodeId(300), message };
+    let (replica, _) = replica.stepped(received(exchange), Time::ZERO, &[]);
+    let (_, effects) = replica.stepped(received(Message::AskCollector), Time::ZERO, &[]);
+    let Effect::Send { message: collector, .. } = &effects[0] else { panic!("{effects:?}") };
+
+    let with_body = |body| {
+        let mut message = json!(collector);
+        message["Short"]["body"] = body;
+        from_value(message).unwrap()
+    };
+    let offer = json!({ "Offer": { "length": 300, "digest": Digest::default() } });
+    let offer = json!({ "header": { "id": [70_000, 2], "bit": true }, "body": offer });
+    same_values(
+        "crdt-message",
+        &[
+            ("short-collector", collector.clone()),
+            ("short-ask", with_body(json!({ "Exchange": ["Ask", "None"] }))),
+            ("short-holders", with_body(json!({ "Holders": [2, 302] }))),
+            ("short-offer", with_body(json!({ "Offer": offer }))),
+            ("ask-digest", Message::AskDigest),
+        ],
+    );
+}
+
 #[test]
 fn crdt_lists() {
     use quorate::clock::Epoch;

@@ -36,6 +36,7 @@ fn crdt_transfers() {
         ("transfer-offer", json!({ "Offer": { "length": 300, "digest": digest } })),
         ("transfer-chunk", json!({ "Chunk": { "offset": 300, "bytes": [0, 255] } })),
         ("transfer-fetch", json!({ "Reply": { "Fetch": { "offset": 300 } } })),
+        ("transfer-digest-offer", json!({ "DigestOffer": { "length": 300 } })),
         ("transfer-wait", json!({ "Reply": "Wait" })),
         ("transfer-done", json!({ "Reply": "Done" })),
     ];

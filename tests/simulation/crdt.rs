@@ -1,5 +1,6 @@
 //! Replicas of a CRDT.
 
+mod copies;
 mod limits;
 mod queue;
 #[cfg(feature = "derive")]

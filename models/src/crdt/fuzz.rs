@@ -148,7 +148,10 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
     let (recent, entries, unwritten) =
         (u.int_in_range(1..=3)?, u.int_in_range(1..=4)?, u.int_in_range(1..=4)?);
     let collects = u.arbitrary()?;
-    Ok(CrdtSpec { retires: u.arbitrary()?, ..spec }.configured(|config| {
+    let retires: bool = u.arbitrary()?;
+    // With retirements, a past stands for the backup of a sole member.
+    let spec = if entries % 2 == 0 && !retires { spec.with_long_past() } else { spec };
+    Ok(CrdtSpec { retires, ..spec }.configured(|config| {
         if collects {
             (config.collect_after_events, config.prune_after_epochs) = (1, 1);
         }

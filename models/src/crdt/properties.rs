@@ -8,6 +8,7 @@ use quorate::crdt::{Crdt, Delta, DotStore};
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::Output;
 
+use super::releases::in_older_form;
 use super::spec::{CrdtSpec, Replica, last_epoch};
 use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
@@ -105,7 +106,8 @@ impl History {
         let (before, after) = (seen.before.digest(), seen.after.digest());
         let mut expected = self.events(&before);
         let mut known = before.generations.get(&seen.node);
-        if let Event::Received { message: Message::Exchange { digest, changes, .. }, .. } = seen.event {
+        let message = received(seen);
+        if let Some((_, Message::Exchange { digest, changes, .. })) = &message {
             let received = self.events(digest);
             let is_adopted = |(node, theirs)| {
                 before.generations.get(node) < Some(theirs) && after.generations.get(node) >= Some(theirs)
@@ -205,6 +207,12 @@ fn all_have_collected(world: &World<CrdtSpec>) -> bool {
     is_silent(world) && world.machines().all(|replica| entries(replica.state()) < entries(&twin(replica)))
 }
 
+/// The sender and the message of a step, with the whole digest.
+fn received(seen: &Observation<'_, CrdtSpec>) -> Option<(NodeId, Message<Store>)> {
+    let Event::Received { from, message } = seen.event else { return None };
+    Some((from, in_older_form(message.clone())?))
+}
+
 const fn is_change(seen: &Observation<'_, CrdtSpec>) -> bool {
     matches!(seen.event, Event::Requested(Request::Change { .. }))
 }
@@ -258,7 +266,7 @@ pub(super) fn observe(
 }
 
 fn count_patches(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
-    let Event::Received { from, message: Message::Exchange { digest, .. } } = seen.event else {
+    let Some((from, Message::Exchange { ref digest, .. })) = received(seen) else {
         if !matches!(seen.event, Event::Requested(_) | Event::Flushed) {
             history.patched.retain(|(node, _), _| *node != seen.node);
         }

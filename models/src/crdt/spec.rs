@@ -25,6 +25,8 @@ use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 pub(super) type Replica = AntiEntropy<Store>;
 /// The limit of a message in runs with chunks.
 const MESSAGE_BYTES: usize = 96;
+/// After so many runs of one node, messages have short digests.
+pub(super) const LONG_PAST: usize = 6;
 const LOG: LogId = LogId(0);
 const MEMBERS: CellId = CellId(2);
 const DEFERRED: CellId = CellId(3);
@@ -73,6 +75,12 @@ impl CrdtSpec {
     #[must_use]
     pub fn with_ops(self, ops: &[Op]) -> Self {
         Self { ops: [ops.into(), ops.into()], ..self }
+    }
+
+    /// Adds so many runs to the past that messages have short digests.
+    pub(super) fn with_long_past(mut self) -> Self {
+        self.past.extend([Op::Increment; LONG_PAST]);
+        self
     }
 
     /// Whether tombstones are collected or epochs pruned.
@@ -280,12 +288,13 @@ impl Environment<Self> for CrdtSpec {
 }
 
 impl ReductionClaims<Self> for CrdtSpec {
-    /// The member with the least id collects, and is the root of the tree.
+    /// The member with the least id collects, and is the root of the tree. A past belongs to the first node, and can make digests short.
     fn is_symmetric(&self) -> bool {
         let [first, others] = &self.ops;
         first == others
             && !self.collects()
             && !self.retires
+            && self.past.is_empty()
             && self.turns.is_empty()
             && !self.relays()
             && self.codec().is_none()

@@ -2,6 +2,7 @@
 
 use quorate::id::NodeId;
 
+use super::releases::MixedSpec;
 use super::{CrdtSpec, Op, types};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
@@ -26,6 +27,11 @@ pub fn protocol() -> Protocol {
         .world("sole-backup", "a backup of a sole member prunes before it meets a later member", sole_backup)
         .world("lagging", "repeated requests of a replica that is behind", lagging)
         .world("fan-out", "a change and its echo along a chain of three", fan_out)
+        .world("short-digests", "hashes in place of digests; a crash hides an epoch", short_digests)
+        .standard("short-pruning", "short digests confirm a pruning", short_pruning)
+        .standard("mixed-releases", "one of three members lacks short digests", mixed_releases)
+        .liveness("mismatch-settles", "a short digest matches none", mismatch_settles)
+        .liveness("older-member", "one of two members lacks short digests", older_member)
         .liveness("fan-out-detour", "the middle of a chain of three is cut off", fan_out_detour)
         .liveness("lagging-settles", "lost patches are sent again", lagging_settles)
         .liveness("settles", "lost messages and a crash", settles)
@@ -130,4 +136,30 @@ fn pruning_settles(level: Level) -> (CrdtSpec, Limits) {
 
 fn settles(level: Level) -> (CrdtSpec, Limits) {
     (CrdtSpec::new(2), limits(2, by_level(level, 0, 1, 1), 0, 2))
+}
+
+/// Two replicas with long digests. The first makes the first two changes.
+fn often_started() -> CrdtSpec {
+    CrdtSpec { turns: vec![NodeId(0); 2], ..CrdtSpec::new(2) }.with_long_past()
+}
+
+fn short_digests(level: Level) -> (CrdtSpec, Limits) {
+    (often_started(), limits(by_level(level, 1, 2, 2), 1, 0, 2))
+}
+
+fn short_pruning(_: Level) -> (CrdtSpec, Limits) {
+    (about_to_prune(&[Op::Reset]).with_long_past(), limits(2, 0, 0, 2))
+}
+
+fn mismatch_settles(_: Level) -> (CrdtSpec, Limits) {
+    (often_started(), limits(2, 1, 0, 1))
+}
+
+fn older_member(_: Level) -> (MixedSpec, Limits) {
+    (MixedSpec(often_started()), limits(2, 0, 0, 1))
+}
+
+/// Without liveness: two members could fill the bounded network for ever, so that the third never sends its two answers.
+fn mixed_releases(_: Level) -> (MixedSpec, Limits) {
+    (MixedSpec(CrdtSpec::new(3).with_long_past()), limits(2, 0, 0, 1))
 }

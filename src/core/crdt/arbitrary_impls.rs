@@ -100,12 +100,14 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Changes<S> {
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Message<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         if u.ratio(1, 16)? {
-            return Ok(match u.int_in_range(0..=5)? {
+            return Ok(match u.int_in_range(0..=7)? {
                 0 => Self::Written { upto: u.arbitrary()? },
                 1 => Self::Transfer(u.arbitrary()?),
                 2 => Self::AskCollector,
                 4 => Self::AskBridges,
                 5 => Self::Bridges,
+                6 => Self::Short(u.arbitrary()?),
+                7 => Self::AskDigest,
                 _ => Self::Collector { digest: u.arbitrary()? },
             });
         }

@@ -11,6 +11,7 @@ use crate::clock::CausalContext;
 
 /// Decides which tombstones a [collection](Crdt::collect) removes.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about one collection")]
 pub struct Collector<'a> {
     pub(super) stable: &'a CausalContext,
     /// The entries of the state that had exactly the stable events, if they are known.
@@ -21,6 +22,8 @@ pub struct Collector<'a> {
     pub(super) is_nested: bool,
     /// Whether all events of the state are stable, removals included.
     pub(super) is_all_stable: bool,
+    /// Whether lists only [return their strays](Crdt::return_strays). No event is stable then.
+    pub(super) returns_strays: bool,
 }
 
 impl Collector<'_> {
@@ -69,7 +72,14 @@ impl<S: DotStore> Crdt<S> {
 
     pub(super) fn collector<'a>(&self, stable: &'a CausalContext) -> Collector<'a> {
         let is_all_stable = stable.is_superset(self.seen());
-        Collector { stable, stable_entries: None, builds_bridges: false, is_nested: false, is_all_stable }
+        Collector {
+            stable,
+            stable_entries: None,
+            builds_bridges: false,
+            is_nested: false,
+            is_all_stable,
+            returns_strays: false,
+        }
     }
 
     pub(super) fn collect_with(

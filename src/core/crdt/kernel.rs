@@ -48,7 +48,8 @@ pub trait DotStore: Clone + Default + PartialEq {
     /// Joins the entries of another store.
     fn join(&mut self, other: &Self, join: &Join<'_>);
 
-    /// Whether [`join`](Self::join) would insert or remove an entry. By default, it joins a copy and compares.
+    /// Whether [`join`](Self::join) would insert or remove an entry. By default, it joins a copy and compares. A type that
+    /// contains a [`List`](super::List) should pass this call on, because anti-entropy makes it for each received removal.
     fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
         let mut joined = self.clone();
         joined.join(other, join);
@@ -219,6 +220,8 @@ pub(super) enum Part {
     Place,
     /// A position that has arrived before its parent or its item.
     EarlyPlace,
+    /// An item that has lost the position that it has on the other side. Its list notes it, and copies nothing.
+    Stray,
 }
 
 /// How to join two stores: which events each side has.
@@ -232,12 +235,14 @@ pub struct Join<'a> {
     pub(super) search: Option<Part>,
     /// How the visited lists and records are serialised afterwards.
     pub(super) form: Form,
+    /// A list counts as changed if this other join would [cut](Crdt::is_cut_by) it.
+    pub(super) trial: Option<&'a Self>,
 }
 
 impl<'a> Join<'a> {
     #[inline]
     pub(super) const fn new(mine: Option<&'a History>, theirs: &'a History, scope: Scope) -> Self {
-        Self { mine, theirs, scope, search: None, form: Form::Plain }
+        Self { mine, theirs, scope, search: None, form: Form::Plain, trial: None }
     }
 
     /// Whether this side had the entry `dot`, or has overtaken it. A received entry is inserted only if not.

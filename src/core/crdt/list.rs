@@ -10,6 +10,7 @@ mod follower;
 mod garbage;
 mod order;
 mod place;
+mod strays;
 mod tree;
 
 use alloc::boxed::Box;
@@ -383,6 +384,16 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
     }
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
+        if let Some(trial) = join.trial {
+            // The default of `is_changed_by` compares this copy with the original.
+            if self.is_cut_by(other, trial) {
+                *self = Self::default();
+            }
+            return;
+        }
+        if join.search == Some(Part::Stray) {
+            return self.note_strays(other);
+        }
         self.unread.join(&other.unread, join);
         if let Some(part) = join.search {
             if let Some((dot, place)) = other.find(part, join) {
@@ -420,6 +431,9 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
     }
 
     fn is_changed_by(&self, other: &Self, join: &Join<'_>) -> bool {
+        if let Some(trial) = join.trial {
+            return self.is_cut_by(other, trial);
+        }
         !self.items.difference(&other.items, join).is_empty()
             || !self.places.difference(&other.places, join).is_empty()
             || self.unread.is_changed_by(&other.unread, join)
@@ -432,6 +446,9 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
     }
 
     fn collect(&mut self, collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
+        if collector.returns_strays {
+            return self.return_strays(change);
+        }
         // The place of an unknown item is no garbage.
         if !self.unread.is_empty() {
             return None;

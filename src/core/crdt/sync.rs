@@ -31,6 +31,12 @@
 //! No message is repeated in full: an interval without an answer costs only another digest. While the disk writes, answers
 //! wait, at most one for each node. So a hung disk does not fill the memory.
 //!
+//! # Short digests
+//! A digest names each epoch, so it grows with the starts of the nodes. Once it is long, a message has its hash instead, and at most the
+//! events of each node's latest epoch. The receiver completes these from the digests that it has. If no result has that hash, it
+//! asks for the whole digest, which travels in chunks if necessary. A patch or a state always has the whole digest. So has each message
+//! to a peer that lacks this [capability](Machine::CAPABILITIES), within the limit of the driver.
+//!
 //! # Large groups
 //! With more than [`Config::fan_out`] other members, replicas relay changes along a tree, and report to each other which members have
 //! them. A change then costs three messages for each member. A replica without a report about some members asks `fan_out` of them
@@ -75,15 +81,28 @@
 //! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
 //! new ones: an addition survives a removal whose tombstone is gone. The removal of a counter cancels all or nothing of a node's sum.
 //!
+//! Its items in a [list](super::List) return to their place, even if the position beside them is collected: the replica moves them
+//! when it receives that collection. Until these moves arrive, the members may show the items at the end of the list. The moves win over
+//! concurrent moves of the same items.
+//!
+//! # Copies
+//! Each process needs an id of its own. Of two processes with one id, only one receives messages, and a pruning can drop the changes of the
+//! other. A peer reports [`Notice::Duplicate`] once their messages have alternated in eight different seconds. For that, the driver
+//! must pass on each [origin](Machine::origin). A network that spreads the messages of an ended run over as many seconds causes the same report.
+//!
 //! # Backups
 //! A node that starts from a backup or an empty disk returns in the same way, and gets back what it has lost. Replicas always
-//! converge, and the changes of the node's present run are retained. Bounded memory has a price in three cases:
+//! converge, and the changes of the node's present run are retained. Bounded memory has a price in four cases:
+//! - The disk is older than the node's last pruning, which has closed one of its epochs without the unsent changes at its end. These may be
+//!   dropped, and [`Notice::Outdated`] then has the state before. The node cannot distinguish them from changes that were sent, and
+//!   later overwritten or summed, so those cause the notice too.
 //! - The disk is older than the node's last two prunings. Nobody can distinguish its unsent changes of *earlier* runs from pruned
 //!   ones. What they wrote is dropped, what they removed remains removed, and [`Notice::Outdated`] has the state before. So let a
 //!   restored node reach an up-to-date member before you restart it again. Another node that is just as old drops what it has
 //!   received from the restored one, without a notice. It gets these changes again from there, but its removals of them are undone.
-//! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning. It may be
-//!   dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
+//! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning, from
+//!   a retired replica for example. It may be
+//!   dropped without a notice, and removals of the node's entries that are concurrent with this pruning may be undone.
 //! - The restored node prunes before it reaches a replica that was admitted after the backup: twice as a sole member, which takes
 //!   [`Config::prune_after_epochs`] runs, or once with members that are as old. Its changes since the backup may then be dropped on
 //!   all nodes, not always with a notice. So after a restore, admit such replicas again: the node rejects those that it does not know.
@@ -97,6 +116,8 @@
 // | `api.rs` | requests, notices and messages |
 // | `config.rs` | the configuration, with all limits |
 // | `digest.rs`, `exchange.rs` | what is sent to whom |
+// | `short.rs` | long digests as hashes |
+// | `copies.rs` | two processes with one id |
 // | `relay.rs` | bounded fan-out in large groups |
 // | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
 // | `members.rs` | admitting and retiring replicas |
@@ -108,6 +129,7 @@
 mod api;
 mod collector;
 mod config;
+mod copies;
 mod digest;
 mod exchange;
 mod flight;
@@ -116,6 +138,7 @@ mod packing;
 mod prune;
 mod recovery;
 mod relay;
+mod short;
 mod stability;
 mod transfer;
 
@@ -126,7 +149,7 @@ use super::{Crdt, Delta, DotStore, Refusal};
 use crate::clock::{Actor, Epoch};
 use crate::durable::Identity;
 use crate::id::{NodeId, RequestId};
-use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
+use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 use crate::time::Delay;
 
@@ -136,6 +159,7 @@ pub use digest::Digest;
 pub use members::Membership;
 pub use prune::{Generation, Snapshot};
 pub use recovery::{Cell, STATE};
+pub use short::ShortMessage;
 pub use transfer::TransferMessage;
 
 /// One replica of a CRDT of type `S`, and its exchange with the others. See the [module](self).
@@ -172,6 +196,9 @@ pub struct AntiEntropy<S> {
     /// The latest digest of each other node.
     known: BTreeMap<NodeId, Digest>,
     relay: relay::Relay<S>,
+    short: short::Shortening,
+    /// The latest runs of each other replica.
+    runs: BTreeMap<NodeId, copies::Runs>,
     /// What to send once the disk has written.
     owed: BTreeMap<NodeId, Purpose>,
     flights: BTreeMap<NodeId, flight::Flight>,
@@ -229,6 +256,10 @@ impl<S: DotStore> AntiEntropy<S> {
             .is_some_and(|digest| digest.seen == *self.state().seen() && self.is_comparable(digest))
     }
 
+    fn has_long_digest(&self) -> bool {
+        digest::is_long(self.state().seen(), self.data.prunings.len() + self.decisions.len())
+    }
+
     fn has_generations(&self, digest: &Digest) -> bool {
         self.data.generations().eq(digest.generations.iter().map(|(node, generation)| (*node, *generation)))
     }
@@ -273,6 +304,44 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
+    /// Receives a message of another replica.
+    fn receive(&mut self, from: NodeId, message: Message<S>, cx: &mut impl Context<Self>) {
+        if self.runs.get_mut(&from).is_some_and(|runs| runs.count_return(cx.now())) {
+            // The report claims nothing about the disk.
+            cx.notify_immediate(Notice::Duplicate { node: from });
+        }
+        if let Message::Exchange { digest, purpose, .. } = &message {
+            self.note_whole(from, digest, *purpose);
+        }
+        self.dispatch(from, message, cx);
+    }
+
+    fn dispatch(&mut self, from: NodeId, message: Message<S>, cx: &mut impl Context<Self>) {
+        match message {
+            Message::Exchange { digest, purpose, changes } if self.has_room_for(digest.decisions.keys()) => {
+                self.on_exchange(from, digest, purpose, changes, cx);
+            }
+            Message::Holders { digest, holders } if self.has_room_for(digest.decisions.keys()) => {
+                self.on_holders(from, digest, holders, cx);
+            }
+            Message::Short(short) => {
+                if let Some(whole) = self.expand(from, short, cx) {
+                    self.dispatch(from, whole, cx);
+                }
+            }
+            Message::AskDigest => self.on_ask_digest(from, cx),
+            Message::Transfer(part) => self.on_transfer(from, part, cx),
+            Message::AskCollector => self.on_ask_collector(from, cx),
+            Message::Collector { digest } => self.on_collector(from, &digest, cx),
+            // The reply claims nothing about the disk.
+            Message::AskBridges => cx.send_immediate(from, Message::Bridges),
+            Message::Bridges => self.on_bridges(from, cx),
+            Message::Exchange { .. } | Message::Holders { .. } | Message::Written { .. } => {
+                cx.notify_immediate(Notice::Rejected { from });
+            }
+        }
+    }
+
     /// Persists an own change, and then pushes it.
     fn publish(&mut self, delta: Delta<S>, cx: &mut impl Context<Self>) {
         if !delta.is_empty() {
@@ -294,11 +363,18 @@ where
     type Entry = Changes<S>;
     type Notice = Notice<S>;
 
-    const CAPABILITIES: Capabilities =
-        transfer::CHUNKS.union(relay::HOLDERS).union(collector::SEALS).union(packing::RUNS);
+    const CAPABILITIES: Capabilities = transfer::CHUNKS
+        .union(relay::HOLDERS)
+        .union(collector::SEALS)
+        .union(packing::RUNS)
+        .union(short::SHORT_DIGESTS);
 
     fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
+        let reads_short = peer.contains(short::SHORT_DIGESTS);
         match message {
+            Message::Short(short) if !reads_short => Self::for_peer(short.into_whole()?, peer),
+            Message::AskDigest if !reads_short => None,
+            Message::Transfer(part) if part.offers_digest() && !reads_short => None,
             Message::Transfer(part) if !peer.contains(transfer::CHUNKS) => part.into_exchange(),
             Message::Holders { .. } if !peer.contains(relay::HOLDERS) => None,
             Message::AskCollector | Message::Collector { .. } if !peer.contains(collector::SEALS) => None,
@@ -306,6 +382,18 @@ where
             message if peer.contains(packing::RUNS) => Some(message.packed()),
             message => Some(message),
         }
+    }
+
+    /// Names the run in place of the store: a copy of a store would have the same id.
+    fn origin(&self) -> Option<Origin> {
+        Some(Origin::new(self.actor().epoch.0, None))
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, _: &Message<S>) -> bool {
+        if let Some(origin) = origin.filter(|_| self.is_replica(from)) {
+            self.runs.entry(from).or_default().note(origin.store);
+        }
+        true
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
@@ -321,6 +409,7 @@ where
                     cx.notify(Notice::Members { members: self.members().collect() });
                 }
                 self.greet_retired(cx);
+                self.greet_neighbours(cx);
                 self.ask_collector(cx);
             }
             Input::Request(Request::Change { id, wall_ms, op }) => self.change(id, wall_ms, [op], cx),
@@ -330,41 +419,8 @@ where
             Input::Message { from, message: Message::Written { upto } } if from == self.me => {
                 self.on_written(upto, cx);
             }
-            Input::Message { from, message: Message::Exchange { digest, purpose, changes } }
-                if from != self.me && self.is_replica(from) && self.has_room_for(digest.decisions.keys()) =>
-            {
-                self.on_exchange(from, digest, purpose, changes, cx);
-            }
-            Input::Message { from, message: Message::Transfer(part) }
-                if from != self.me && self.is_replica(from) =>
-            {
-                self.on_transfer(from, part, cx);
-            }
-            Input::Message { from, message: Message::Holders { digest, holders } }
-                if from != self.me && self.is_replica(from) && self.has_room_for(digest.decisions.keys()) =>
-            {
-                self.on_holders(from, digest, holders, cx);
-            }
-            Input::Message { from, message: Message::AskCollector }
-                if from != self.me && self.is_replica(from) =>
-            {
-                self.on_ask_collector(from, cx);
-            }
-            Input::Message { from, message: Message::Collector { digest } }
-                if from != self.me && self.is_replica(from) =>
-            {
-                self.on_collector(from, &digest, cx);
-            }
-            Input::Message { from, message: Message::AskBridges }
-                if from != self.me && self.is_replica(from) =>
-            {
-                // The reply claims nothing about the disk.
-                cx.send_immediate(from, Message::Bridges);
-            }
-            Input::Message { from, message: Message::Bridges }
-                if from != self.me && self.is_replica(from) =>
-            {
-                self.on_bridges(from, cx);
+            Input::Message { from, message } if from != self.me && self.is_replica(from) => {
+                self.receive(from, message, cx);
             }
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),

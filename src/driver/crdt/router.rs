@@ -127,11 +127,13 @@ pub(super) struct Router<S: Syncable> {
     outdated: Option<Crdt<S>>,
     /// The peers whose messages were rejected. Each is reported once.
     rejected: BTreeSet<NodeId>,
+    /// The same for the peers that run twice.
+    duplicates: BTreeSet<NodeId>,
 }
 
 impl<S: Syncable> Router<S> {
     pub(super) const fn new(hub: Arc<Hub<S>>) -> Self {
-        Self { hub, outdated: None, rejected: BTreeSet::new() }
+        Self { hub, outdated: None, rejected: BTreeSet::new(), duplicates: BTreeSet::new() }
     }
 
     fn report_loss(&mut self) {
@@ -143,7 +145,7 @@ impl<S: Syncable> Router<S> {
 
 impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
     #[warn(clippy::wildcard_enum_match_arm)]
-    fn on_notice(&mut self, notice: Notice<S>, _: &Shared<AntiEntropy<S>>) {
+    fn on_notice(&mut self, notice: Notice<S>, shared: &Shared<AntiEntropy<S>>) {
         match notice {
             // The copy began with it.
             Notice::Restored { .. } => {}
@@ -165,6 +167,14 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
                 if self.rejected.insert(from) {
                     warn(&format!(
                         "messages of {from} are rejected: admit it, and compare its type and max_replicas"
+                    ));
+                }
+            }
+            Notice::Duplicate { node } => {
+                shared.counters.rejected_identity.increment();
+                if self.duplicates.insert(node) {
+                    warn(&format!(
+                        "two processes run as {node}, and changes may be lost: stop the copy, and add it with a new id"
                     ));
                 }
             }

@@ -6,23 +6,28 @@ use std::time::Duration;
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::clock::Epoch;
 use quorate::config::Member;
-use quorate::crdt::Document;
-use quorate::crdt::sync::{AntiEntropy, Config, Incarnation, Notice, Request};
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::crdt::sync::{Cell, Changes, Config, Incarnation, Notice, Request};
+use quorate::crdt::{Document, Replica};
+use quorate::durable::{IDENTITY, Identity, Record};
+use quorate::id::{ClusterId, LogId, NodeId, RequestId};
 use quorate::time::{Delay, Time};
 use quorate_check::fuzz::Outcome;
 use quorate_check::simulate::to_usize;
 use quorate_check::spec::ensure;
 
 use super::board::{Board, BoardOp, State, arbitrary_change, value};
+use crate::crdt::releases::MixedReplica;
+use crate::crdt::spec::LONG_PAST;
 use crate::targets::cluster::{Checked, Cluster, DiskOf, Requests, Workload};
 
 const NOT_TWICE: &str = "no increment counts twice";
 
-type Node = AntiEntropy<Document<Board>>;
+type Node = MixedReplica<Document<Board>>;
 
 struct Replicas {
     config: Config,
+    /// The node that lacks short digests.
+    older: Option<NodeId>,
     starts: u64,
     /// The state that each application has built from its notices.
     copies: Vec<State>,
@@ -49,34 +54,62 @@ pub fn cluster(bytes: &[u8]) -> Outcome {
     config.max_unwritten = either(2, 64, 2);
     config.max_log_entries = either(3, 64, 3) as u64;
     config.collect_after_events = either(4, 4096, 2) as u64;
-    config.prune_after_epochs = either(5, 32, 1);
+    config.prune_after_epochs = either(5, config.prune_after_epochs, 1);
     config.fan_out = either(6, 8, 1);
     let copies = vec![State::default(); nodes];
-    let workload = Replicas { config, starts: 0, copies, requested: 0, acknowledged: 0, outbox: Vec::new() };
-    Cluster::start(workload, vec![DiskOf::<Node>::default(); nodes], transport)?.run(&mut u)
+    let past = either(7, 0, LONG_PAST) as u64;
+    let disks =
+        config.replicas.iter().map(|&node| disk_after(past, Identity { cluster: config.cluster, node }));
+    let Some(disks) = disks.collect() else { return Ok(0) };
+    let workload = Replicas {
+        older: config.replicas.get(3).copied(),
+        config,
+        starts: past,
+        copies,
+        requested: past.into(),
+        acknowledged: past.into(),
+        outbox: Vec::new(),
+    };
+    Cluster::start(workload, disks, transport)?.run(&mut u)
+}
+
+/// A disk with one change from each of so many runs of the first node.
+fn disk_after(runs: u64, owner: Identity) -> Option<DiskOf<Node>> {
+    let mut disk = DiskOf::<Node>::default();
+    for run in 1..=runs {
+        let epoch = Epoch(run);
+        let delta = State::default().apply(&mut Replica::new(NodeId(0), epoch), BoardOp::Changes(1)).ok()?;
+        disk.apply(Record::Put { cell: IDENTITY, value: Cell::Identity { owner, epoch } }).ok()?;
+        disk.apply(Record::append(LogId(0), run, Changes::Delta(delta))).ok()?;
+    }
+    Some(disk)
 }
 
 impl Workload for Replicas {
     type Machine = Node;
 
     const MESSAGE_BYTES: usize = 512;
-    /// Until the first packet of a peer arrives, a node assumes that the peer cannot fetch chunks, and sends a change whole.
+    /// The older node exchanges whole digests, which have no limit.
     const MAY_EXCEED_MESSAGES: bool = true;
 
     fn cluster(&self) -> ClusterId {
         self.config.cluster
     }
 
-    fn start(&mut self, me: NodeId, _: Time) -> Result<Incarnation, String> {
+    fn start(&mut self, me: NodeId, _: Time) -> Result<(Incarnation, Option<NodeId>), String> {
         self.starts += 1;
         self.copies[to_usize(me.0)] = State::default();
-        Ok(Incarnation {
-            member: Member { me, config: self.config.clone().into() },
-            epoch: Epoch(self.starts),
-        })
+        let member = Member { me, config: self.config.clone().into() };
+        Ok((Incarnation { member, epoch: Epoch(self.starts) }, self.older))
     }
 
-    fn act(&mut self, node: NodeId, replica: &Node, u: &mut Unstructured<'_>, _: Time) -> Drawn<()> {
+    fn act(
+        &mut self,
+        node: NodeId,
+        Node { replica, .. }: &Node,
+        u: &mut Unstructured<'_>,
+        _: Time,
+    ) -> Drawn<()> {
         let mut ops = arbitrary_change(replica.state(), u)?;
         ops.push(BoardOp::Changes(1));
         self.requested += 1;
@@ -101,11 +134,12 @@ impl Workload for Replicas {
         Ok(())
     }
 
-    fn check(&mut self, _: NodeId, replica: &Node, _: Time) -> Checked {
+    fn check(&mut self, _: NodeId, Node { replica, .. }: &Node, _: Time) -> Checked {
         Ok(ensure(replica.state().changes.value() <= self.requested, NOT_TWICE)?)
     }
 
-    fn is_settled(&mut self, replicas: &[&Node], _: Time) -> bool {
+    fn is_settled(&mut self, nodes: &[&Node], _: Time) -> bool {
+        let replicas: Vec<_> = nodes.iter().map(|node| &node.replica).collect();
         if !replicas.iter().all(|replica| replica.is_in_sync()) {
             return false;
         }

@@ -111,6 +111,14 @@ impl Place {
         self.moved.as_deref().map(|(_, number)| *number)
     }
 
+    /// The same move, as if the item had been moved so many more times before.
+    pub(super) fn outranking(mut self, moves: u64) -> Self {
+        if let Some((_, number)) = self.moved.as_deref_mut() {
+            *number = number.saturating_add(moves).min(FIRST_BRIDGE - 1);
+        }
+        self
+    }
+
     pub(super) fn is_bridge(&self) -> bool {
         self.number() >= Some(FIRST_BRIDGE)
     }

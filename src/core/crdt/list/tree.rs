@@ -14,6 +14,7 @@ use core::ops::Range;
 
 use super::order::{LEFT, Mark, NONE, Order, RIGHT, Spot};
 use super::place::{Place, Side, later};
+use super::strays::Stray;
 use crate::clock::Dot;
 use crate::crdt::bits::Bits;
 
@@ -41,6 +42,8 @@ pub(super) struct Tree {
     moves: BTreeMap<Dot, (u64, Dot)>,
     /// The winning bridge of each place that has one.
     bridges: BTreeMap<Dot, Bridge>,
+    /// The items that a repair is about to move.
+    pub(super) strays: Vec<Stray>,
 }
 
 /// A place and its continuations, which are adjacent in the list. Only the first has left children, and only the last has right
@@ -111,7 +114,7 @@ impl Tree {
         let mut order = Order::new();
         order.insert_before(ORPHANS_END);
         let (runs, marks, siblings, orphans, moves, bridges) = Default::default();
-        Self { order, runs, marks, siblings, orphans, moves, bridges }
+        Self { order, runs, marks, siblings, orphans, moves, bridges, strays: Vec::new() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -183,8 +186,19 @@ impl Tree {
         self.order.rank(spot.mark) + self.order.offsets(spot.mark).rank(spot.offset)
     }
 
+    /// For each place whose parent only `before` has: the indices of the items of its subtree there.
+    pub(super) fn orphaned_since(&self, before: &Self) -> impl Iterator<Item = Range<usize>> {
+        self.orphans.keys().filter_map(move |(parent, place)| {
+            before.find(*parent)?;
+            let spot = before.find(*place)?;
+            // Only the first place of a run has left children.
+            let start = if spot.offset == 0 { before.order.rank(spot.mark - 1) } else { before.rank(spot) };
+            Some(start..before.order.rank(spot.mark + 1))
+        })
+    }
+
     /// The present place of an item.
-    fn place_of(&self, item: Dot) -> Option<Spot> {
+    pub(super) fn place_of(&self, item: Dot) -> Option<Spot> {
         if let Some((_, place)) = self.moves.get(&item) {
             return self.find(*place);
         }

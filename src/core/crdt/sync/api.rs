@@ -3,7 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::{Digest, Snapshot, TransferMessage};
+use super::{Digest, ShortMessage, Snapshot, TransferMessage};
 use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
 use crate::id::{NodeId, RequestId};
 
@@ -96,8 +96,8 @@ pub enum Notice<S> {
         /// All members.
         members: BTreeSet<NodeId>,
     },
-    /// The disk is a backup from before the last two prunings of this node. Changes of its earlier runs that the others do not have
-    /// are about to be dropped: see [backups](super#backups). The notice is not repeated after a crash, so retain the backup until
+    /// The disk is from before a pruning of this node, and entries of its earlier runs are about to be dropped. The others may never
+    /// have had them: see [backups](super#backups). The notice is not repeated after a crash, so retain the backup until
     /// the node is in sync. Also sent if a restored node has pruned without changes that this node has, and these are dropped.
     Outdated {
         /// The state with these changes, from which the application can make them again.
@@ -108,6 +108,11 @@ pub enum Notice<S> {
     Rejected {
         /// The sender.
         from: NodeId,
+    },
+    /// Two processes run under the id of a peer: see [copies](super#copies). Repeated while both run.
+    Duplicate {
+        /// The peer.
+        node: NodeId,
     },
 }
 
@@ -154,6 +159,10 @@ pub enum Message<S> {
     AskBridges,
     /// The reply to [`Self::AskBridges`]: the sender reads them.
     Bridges,
+    /// One of the messages with a digest, which is replaced by a [short one](super#short-digests).
+    Short(#[cfg_attr(feature = "check", permute(skip))] ShortMessage<S>),
+    /// Asks for the whole digest, because a short one has matched none that the sender has.
+    AskDigest,
 }
 
 /// Why a message is sent.

@@ -10,6 +10,7 @@
 //! release would show the result in another order. These replies are volatile, since a collection needs every member anyway.
 
 use super::recovery::COLLECTOR;
+use super::short::Body;
 use super::{AntiEntropy, Cell, Changes, Digest, Message};
 use crate::crdt::DotStore;
 use crate::crdt::kernel::Part;
@@ -74,11 +75,9 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     pub(super) fn on_ask_collector(&self, from: NodeId, cx: &mut impl Context<Self>) {
-        let mut digest = self.digest();
-        // The collections of this run seal. Under load, the receiver would never have all of its events.
-        digest.seen = digest.seen.of_actors(|actor| actor != self.actor());
+        let reply = self.shortened(Body::Collector(self.actor()), self.digest(), cx);
         // The receiver discards nothing because of this digest, and the events of earlier runs are durable.
-        cx.send_immediate(from, Message::Collector { digest });
+        cx.send_immediate(from, reply);
     }
 
     pub(super) fn on_collector(&mut self, from: NodeId, digest: &Digest, cx: &mut impl Context<Self>) {

@@ -8,6 +8,9 @@ use crate::config::{ConfigError, require};
 use crate::id::{ClusterId, NodeId};
 use crate::time::Delay;
 
+/// The default of [`Config::prune_after_epochs`]. It is no round number, so that it differs from the values that users set.
+pub(super) const DEFAULT_EPOCHS: usize = 1021;
+
 /// One run of a node, from its start to its end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -49,6 +52,9 @@ pub struct Config {
     pub collect_after_events: u64,
     /// A node prunes its epochs after so many runs with changes. Each member then receives the whole state. A
     /// [backup](super#backups) is recent for at least so many runs.
+    ///
+    /// The default of 1,021 adapts itself, and any other value holds as it is. In a group of more than 8 members, the default stands for
+    /// 8,192 divided by their number, but at least 32. While a member's release lacks [short digests](super#short-digests), it stands for 32.
     pub prune_after_epochs: usize,
     /// What a node lacks is sent again only after so many sync intervals; after repeated losses, up to four times as many. With 0,
     /// each request is answered in full.
@@ -79,7 +85,7 @@ const fn fan_out() -> usize {
 
 impl Config {
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
-    /// changes. They collect after 4,096 events, prune after 32 epochs, and are at most 1,024. Messages take at most two minutes.
+    /// changes. They collect after 4,096 events, prune after up to 1,021 epochs, and are at most 1,024. Messages take at most two minutes.
     /// Changes are sent again after 2 intervals, and each pruning discards the log. The fan-out is 8.
     #[must_use]
     pub fn new(cluster: ClusterId, replicas: impl IntoIterator<Item = NodeId>) -> Self {
@@ -96,7 +102,7 @@ impl Config {
             max_log_entries: 1 << 16,
             max_replicas: 1024,
             collect_after_events: 4096,
-            prune_after_epochs: 32,
+            prune_after_epochs: DEFAULT_EPOCHS,
             resend_after_intervals: resend_after_intervals(),
             discard_after_prunings: discard_after_prunings(),
             fan_out: fan_out(),

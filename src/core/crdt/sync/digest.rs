@@ -6,6 +6,15 @@ use super::{Generation, Membership};
 use crate::clock::CausalContext;
 use crate::id::NodeId;
 
+/// A digest with more epochs beyond one for each node is long.
+const MAX_EARLIER_EPOCHS: usize = 4;
+/// So is a digest with more epochs, generations and decisions in all.
+const MAX_ENTRIES: usize = 64;
+/// An odd number without a pattern: 2^128 divided by the golden ratio.
+const MULTIPLIER: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+
+pub(super) type DigestHash = [u8; 16];
+
 /// What a replica has. Replicas with equal digests have equal states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -28,6 +37,47 @@ impl Digest {
             || has_newer(&other.generations, &self.generations)
             || self.generations == other.generations && !self.seen.is_superset(&other.seen)
     }
+
+    /// Whether messages have its [short form](super::short).
+    pub(super) fn is_long(&self) -> bool {
+        is_long(&self.seen, self.generations.len() + self.decisions.len())
+    }
+
+    /// Replaces the events of the epochs that `events` names.
+    pub(super) fn with_epochs(mut self, events: &CausalContext) -> Self {
+        self.seen = self.seen.of_actors(|actor| events.last(actor) == 0);
+        self.seen.union(events);
+        self
+    }
+
+    /// This function is part of the wire format. It is no protection against an attacker: replicas trust each other.
+    pub(super) fn to_hash(&self) -> DigestHash {
+        let mut hash = MULTIPLIER;
+        let mut absorb = |words: &[u64]| {
+            for word in words {
+                hash = (hash ^ u128::from(*word)).wrapping_mul(MULTIPLIER);
+                hash = (hash ^ (hash >> 64)).wrapping_mul(MULTIPLIER);
+            }
+        };
+        absorb(&[self.seen.runs().len(), self.generations.len(), self.decisions.len()].map(|len| len as u64));
+        for run in self.seen.runs() {
+            absorb(&[run.actor.node.0, run.actor.epoch.0, run.first, run.last]);
+        }
+        for (node, generation) in &self.generations {
+            absorb(&[node.0, generation.number(), generation.stable_events, generation.author.0]);
+        }
+        for (node, decision) in &self.decisions {
+            absorb(&[node.0, decision.version, decision.is_member.into()]);
+        }
+        hash.to_le_bytes()
+    }
+}
+
+/// Whether a digest with these events, and so many generations and decisions, is long.
+pub(super) fn is_long(seen: &CausalContext, other_entries: usize) -> bool {
+    let runs = seen.runs();
+    runs.len() + other_entries > MAX_ENTRIES
+        || runs.len() > runs.chunk_by(|a, b| a.actor.node == b.actor.node).count() + MAX_EARLIER_EPOCHS
 }
 
 /// Whether `these` has a greater value than `those` for some node.

@@ -5,7 +5,7 @@ use core::mem::take;
 
 use super::digest::has_newer;
 use super::{AntiEntropy, Changes, Digest, Message, Purpose, Timer};
-use crate::crdt::{Delta, DotStore};
+use crate::crdt::{Crdt, Delta, DotStore, Scope};
 use crate::id::NodeId;
 use crate::machine::Context;
 
@@ -54,7 +54,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Joins the changes of a replica that has `digest`.
-    fn join(&mut self, from: NodeId, digest: &Digest, changes: Changes<S>, cx: &mut impl Context<Self>) {
+    fn join(&mut self, from: NodeId, digest: &Digest, mut changes: Changes<S>, cx: &mut impl Context<Self>) {
         let is_early = match changes {
             Changes::State(snapshot) => return self.join_snapshot(snapshot, cx),
             // Causal delivery: the delta will arrive again, together with the changes before it.
@@ -63,12 +63,43 @@ impl<S: DotStore> AntiEntropy<S> {
             }
             Changes::None | Changes::Patch(_) => false,
         };
-        if !is_early && self.has_generations(digest) && changes.join_into(&mut self.data.state) {
-            if let Changes::Delta(delta) = &changes {
-                self.note_news(from, Some(delta));
-            }
-            self.record(changes, cx);
+        let is_joinable = !is_early && self.has_generations(digest);
+        let before = (is_joinable && self.cuts_a_list(&changes)).then(|| self.state().clone());
+        if !is_joinable || !changes.join_into(&mut self.data.state) {
+            return;
         }
+        if let Changes::Delta(delta) = &changes {
+            self.note_news(from, Some(delta));
+        }
+        if let Some(moves) = before.and_then(|before| self.return_strays(&before)) {
+            self.unsent.join(&moves);
+            // One entry has both. After a crash between two entries, nobody would know where the strays belong.
+            match &mut changes {
+                Changes::Delta(delta) => delta.join(&moves),
+                Changes::Patch(patch) => _ = patch.rest.join(&moves),
+                Changes::None | Changes::State(_) => {}
+            }
+        }
+        self.record(changes, cx);
+    }
+
+    fn cuts_a_list(&self, changes: &Changes<S>) -> bool {
+        match changes {
+            Changes::Delta(delta) if self.has_lists && !delta.history.overtaken.is_empty() => {
+                self.state().is_cut_by(&delta.store, &delta.history, Scope::Delta)
+            }
+            Changes::Patch(patch) if self.has_lists => {
+                self.state().is_cut_by(&patch.rest.store, &patch.rest.history, Scope::States)
+            }
+            _ => false,
+        }
+    }
+
+    /// Moves back the items of lists that have lost their position since `before`. The caller persists the moves.
+    pub(super) fn return_strays(&mut self, before: &Crdt<S>) -> Option<Delta<S>> {
+        let may_be_older = self.has_unproven_collector();
+        self.own.0.expect_older_collectors(may_be_older);
+        Some(self.data.state.return_strays(before, &mut self.own.0)).filter(|moves| !moves.is_empty())
     }
 
     /// The log is durable up to `upto`. What is sent now waits for the present write at most, so never more than one message
@@ -110,18 +141,60 @@ impl<S: DotStore> AntiEntropy<S> {
         for (peer, purpose) in take(&mut self.owed) {
             let changes = self.known.get(&peer).map_or(Changes::None, |known| self.lacking(known));
             let has_changes = !matches!(changes, Changes::None);
-            self.send(peer, purpose, changes, cx);
+            // After a mismatch, these changes would be sent again only once they count as lost.
+            let may_mismatch = |known| self.has_long_digest() && !self.is_guessable_from(known, cx);
+            if has_changes && self.known.get(&peer).is_some_and(may_mismatch) {
+                self.send_whole(peer, purpose, changes, cx);
+            } else {
+                self.send(peer, purpose, changes, cx);
+            }
             self.share_holders(peer, cx);
             if has_changes && !self.is_transferring(peer) {
                 self.begin_flight(peer, None);
             }
         }
+        for peer in take(&mut self.short.asking) {
+            // Each transfer contains the whole digest.
+            if !self.is_transferring(peer) {
+                self.send_whole(peer, Purpose::Ask, Changes::None, cx);
+            }
+        }
+    }
+
+    pub(super) fn on_ask_digest(&mut self, from: NodeId, cx: &mut impl Context<Self>) {
+        self.short.asking.insert(from);
+        if self.unwritten == 0 {
+            self.send_owed(cx);
+        }
     }
 
     fn send(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        let message =
-            self.offer_if_long(to, Message::Exchange { digest: self.digest(), purpose, changes }, cx);
+        let message = match self.short_exchange(to, purpose, &changes, cx) {
+            Some(short) => short,
+            // Only a peer that has asked for the digest fetches it in chunks.
+            None if matches!(changes, Changes::None) => {
+                Message::Exchange { digest: self.digest(), purpose, changes }
+            }
+            None => return self.send_whole(to, purpose, changes, cx),
+        };
         cx.send(to, message);
+    }
+
+    /// Sends an exchange with the whole digest, in chunks if it is long.
+    fn send_whole(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
+        // An answer with a long, whole digest would show an older release. A push needs no reply either.
+        let purpose =
+            if purpose == Purpose::Answer && self.has_long_digest() { Purpose::Push } else { purpose };
+        let whole = self.offer_if_long(to, Message::Exchange { digest: self.digest(), purpose, changes }, cx);
+        cx.send(to, whole);
+    }
+
+    /// A digest that exceeds a message travels only once the driver knows the capabilities of its receiver. A driver of datagrams
+    /// asks for them in place of the first message, which should not be the first change.
+    pub(super) fn greet_neighbours(&mut self, cx: &mut impl Context<Self>) {
+        if self.has_long_digest() && self.room_beside_digest(cx).is_none() {
+            self.neighbours().into_iter().for_each(|peer| self.send(peer, Purpose::Push, Changes::None, cx));
+        }
     }
 
     /// A sole member sends its digest to the retired replicas: its disk may be a backup from before their admission.

@@ -57,7 +57,9 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// Ends the flight to `peer`, if its digest shows that it needs none of the changes.
     pub(super) fn confirm_flight(&mut self, peer: NodeId, digest: &Digest) {
-        if self.flights.get(&peer).is_some_and(|flight| !digest.lacks(&flight.digest)) {
+        // A peer that has all changes may still need the digest.
+        let has_changes = |flight: &&Flight| flight.transfer.as_ref().is_none_or(|it| it.has_changes);
+        if self.flights.get(&peer).filter(has_changes).is_some_and(|flight| !digest.lacks(&flight.digest)) {
             self.flights.remove(&peer);
         }
     }

@@ -14,8 +14,8 @@ use crate::machine::Context;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Membership {
-    version: u64,
-    is_member: bool,
+    pub(super) version: u64,
+    pub(super) is_member: bool,
 }
 crate::id::no_nodes_inside!(Membership);
 

@@ -15,11 +15,8 @@ impl<S: DotStore> Message<S> {
     /// The form for a peer with [`RUNS`].
     pub(super) fn packed(mut self) -> Self {
         match &mut self {
-            Self::Exchange { changes, .. } => {
-                if let Some(packed) = changes.packed() {
-                    *changes = packed;
-                }
-            }
+            Self::Exchange { changes, .. } => changes.pack(),
+            Self::Short(short) => short.pack(),
             Self::Transfer(part) => part.prefer_packed(),
             _ => {}
         }
@@ -28,6 +25,12 @@ impl<S: DotStore> Message<S> {
 }
 
 impl<S: DotStore> Changes<S> {
+    pub(super) fn pack(&mut self) {
+        if let Some(packed) = self.packed() {
+            *self = packed;
+        }
+    }
+
     /// `None` if packing is of no use.
     pub(super) fn packed(&self) -> Option<Self> {
         match self {

@@ -19,6 +19,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
+use super::config::DEFAULT_EPOCHS;
 use super::recovery::DEFERRED;
 use super::{AntiEntropy, Cell, Changes, Notice};
 use crate::clock::{Actor, CausalContext, Epoch};
@@ -28,6 +29,11 @@ use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
 
+/// The fewest runs between two prunings of a node, unless they are configured.
+const MIN_EPOCHS: usize = 32;
+/// The members of a large group share so many epochs. A replica holds them in memory once for each member.
+const GROUP_EPOCHS: usize = 8192;
+
 /// Names one pruning of a node. A later one is greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -35,8 +41,8 @@ use crate::machine::Context;
 pub struct Generation {
     number: u64,
     /// A node that was restored from a backup can use a number again. More of its events are stable the second time.
-    stable_events: u64,
-    author: Epoch,
+    pub(super) stable_events: u64,
+    pub(super) author: Epoch,
 }
 
 impl Generation {
@@ -107,17 +113,35 @@ impl<S: DotStore> Snapshot<S> {
             && (1..self.state.seen().last(actor)).contains(&other.state.seen().last(actor))
     }
 
-    /// Forgets what the later prunings of `other` have removed or changed. No pruning has closed the present run `me`.
+    /// The epochs that the later prunings of `other` have removed or cut short. No pruning has closed the present run `me`.
     ///
     /// An epoch that was cut short remains whole, unless there are counters: its later totals would overlap a sum.
-    fn adopt_prunings(&mut self, other: &Self, me: Actor, has_counters: bool) {
+    fn obsolete_epochs(&self, other: &Self, me: Actor, has_counters: bool) -> CausalContext {
         let is_behind = |actor: Actor| self.generation(actor.node) < other.generation(actor.node);
         let unknown = self.state.seen().difference(other.state.seen()).of_actors(is_behind);
-        let mut obsolete = self.state.seen().of_actors(|actor| {
+        self.state.seen().of_actors(|actor| {
             let has_ended = other.is_closed(actor) || self.is_outdated(other, actor.node);
             let has_ended = has_ended && (has_counters || !self.was_cut_short(other, actor));
             has_ended && actor != me && unknown.last(actor) > 0
-        });
+        })
+    }
+
+    /// Whether the later prunings of `other` drop a change that their authors may never have had.
+    ///
+    /// A pruning does not record where a forgotten epoch ended. Its author has had all of that epoch, unless the node has had two
+    /// disks. That is evident if a node learns of its own pruning from others, or has used the number of a pruning twice.
+    fn may_lose_changes(&self, other: &Self, me: Actor, has_counters: bool) -> bool {
+        let had_two_disks = |node| node == me.node || self.next_number(node) == other.next_number(node);
+        let obsolete = self.obsolete_epochs(other, me, has_counters);
+        let doubtful = obsolete.of_actors(|actor| had_two_disks(actor.node)).difference(other.state.seen());
+        obsolete.runs().iter().any(|run| self.was_cut_short(other, run.actor))
+            || !self.state.live().intersection(&doubtful).is_empty()
+    }
+
+    /// Forgets what the later prunings of `other` have removed or changed.
+    fn adopt_prunings(&mut self, other: &Self, me: Actor, has_counters: bool) {
+        let is_behind = |actor: Actor| self.generation(actor.node) < other.generation(actor.node);
+        let mut obsolete = self.obsolete_epochs(other, me, has_counters);
         // An entry that both have may be a sum there. The merge inserts it again.
         obsolete.union(&self.state.live().of_actors(is_behind).intersection(&other.state.live()));
         self.state.forget(obsolete);
@@ -145,7 +169,18 @@ impl<S: DotStore> AntiEntropy<S> {
         let seen = self.state().seen();
         let since =
             seen.runs().iter().filter(|run| run.actor.node == self.me && !self.is_before_pruning(run.actor));
-        seen.last(self.actor()) > 0 && since.count() > self.config.prune_after_epochs
+        seen.last(self.actor()) > 0 && since.count() > self.epochs_between_prunings()
+    }
+
+    /// Each pruning endangers the changes of a backup, so it is rare unless some member lists all epochs in each message.
+    fn epochs_between_prunings(&self) -> usize {
+        match self.config.prune_after_epochs {
+            DEFAULT_EPOCHS if self.has_older_member() => MIN_EPOCHS,
+            DEFAULT_EPOCHS => {
+                (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, DEFAULT_EPOCHS)
+            }
+            configured => configured,
+        }
     }
 
     /// Closes earlier epochs of this node. Returns false, and changes nothing, if they are not stable.
@@ -179,16 +214,18 @@ impl<S: DotStore> AntiEntropy<S> {
             return;
         }
         let has_counters = self.state().has(Part::Counter) || theirs.state.has(Part::Counter);
-        let is_cut = self.state().seen().runs().iter().any(|run| self.data.was_cut_short(&theirs, run.actor));
-        if has_counters && is_cut
-            || self.data.is_outdated(&theirs, self.me) && !self.state().seen().is_empty()
-        {
+        let me = self.actor();
+        if self.data.may_lose_changes(&theirs, me, has_counters) {
             cx.notify(Notice::Outdated { state: self.state().clone() });
         }
-        let me = self.actor();
+        let before = self.has_lists.then(|| self.state().clone());
         theirs.adopt_prunings(&self.data, me, has_counters);
         self.data.adopt_prunings(&theirs, me, has_counters);
         self.data.state.join_all(&theirs.state.store, &theirs.state.history, Scope::States);
+        if let Some(before) = before {
+            // The state that is persisted next contains the moves.
+            self.return_strays(&before);
+        }
         self.enter_generation(cx);
     }
 

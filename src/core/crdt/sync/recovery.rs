@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::relay::{Echo, Relay};
+use super::short::Shortening;
 use super::{AntiEntropy, Changes, Generation, Incarnation, Membership, Message, Notice, Snapshot};
 use crate::clock::Epoch;
 use crate::crdt::kernel::Part;
@@ -72,6 +73,8 @@ impl<S: DotStore> AntiEntropy<S> {
             unsent: Delta::default(),
             known: BTreeMap::new(),
             relay: Relay::default(),
+            short: Shortening::default(),
+            runs: BTreeMap::new(),
             owed: BTreeMap::new(),
             flights: BTreeMap::new(),
             incoming: BTreeMap::new(),
@@ -108,6 +111,7 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         self.relay.echo = Echo::default();
         self.remember(&changes);
+        self.note_epochs(&changes);
         self.note_lists(&changes);
         self.count_removed(&changes);
         self.log_end = self.log_end.saturating_add(1);

@@ -17,12 +17,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::{AntiEntropy, Digest, Message, Purpose};
+use super::short::Body;
+use super::{AntiEntropy, Digest, Purpose};
 use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
 
-/// The peer decodes [`Message::Holders`].
+/// The peer decodes [`Message::Holders`](super::Message::Holders).
 pub(super) const HOLDERS: Capabilities = Capabilities::bit(17);
 
 /// The volatile state of a bounded fan-out. It remains empty in a small group.
@@ -140,7 +141,8 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn send_holders(&self, to: NodeId, cx: &mut impl Context<Self>) {
-        cx.send(to, Message::Holders { digest: self.digest(), holders: self.relay.echo.holders.clone() });
+        let report = self.shortened(Body::Holders(self.relay.echo.holders.clone()), self.digest(), cx);
+        cx.send(to, report);
     }
 
     /// Whether this replica must ask `peer` for its digest.

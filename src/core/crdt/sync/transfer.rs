@@ -13,6 +13,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
 
+use super::short;
 use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose};
 use crate::clock::Epoch;
 use crate::crdt::DotStore;
@@ -66,6 +67,18 @@ enum Body {
         bytes: Vec<u8>,
     },
     Reply(Reply),
+    /// The offer of an exchange without changes: the reply to [`Message::AskDigest`].
+    DigestOffer {
+        length: u64,
+    },
+}
+
+/// What an offered message is to its receiver.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Digest,
+    Changes,
+    NothingNew,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,6 +109,18 @@ impl<S> TransferMessage<S> {
         }
     }
 
+    pub(super) const fn offers_digest(&self) -> bool {
+        matches!(self.body, Body::DigestOffer { .. })
+    }
+
+    /// Sets the digest of an offer.
+    pub(super) fn with_digest(mut self, new: Digest) -> Self {
+        if let Body::Offer { digest, .. } = &mut self.body {
+            *digest = new;
+        }
+        self
+    }
+
     /// The form for a peer that cannot fetch chunks. Its answer ends the transfer.
     pub(super) fn into_exchange(self) -> Option<Message<S>> {
         let Body::Offer { digest, .. } = self.body else { return None };
@@ -119,17 +144,12 @@ pub(super) struct Outgoing {
     packed: Option<(Header, Vec<u8>)>,
     /// Whether the peer has replied. The first offer waits for the disk, so the content is durable then.
     is_answered: bool,
+    pub(super) has_changes: bool,
 }
 
 impl Outgoing {
     /// The sync intervals for which the sender waits for the first reply.
     pub(super) const UNANSWERED_INTERVALS: u32 = 8;
-
-    fn offer<S>(&self, digest: Digest, whole: Option<Box<Changes<S>>>) -> Message<S> {
-        let body = Body::Offer { length: self.bytes.len() as u64, digest };
-        let packed = self.packed.as_ref().map(|(header, bytes)| (*header, bytes.len() as u64));
-        Message::Transfer(TransferMessage { header: self.header, body, whole, packed })
-    }
 
     /// Changes to the packed form, if a reply names it.
     fn select_form(&mut self, replied: Header) {
@@ -147,6 +167,8 @@ pub(super) struct Incoming {
     length: u64,
     bytes: Vec<u8>,
     reply: Reply,
+    /// Whether it has changes, in more than [`LONG_CHUNKS`] chunks.
+    is_long: bool,
     /// The sync intervals since the last message.
     idle: u32,
 }
@@ -164,7 +186,7 @@ impl Incoming {
 }
 
 impl<S: DotStore> AntiEntropy<S> {
-    fn chunk_bytes(cx: &impl Context<Self>) -> usize {
+    pub(super) fn chunk_bytes(cx: &impl Context<Self>) -> usize {
         cx.codec().map_or(MAX_CHUNK_BYTES, |codec| (codec.max_bytes / 2).clamp(1, MAX_CHUNK_BYTES))
     }
 
@@ -178,9 +200,7 @@ impl<S: DotStore> AntiEntropy<S> {
         let encode = |message: &Message<S>| cx.codec().and_then(|codec| (codec.encode)(message));
         let bytes = encode(&message).unwrap_or_default();
         match message {
-            Message::Exchange { digest, purpose, changes }
-                if bytes.len() > Self::chunk_bytes(cx) && !matches!(changes, Changes::None) =>
-            {
+            Message::Exchange { digest, purpose, changes } if bytes.len() > Self::chunk_bytes(cx) => {
                 let header = self.next_header();
                 let packed = changes.packed().map(|changes| Message::Exchange {
                     digest: digest.clone(),
@@ -189,13 +209,31 @@ impl<S: DotStore> AntiEntropy<S> {
                 });
                 // Its id is greater, so a receiver that gets both offers ends with this one.
                 let packed = packed.as_ref().and_then(encode).map(|bytes| (self.next_header(), bytes));
-                let outgoing = Outgoing { header, bytes, packed, is_answered: false };
-                let offer = outgoing.offer(digest, Some(Box::new(changes)));
+                let has_changes = !matches!(changes, Changes::None);
+                let outgoing = Outgoing { header, bytes, packed, is_answered: false, has_changes };
+                let offer = self.offer(&outgoing, digest, Some(Box::new(changes)), cx);
                 self.begin_flight(to, Some(outgoing));
                 offer
             }
             short => short,
         }
+    }
+
+    fn offer(
+        &self,
+        outgoing: &Outgoing,
+        digest: Digest,
+        whole: Option<Box<Changes<S>>>,
+        cx: &impl Context<Self>,
+    ) -> Message<S> {
+        let length = outgoing.bytes.len() as u64;
+        if !outgoing.has_changes {
+            return outgoing.header.with(Body::DigestOffer { length });
+        }
+        let body = Body::Offer { length, digest: Digest::default() };
+        let packed = outgoing.packed.as_ref().map(|(header, bytes)| (*header, bytes.len() as u64));
+        let offer = TransferMessage { header: outgoing.header, body, whole, packed };
+        self.shortened(short::Body::Offer(offer), digest, cx)
     }
 
     const fn next_header(&mut self) -> Header {
@@ -211,9 +249,26 @@ impl<S: DotStore> AntiEntropy<S> {
     ) {
         let TransferMessage { header, body, .. } = message;
         match body {
-            Body::Offer { length, digest } => self.on_offer(from, header, length, &digest, cx),
+            Body::Offer { length, digest } => {
+                let content =
+                    if self.digest().lacks(&digest) { Content::Changes } else { Content::NothingNew };
+                self.on_offer(from, header, length, content, cx);
+            }
+            Body::DigestOffer { length } => self.on_offer(from, header, length, Content::Digest, cx),
             Body::Chunk { offset, bytes } => self.on_chunk(from, header, offset, &bytes, cx),
             Body::Reply(reply) => self.on_reply(from, header, reply, cx),
+        }
+    }
+
+    /// Fetches an offer whose short digest has matched none. The chunks contain the whole digest.
+    pub(super) fn on_unknown_offer(
+        &mut self,
+        from: NodeId,
+        offer: &TransferMessage<S>,
+        cx: &mut impl Context<Self>,
+    ) {
+        if let Body::Offer { length, .. } = offer.body {
+            self.on_offer(from, offer.header, length, Content::Changes, cx);
         }
     }
 
@@ -222,17 +277,18 @@ impl<S: DotStore> AntiEntropy<S> {
         from: NodeId,
         header: Header,
         length: u64,
-        digest: &Digest,
+        content: Content,
         cx: &mut impl Context<Self>,
     ) {
-        let (id, is_needed) = (header.id, self.digest().lacks(digest));
-        let new = Incoming { id, length, bytes: Vec::new(), reply: Reply::Wait, idle: 0 };
+        let id = header.id;
+        let is_long = content != Content::Digest && length > (LONG_CHUNKS * Self::chunk_bytes(cx)) as u64;
+        let new = Incoming { id, length, bytes: Vec::new(), reply: Reply::Wait, is_long, idle: 0 };
         let incoming = self.incoming.entry(from).or_insert_with(|| new.clone());
         if incoming.id.0 != id.0 || incoming.id.1 < id.1 {
             *incoming = new;
         }
         if incoming.id == id {
-            if !is_needed {
+            if content == Content::NothingNew {
                 incoming.close();
             }
             self.reply(from, header, cx);
@@ -254,10 +310,11 @@ impl<S: DotStore> AntiEntropy<S> {
             return;
         }
         incoming.bytes.extend_from_slice(bytes);
+        let is_long = incoming.is_long;
         let complete = (incoming.bytes.len() as u64 >= incoming.length).then(|| incoming.close());
         self.reply(from, header, cx);
         let Some(complete) = complete else { return };
-        if complete.len() > LONG_CHUNKS * Self::chunk_bytes(cx) {
+        if is_long {
             // The senders that waited begin again, from the new digest.
             self.incoming
                 .values_mut()
@@ -274,17 +331,16 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn reply(&mut self, to: NodeId, header: Header, cx: &mut impl Context<Self>) {
-        let long = (LONG_CHUNKS * Self::chunk_bytes(cx)) as u64;
         let is_busy = self.incoming.iter().any(|(peer, other)| {
             let is_running = matches!(other.reply, Reply::Fetch { .. }) && other.idle < STALLED_INTERVALS;
-            *peer != to && is_running && other.length > long
+            *peer != to && is_running && other.is_long
         });
         let is_full = self.is_full();
         let Some(incoming) = self.incoming.get_mut(&to) else { return };
         incoming.idle = 0;
         if incoming.is_open() {
             // On a slow link each transfer seems stalled now and then. One that has begun never waits for another.
-            let waits = is_full || is_busy && incoming.length > long && incoming.reply == Reply::Wait;
+            let waits = is_full || is_busy && incoming.is_long && incoming.reply == Reply::Wait;
             incoming.reply =
                 if waits { Reply::Wait } else { Reply::Fetch { offset: incoming.bytes.len() as u64 } };
         }
@@ -309,6 +365,8 @@ impl<S: DotStore> AntiEntropy<S> {
                 cx.send_immediate(from, outgoing.header.with(Body::Chunk { offset, bytes: bytes.into() }));
             }
             Reply::Wait => {}
+            // The request that follows a digest is no repetition.
+            Reply::Done if !outgoing.has_changes => drop(self.flights.remove(&from)),
             // Requests from before the end may still arrive.
             Reply::Done => (flight.transfer, flight.left) = (None, self.config.resend_after_intervals),
         }
@@ -320,7 +378,8 @@ impl<S: DotStore> AntiEntropy<S> {
             if let Some(outgoing) = &flight.transfer
                 && (outgoing.is_answered || self.unwritten == 0)
             {
-                cx.send_immediate(*peer, outgoing.offer(flight.digest.clone(), None));
+                let offer = self.offer(outgoing, flight.digest.clone(), None, cx);
+                cx.send_immediate(*peer, offer);
             }
         }
         self.incoming.retain(|_, incoming| {
