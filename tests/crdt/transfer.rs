@@ -117,6 +117,21 @@ fn prunings_leave_one_copy_on_each_disk() {
     }
 }
 
+#[test]
+fn the_log_of_a_small_state_stays_small() {
+    for writes_per_run in [100, 5] {
+        let mut network = Notes::new(1, usize::MAX);
+        for number in 0..100 {
+            if number % writes_per_run == 0 {
+                network.restart(0);
+            }
+            network.change(0, MapOp::Update(0, "x".repeat(100_000)));
+            assert!(encoded(&network.peers[0].disk).len() < 5_000_000);
+        }
+        network.settle();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(64)))]
 

@@ -124,7 +124,7 @@
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 // | `collector.rs` | lists during a rolling upgrade |
 // | `packing.rs` | lists as runs, for the disk and for peers that read them |
-// | `recovery.rs` | durable records, log compaction and crash recovery |
+// | `recovery.rs`, `log_size.rs` | durable records, log compaction and crash recovery |
 
 mod api;
 mod collector;
@@ -133,6 +133,7 @@ mod copies;
 mod digest;
 mod exchange;
 mod flight;
+mod log_size;
 mod members;
 mod packing;
 mod prune;
@@ -212,6 +213,7 @@ pub struct AntiEntropy<S> {
     /// The last index of the log, and the number of its entries.
     log_end: u64,
     log_entries: u64,
+    log_size: log_size::LogSize,
     /// The number of whole states that were appended since the log was discarded.
     log_prunings: u32,
     /// Whether the sync timer is set.
@@ -399,6 +401,7 @@ where
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {
+                self.estimate_log(cx);
                 if let Some(delay) = self.config.max_message_delay {
                     cx.set_timer(Timer::Recheck, Delay::exactly(delay));
                 }

@@ -42,7 +42,8 @@ pub struct Config {
     /// The most changes that wait for the disk. Further ones of the application are refused, and those of other nodes are requested
     /// again later.
     pub max_unwritten: usize,
-    /// The most entries in the log. Then the whole state is written, and the log is discarded.
+    /// The most entries in the log. Then the whole state is written, and the log is discarded. With the
+    /// [codec](crate::machine::Context::codec) of a driver, that also happens once the log exceeds 4 MiB and about three times the state.
     pub max_log_entries: u64,
     /// The most replicas, retired ones included. Further admissions are refused. Use the same limit on all nodes. If
     /// concurrent admissions at two nodes exceed it together, these nodes reject each other until the limit is raised.

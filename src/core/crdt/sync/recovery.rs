@@ -2,6 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::log_size::LogSize;
 use super::relay::{Echo, Relay};
 use super::short::Shortening;
 use super::{AntiEntropy, Changes, Generation, Incarnation, Membership, Message, Notice, Snapshot};
@@ -83,6 +84,7 @@ impl<S: DotStore> AntiEntropy<S> {
             unwritten: 0,
             log_end: 0,
             log_entries: 0,
+            log_size: LogSize::default(),
             log_prunings: 0,
             syncs: false,
         })
@@ -116,9 +118,12 @@ impl<S: DotStore> AntiEntropy<S> {
         self.count_removed(&changes);
         self.log_end = self.log_end.saturating_add(1);
         self.log_entries = self.log_entries.saturating_add(1);
-        cx.persist(Record::append(LOG, self.log_end, self.entry_for_disk(&changes)));
+        let entry = self.entry_for_disk(&changes);
+        let has_outgrown_state = self.count_entry(&entry, cx);
+        cx.persist(Record::append(LOG, self.log_end, entry));
         let is_whole = matches!(changes, Changes::State(_));
         if self.log_entries > self.config.max_log_entries
+            || has_outgrown_state
             || is_whole && self.log_prunings >= self.config.discard_after_prunings
         {
             cx.persist(if is_whole {
@@ -130,6 +135,7 @@ impl<S: DotStore> AntiEntropy<S> {
             // The last entry remains: it says where the log continues.
             cx.persist(Record::Discard { log: LOG, upto: self.log_end.saturating_sub(1) });
             (self.log_entries, self.log_prunings) = (1, 0);
+            self.log_size.bytes = 0;
         }
         if !matches!(changes, Changes::None) {
             cx.notify(Notice::Joined { changes });
@@ -158,6 +164,7 @@ impl<S: DotStore> AntiEntropy<S> {
             _ => _ = changes.join_into(&mut self.data.state),
         }
         self.remember(changes);
+        self.log_size.replayed_patches += u64::from(matches!(changes, Changes::Patch(_)));
     }
 }
 

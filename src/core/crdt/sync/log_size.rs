@@ -1,0 +1,61 @@
+//! Log compaction by bytes: a few large values must not fill the disk before the log has enough entries.
+//!
+//! Sizes are measured with the [codec](Context::codec) of the driver. Without one, only the entries count.
+
+use core::mem::take;
+
+use super::short::encoded_len;
+use super::{AntiEntropy, Changes, Digest, Message, Purpose};
+use crate::crdt::DotStore;
+use crate::machine::Context;
+
+/// A log is compacted once it exceeds these bytes, and two to three times the state.
+const MIN_LOG_BYTES: u64 = 4 << 20;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct LogSize {
+    /// The bytes that were appended since the last compaction.
+    pub(super) bytes: u64,
+    /// The size of the state when it was last measured.
+    state_bytes: u64,
+    /// The patches that recovery has replayed, until the start has counted them.
+    pub(super) replayed_patches: u64,
+}
+crate::id::no_nodes_inside!(LogSize);
+
+impl<S: DotStore> AntiEntropy<S> {
+    /// Estimates the log of earlier runs, since recovery has no codec. The retained deltas are a sample of its entries. A patch counts
+    /// as a whole state, and takes as long to replay.
+    pub(super) fn estimate_log(&mut self, cx: &impl Context<Self>) {
+        let patches = take(&mut self.log_size.replayed_patches);
+        if cx.codec().is_none() {
+            return;
+        }
+        let sample = self.recent.iter().map(|delta| self.entry_for_disk(&Changes::Delta(delta.clone())));
+        let sample_bytes: u64 = sample.map(|entry| bytes_of(entry, cx)).sum();
+        let mean = sample_bytes.checked_div(self.recent.len() as u64).unwrap_or(0);
+        let patch_bytes = if patches > 0 { patches.saturating_mul(self.measure_state(cx)) } else { 0 };
+        self.log_size.bytes = mean.saturating_mul(self.log_entries).saturating_add(patch_bytes);
+    }
+
+    /// Counts a new entry. Returns whether the log has outgrown the state.
+    pub(super) fn count_entry(&mut self, entry: &Changes<S>, cx: &impl Context<Self>) -> bool {
+        // Whole states have a limit of their own.
+        if cx.codec().is_none() || matches!(entry, Changes::State(_)) {
+            return false;
+        }
+        let bytes = self.log_size.bytes.saturating_add(bytes_of(entry.clone(), cx));
+        self.log_size.bytes = bytes;
+        // The two factors differ, so a growing state is measured again only once its log has grown by half.
+        bytes > MIN_LOG_BYTES && bytes / 3 > self.log_size.state_bytes && bytes / 2 > self.measure_state(cx)
+    }
+
+    fn measure_state(&mut self, cx: &impl Context<Self>) -> u64 {
+        self.log_size.state_bytes = bytes_of(Changes::State(self.data.for_disk()), cx);
+        self.log_size.state_bytes
+    }
+}
+
+fn bytes_of<S: DotStore>(changes: Changes<S>, cx: &impl Context<AntiEntropy<S>>) -> u64 {
+    encoded_len(&Message::Exchange { digest: Digest::default(), purpose: Purpose::Push, changes }, cx) as u64
+}
