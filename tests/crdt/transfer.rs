@@ -102,7 +102,7 @@ fn a_lost_answer_to_a_retired_replica_is_repeated() {
 #[test]
 fn prunings_leave_one_copy_on_each_disk() {
     for nodes in [1, 2] {
-        let mut network = Notes::new(nodes, 10_000);
+        let mut network = Notes::configured(nodes, 10_000, |config| config.prune_after_epochs = 32);
         write(&mut network, 0, 0, 100_000);
         for _ in 0..140 {
             network.restart(0);
@@ -114,6 +114,21 @@ fn prunings_leave_one_copy_on_each_disk() {
         for peer in &network.peers {
             assert!(encoded(&peer.disk).len() < 110_000 && peer.machine.state().seen().runs().len() <= 66);
         }
+    }
+}
+
+#[test]
+fn the_log_of_a_small_state_stays_small() {
+    for writes_per_run in [100, 5] {
+        let mut network = Notes::new(1, usize::MAX);
+        for number in 0..100 {
+            if number % writes_per_run == 0 {
+                network.restart(0);
+            }
+            network.change(0, MapOp::Update(0, "x".repeat(100_000)));
+            assert!(encoded(&network.peers[0].disk).len() < 5_000_000);
+        }
+        network.settle();
     }
 }
 
