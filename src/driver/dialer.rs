@@ -6,17 +6,17 @@
 use core::fmt;
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{io, panic};
 
 use super::endpoint::Endpoint;
 use super::link::{AnyLink, Duplex};
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use super::monitor::Monitor;
 use super::options::Options;
-use super::runtime::{OnDrop, Runtime, either, socket, spawn_thread};
+use super::runtime::{OnDrop, Runtime, catch_unwind, either, socket, spawn_thread};
 use crate::id::NodeId;
 
 type Resolve = dyn Fn(&str, u16) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -37,7 +37,7 @@ impl Resolver {
         if let Some(socket) = endpoint.socket() {
             return Ok(vec![socket]);
         }
-        let found = panic::catch_unwind(|| (**self.0)(&endpoint.host(), endpoint.port()));
+        let found = catch_unwind(|| (**self.0)(&endpoint.host(), endpoint.port()));
         let found = found.map_err(|_| io::Error::other("the resolver panicked"))??;
         if found.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(found) }
     }

@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -18,7 +18,7 @@ use super::error::NodeError;
 use super::inbox::Stop;
 use super::lock;
 use super::monitor::Monitor;
-use super::runtime::{ClockHold, Runtime, Stopwatch};
+use super::runtime::{ClockHold, Runtime, Stopwatch, catch_unwind};
 use crate::internal::nanos;
 use crate::time::Time;
 

@@ -51,6 +51,7 @@ pub(super) mod socket;
 mod tests;
 mod throttle;
 
+use core::panic::UnwindSafe;
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
@@ -192,6 +193,14 @@ pub(super) fn report_defect(_text: &'static str) {
     {
         process.world.fail("node error", format!("{} {_text}", process.host.id));
     });
+}
+
+/// As [`std::panic::catch_unwind`]. A simulation learns of the panic, even if its hook was replaced.
+pub(crate) fn catch_unwind<R>(work: impl FnOnce() -> R + UnwindSafe) -> thread::Result<R> {
+    std::panic::catch_unwind(work).inspect_err(|_payload| {
+        #[cfg(feature = "testing")]
+        simulated::report_caught(&**_payload);
+    })
 }
 
 /// Tells a simulation that this node bypasses its network.

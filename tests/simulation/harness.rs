@@ -3,6 +3,8 @@
 #[cfg(feature = "raft")]
 mod defects;
 mod disks;
+#[cfg(all(feature = "saga", feature = "tokio"))]
+mod hooks;
 mod kills;
 mod known_bugs;
 #[cfg(all(feature = "coordination", feature = "tokio"))]

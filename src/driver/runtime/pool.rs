@@ -5,11 +5,10 @@
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::collections::VecDeque;
-use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::monitor::{Channel, block_for};
-use super::{ClockHold, Runtime, spawn_thread};
+use super::{ClockHold, Runtime, catch_unwind, spawn_thread};
 use crate::driver::lock;
 
 /// A thread ends after this time without a job.

@@ -28,12 +28,12 @@ pub(in crate::driver) use self::dice::Dice;
 pub(in crate::driver) use self::disk::{Directory, File};
 pub use self::fault::{Fault, HostId};
 pub(in crate::driver) use self::host::{Crash, Host};
-pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic};
+pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic, TurnMark};
 pub(in crate::driver) use self::network::Listener;
 pub(in crate::driver) use self::process::{Process, wait_until};
 pub(in crate::driver) use self::scheduler::TaskHandle;
 pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, yield_now};
-pub(in crate::driver) use self::unwinding::{abandon_if_killed, unwind_if_killed};
+pub(in crate::driver) use self::unwinding::{abandon_if_killed, report_caught, unwind_if_killed};
 pub(in crate::driver) use self::world::{Settings, World};
 
 /// Locks a part of the simulation. No such lock is held across a wait.

@@ -1,7 +1,6 @@
 //! Passes the notices of an engine on: replies to the callers that wait for them, and calls to the workers.
 
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex};
 
 use super::definition::Catalog;
@@ -10,7 +9,7 @@ use super::{Error, Refusal, Report, SagaStatistics, Status, stamped};
 use crate::driver::drain::Ticket;
 use crate::driver::node::Shared;
 use crate::driver::reply::Promise;
-use crate::driver::runtime::Callers;
+use crate::driver::runtime::{Callers, catch_unwind};
 #[cfg(feature = "raft")]
 use crate::driver::service::{Event, cluster::Desk};
 use crate::driver::stepper::Application;

@@ -3,13 +3,13 @@
 use core::any::Any;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::definition::{Catalog, Function, Outcome};
 use super::step::Invocation;
 use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{Abort, Pool, Tasks, reached};
+use crate::driver::runtime::{Abort, Pool, Tasks, catch_unwind, reached};
 use crate::driver::{Runtime, StartError, lock};
 use crate::internal::saga::{CallTable, LaneId, Sequel};
 use crate::saga::workflow::{Call, Command, Returned};

@@ -4,13 +4,13 @@
 
 use core::any::Any;
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
 
 use super::Served;
 use crate::driver::lock;
 use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::runtime::{Runtime, spawn_thread};
+use crate::driver::runtime::{Runtime, catch_unwind, spawn_thread};
 use crate::internal::replicated::{Application, Constants, Hooks, PartSource, PreparedCommand, Retainable};
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, Data, Encoded};

@@ -1,7 +1,7 @@
 //! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
 
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,7 @@ use super::erased::{Answer, AnyValue, Erased, Response};
 use super::router::{State, UNANSWERED};
 use crate::driver::gauge::Reading;
 use crate::driver::lock;
-use crate::driver::runtime::Stopwatch;
+use crate::driver::runtime::{Stopwatch, catch_unwind};
 use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::HostId;
 use super::campaign::{FAULTS, SEEDS, TIMELINE};
 use crate::driver::runtime::Stopwatch;
-use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, World};
+use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, TurnMark, World};
 
 /// No further attempt to remove faults begins after this real time.
 const SHRINKING_TIME: Duration = Duration::from_secs(20);
@@ -33,21 +33,35 @@ pub(super) fn compare(seed: u64, first: &Record, second: &Record) -> Result<(), 
     if first.digest == second.digest && kind(first) == kind(second) {
         return Ok(());
     }
-    let pairs = first.timeline.iter().zip(&second.timeline);
-    let equal = pairs.take_while(|(one, other)| one.digest == other.digest).count();
-    let next = |record: &Record| {
-        let line = record.timeline.get(equal).map_or_else(|| "the end".to_owned(), Entry::to_string);
-        line + &record
-            .failure
-            .as_ref()
-            .map_or_else(String::new, |cause| format!("\n(that run fails: {})", cause.text))
-    };
+    let turns = first.turns.iter().zip(&second.turns);
+    let equal_turns = turns.take_while(|(one, other)| one.digest == other.digest).count();
+    let lines = first.timeline.iter().zip(&second.timeline);
+    let equal_lines = lines.take_while(|(one, other)| one.digest == other.digest).count();
+    let last_equal =
+        first.turns[..equal_turns].last().map_or_else(|| "they start".to_owned(), TurnMark::to_string);
     Err(format!(
         "two runs of seed {seed} diverge. Some code depends on more than the seed: on the order of a `HashMap`, a real clock, a random \
-         number, a thread, or state that outlives a run. They differ by\n{}\nand\n{}",
-        next(first),
-        next(second)
+         number, a thread, the order in which a channel wakes its receivers, or state that outlives a run.\n\
+         They are still equal when {last_equal}.\nIn the first run, {}\nIn the second run, {}",
+        continuation(first, equal_turns, equal_lines),
+        continuation(second, equal_turns, equal_lines)
     ))
+}
+
+/// What a run does after the turns and the lines that both runs share.
+fn continuation(record: &Record, equal_turns: usize, equal_lines: usize) -> String {
+    let mut text = match (record.turns.get(equal_turns), record.ended) {
+        (Some(turn), _) => format!("{turn}."),
+        (None, Some(end)) => format!("the test ends at {:.6} s.", end.as_secs_f64()),
+        (None, None) => "a task is stuck.".to_owned(),
+    };
+    if let Some(line) = record.timeline.get(equal_lines) {
+        text += &format!(" Its timeline continues with\n{line}");
+    }
+    if let Some(cause) = &record.failure {
+        text += &format!("\n(that run fails: {})", cause.text);
+    }
+    text
 }
 
 fn kind(record: &Record) -> Option<&str> {

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::time::Instant;
 
 use quorate::coordination::Fence;
 use quorate::driver::coordination::KeyspaceNode;
@@ -53,5 +54,46 @@ fn a_lock_of_tokio_is_deterministic() {
             task.await.unwrap();
         }
         assert_eq!(turns.lock().await.len(), 8);
+    });
+}
+
+#[test]
+fn receivers_of_a_watch_reproduce_as_tasks_or_clients() {
+    Simulation::new(0..1).run(async |sim| {
+        let (sender, receiver) = tokio::sync::watch::channel(0);
+        let follow = |number: usize| {
+            let mut receiver = receiver.clone();
+            async move {
+                while receiver.changed().await.is_ok() {
+                    sim.note(number);
+                }
+            }
+        };
+        for number in 0..40 {
+            sim.spawn(follow(number));
+        }
+        sim.spawn(async move {
+            for value in 0..10 {
+                sim.sleep(SECOND).await;
+                sender.send(value).unwrap();
+            }
+        });
+        sim.concurrently(40, follow).await;
+    });
+}
+
+#[test]
+fn must_reach_shows_a_timeout_by_the_real_clock() {
+    let simulation = Simulation::new(0..1).must_reach(["real", "virtual"]);
+    assert_fails(simulation, "no run has reached [\"real\"]", async |sim| {
+        let timeout = 600 * SECOND;
+        let began = Instant::now();
+        sim.sleep(2 * timeout).await;
+        if began.elapsed() > timeout {
+            sim.count("real");
+        }
+        if sim.now() > timeout {
+            sim.count("virtual");
+        }
     });
 }

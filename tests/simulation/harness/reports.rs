@@ -97,6 +97,32 @@ fn state_that_outlives_a_run_is_a_divergence() {
 }
 
 #[test]
+fn a_divergence_names_its_time_and_its_task() {
+    let runs = AtomicU32::new(1);
+    let report =
+        assert_fails(scripted(), "equal when the task `main` of test runs at 5.0", async move |sim| {
+            sim.sleep(5 * SECOND).await;
+            // Both runs end at the same time, after equally many turns.
+            let first = runs.fetch_add(1, Ordering::Relaxed) * SECOND;
+            sim.sleep(first).await;
+            sim.sleep(3 * SECOND - first).await;
+        });
+    assert!(report.contains("first run, the task `main` of test runs at 6.0"), "{report}");
+    assert!(report.contains("second run, the task `main` of test runs at 7.0"), "{report}");
+}
+
+#[test]
+fn a_divergence_after_many_turns_names_its_time() {
+    let runs = AtomicU32::new(1);
+    assert_fails(scripted(), "equal when the task `main` of test runs at 69.", async move |sim| {
+        while sim.now() < 70 * SECOND {
+            sim.sleep(MILLISECOND).await;
+        }
+        sim.note(runs.fetch_add(1, Ordering::Relaxed));
+    });
+}
+
+#[test]
 fn a_caught_panic_fails_unless_it_is_tolerated() {
     let caught = || assert!(catch_unwind(|| panic!("inside a step")).is_err());
     assert_fails(scripted(), "inside a step", async move |_| caught());

@@ -4,14 +4,18 @@ use core::fmt;
 use core::panic::Location;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::scheduler::Turn;
 use super::{HostId, lock};
 
 /// At this length a timeline forgets its older half, except for the faults.
 const ENTRIES_MAX: usize = 200_000;
+/// A run marks each of its first turns, and then a sample.
+const MARKED_TURNS: u64 = 1 << 16;
+const TURNS_PER_SAMPLE: u64 = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::driver) enum Topic {
@@ -40,6 +44,22 @@ impl fmt::Display for Entry {
     }
 }
 
+/// The beginning of a turn. It locates a divergence, also in a run without a timeline.
+#[derive(Clone, Debug)]
+pub(in crate::driver) struct TurnMark {
+    at: Duration,
+    host: HostId,
+    task: Arc<str>,
+    /// The hash of the run so far.
+    pub(in crate::driver) digest: u64,
+}
+
+impl fmt::Display for TurnMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the task `{}` of {} runs at {:.6} s", self.task, self.host, self.at.as_secs_f64())
+    }
+}
+
 /// Why a run has failed.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Cause {
@@ -51,6 +71,7 @@ pub(in crate::driver) struct Cause {
 #[derive(Clone, Debug, Default)]
 pub(in crate::driver) struct Record {
     pub(in crate::driver) timeline: Vec<Entry>,
+    pub(in crate::driver) turns: Vec<TurnMark>,
     pub(in crate::driver) counters: BTreeMap<&'static str, u64>,
     /// The settings for which the seed has drawn another value than the default.
     pub(in crate::driver) choices: BTreeMap<String, String>,
@@ -85,6 +106,14 @@ impl Journal {
 
     pub(in crate::driver) fn count(&self, name: &'static str) {
         self.edit(|record| *record.counters.entry(name).or_default() += 1);
+    }
+
+    pub(super) fn mark_turn(&self, turn: &Turn, at: Duration) {
+        if turn.number <= MARKED_TURNS || turn.number.is_multiple_of(TURNS_PER_SAMPLE) {
+            let task = Arc::clone(&turn.name);
+            let host = turn.owner.host.id;
+            self.edit(|record| record.turns.push(TurnMark { at, host, task, digest: record.digest }));
+        }
     }
 
     pub(super) fn log(&self, topic: Topic, at: Duration, host: HostId, text: String) {

@@ -45,7 +45,7 @@ struct State {
 }
 
 struct Task {
-    name: String,
+    name: Arc<str>,
     /// Its owner, and the processes that it had entered when it blocked.
     processes: Vec<Arc<Process>>,
     /// `None` while it runs.
@@ -64,7 +64,10 @@ pub(super) enum Wait {
 
 /// The right of a task to run.
 pub(super) struct Turn {
+    /// Counts the turns of the run from 1.
+    pub(super) number: u64,
     pub(super) id: TaskId,
+    pub(super) name: Arc<str>,
     pub(super) wait: Wait,
     pub(super) owner: Arc<Process>,
     pub(super) waker: Waker,
@@ -90,7 +93,7 @@ impl Scheduler {
         state.newest.0 += 1;
         let handle = TaskHandle { world: Arc::downgrade(&owner.world), id: state.newest };
         let task = Task {
-            name,
+            name: name.into(),
             processes: vec![Arc::clone(owner)],
             wait: Some(Wait::Suspended(future)),
             is_woken: false,
@@ -154,6 +157,7 @@ impl Scheduler {
                 world.timers.advance(TURN);
                 let step = world.now().as_nanos() << u64::BITS | u128::from(turn.id.0);
                 world.journal.hash(&step.to_le_bytes());
+                world.journal.mark_turn(&turn, world.now());
                 return Some(turn);
             }
             let has_timer = world.timers.skip();
@@ -185,7 +189,15 @@ impl Scheduler {
             state.running = id;
             state.turns += 1;
             let owner = Arc::clone(&task.processes[0]);
-            return Some(Turn { id, wait, owner, waker: task.waker.clone(), is_aborted: task.is_aborted });
+            return Some(Turn {
+                number: state.turns,
+                id,
+                name: Arc::clone(&task.name),
+                wait,
+                owner,
+                waker: task.waker.clone(),
+                is_aborted: task.is_aborted,
+            });
         }
         state.turns_at_last_idle = state.turns;
         None

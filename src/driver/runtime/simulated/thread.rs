@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread;
 
 use super::scheduler::{TaskId, Turn, Wait};
-use super::unwinding::{Unwinding, report_uncaught, unwind_if_killed};
+use super::unwinding::{Unwinding, report_uncaught, report_unwinding, unwind_if_killed};
 use super::{Process, World, lock};
 
 /// As much as the main thread of a process has: the futures of unoptimised tests are large.
@@ -118,7 +118,7 @@ fn work(seat: &Arc<Seat>) {
 }
 
 fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
-    let Turn { id, wait: Wait::Suspended(mut future), owner, waker, is_aborted } = turn else { return };
+    let Turn { id, wait: Wait::Suspended(mut future), owner, waker, is_aborted, .. } = turn else { return };
     let processes = vec![Arc::clone(&owner)];
     WORKER.replace(Some(Worker {
         seat: Arc::clone(seat),
@@ -179,6 +179,7 @@ fn poll_with(waker: &Waker, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) 
 
 /// Blocks this thread until its task is woken, and has its turn.
 fn park(world: &Arc<World>) {
+    report_unwinding();
     let suspend = |worker: &mut Worker| {
         world.scheduler.suspend(worker.task, Wait::Blocked(Arc::clone(&worker.seat)), &worker.processes);
         worker.parks += 1;

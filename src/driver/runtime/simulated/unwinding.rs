@@ -2,17 +2,21 @@
 //!
 //! A kill unwinds each blocked thread of its process, so that the thread can be used again. If the code on a thread resists that, the
 //! thread is abandoned: it never runs again, as after a real kill.
+//!
+//! A panic hook reports each panic with its place. Any code of the process can replace that hook at any time, so the driver also
+//! reports each unwinding that it catches or interrupts.
 
 use core::any::Any;
+use core::convert::Infallible;
 use core::panic::AssertUnwindSafe;
 use std::io::{self, Write};
-use std::panic::{self, PanicHookInfo, catch_unwind, resume_unwind};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Once, Weak};
+use std::panic::{self, PanicHookInfo, catch_unwind, panic_any, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 
 use super::thread::{hand_over, with_worker};
-use super::{Cause, Process, Topic, current};
+use super::{Cause, Process, Topic, World, current, lock};
 
 /// A task that has caught this many unwindings of a kill does so in a loop.
 const CAUGHT_KILLS_MAX: u32 = 1000;
@@ -21,6 +25,9 @@ const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
 
 /// The payload with which a thread of a killed process unwinds.
 struct Killed(Arc<()>);
+
+/// The payload of a panic that tests the hook. The hook sets the flag.
+struct Probe(AtomicBool);
 
 /// The kills and panics of the task on one thread.
 #[derive(Default)]
@@ -97,18 +104,64 @@ pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Opti
 
 /// Lets each panic in a simulation fail its run. The driver catches the panics of steps and handlers, so an assertion in one of them
 /// would otherwise go unnoticed. Other threads retain the previous hook.
-pub(super) fn observe_panics() {
-    static INSTALLED: Once = Once::new();
-    INSTALLED.call_once(|| {
+///
+/// The result is alive until the hook is dropped. The next run then installs another one.
+pub(super) fn observe_panics() -> Weak<()> {
+    static INSTALLED: Mutex<Weak<()>> = Mutex::new(Weak::new());
+    let mut installed = lock(&INSTALLED);
+    if installed.strong_count() == 0 {
+        let alive = Arc::new(());
+        *installed = Arc::downgrade(&alive);
         let previous = panic::take_hook();
-        panic::set_hook(Box::new(move |info| match current() {
-            Some(process) => on_panic(&process, info),
-            None => previous(info),
+        panic::set_hook(Box::new(move |info| {
+            let _owned_by_the_hook = &alive;
+            match current() {
+                Some(process) => on_panic(&process, info),
+                None => previous(info),
+            }
         }));
-    });
+    }
+    Weak::clone(&installed)
+}
+
+/// Whether panics still reach the hook with which this run began. Only a panic shows whether a later hook passes them on.
+fn is_hook_intact(world: &World) -> bool {
+    let Err(payload) = catch_unwind(|| -> Infallible { panic_any(Probe(AtomicBool::new(false))) });
+    let has_arrived = payload.downcast_ref().is_some_and(|Probe(flag)| flag.load(Ordering::Relaxed));
+    has_arrived && world.panic_hook.strong_count() > 0
+}
+
+/// The driver has caught an unwinding.
+pub(in crate::driver) fn report_caught(payload: &(dyn Any + Send)) {
+    if !payload.is::<Killed>() {
+        report_missed_panic(&message(payload));
+    }
+}
+
+/// Precedes a wait. If a destructor waits during an unwinding, the run or the process may end before the panic is caught.
+pub(super) fn report_unwinding() {
+    if thread::panicking() && !is_unwinding_kill() {
+        report_missed_panic("its message went to another panic hook");
+    }
+}
+
+/// Fails the run for an unwinding that the hook may have missed. With an intact hook, it stems from `resume_unwind`, and is no panic.
+fn report_missed_panic(message: &str) {
+    let Some(process) = current().filter(|process| !process.is_dead()) else { return };
+    let world = &process.world;
+    // This comes first, because another hook may end the program at the panic of a probe.
+    if world.tolerates_panics.load(Ordering::Relaxed) || world.journal.ended().is_some() {
+        return;
+    }
+    if !is_hook_intact(world) {
+        world.fail("panic", format!("{} panicked: {message}", world.scheduler.running()));
+    }
 }
 
 fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
+    if let Some(Probe(flag)) = info.payload().downcast_ref() {
+        return flag.store(true, Ordering::Relaxed);
+    }
     let world = &process.world;
     let place = info.location().map_or_else(String::new, ToString::to_string);
     let text = format!("{} panicked at {place}:\n{}", process.host.id, message(info.payload()));

@@ -4,7 +4,7 @@ use core::fmt::Debug;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, Weak, mpsc};
 
 use super::journal::Journal;
 use super::network::Network;
@@ -48,6 +48,8 @@ pub(in crate::driver) struct World {
     pub(super) slow_work: Option<Dice>,
     pub(super) active: Monitor<Vec<ActiveFault>>,
     pub(super) idle_threads: Mutex<Vec<Arc<Seat>>>,
+    /// Alive as long as the panic hook with which this run began.
+    pub(super) panic_hook: Weak<()>,
     last_healing: Mutex<Duration>,
     hosts: Mutex<BTreeMap<HostId, Arc<Host>>>,
     finished: mpsc::Sender<()>,
@@ -56,7 +58,6 @@ pub(in crate::driver) struct World {
 impl World {
     /// Runs `test` in a new world. This thread only watches, so it can report a task that blocks in real time.
     pub(in crate::driver) fn run(settings: Settings, test: Box<dyn FnOnce() + Send>) -> Record {
-        observe_panics();
         let (finished, has_finished) = mpsc::channel();
         let world = Arc::new(Self::new(settings, finished));
         let ending = Arc::clone(&world);
@@ -102,6 +103,7 @@ impl World {
             slow_work: Some(Dice::new(seed, "work")).filter(|dice| settings.draws_limits && dice.one_in(2)),
             active: Monitor::default(),
             idle_threads: Mutex::default(),
+            panic_hook: observe_panics(),
             last_healing: Mutex::default(),
             hosts: Mutex::default(),
             finished,

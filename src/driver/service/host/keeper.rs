@@ -6,7 +6,7 @@ mod scrubbing;
 
 use core::time::Duration;
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -16,7 +16,7 @@ use super::{Core, GroupError};
 use crate::driver::disk::{EntryName, Job, Scrubber};
 use crate::driver::inbox::{Calls, Loaded, Stop};
 use crate::driver::reply::Promise;
-use crate::driver::runtime::{ClockHold, Stopwatch};
+use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind};
 use crate::driver::wal_store::{GroupBatch, GroupState, GroupStore, Refusal};
 use crate::driver::{NodeError, StoreError, gauge, lock};
 use crate::durable::Record;

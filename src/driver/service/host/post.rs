@@ -4,7 +4,7 @@
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::keeper::Order;
@@ -13,7 +13,7 @@ use crate::driver::event_loop::{Commons, Lane};
 use crate::driver::monitor::{Channel, Monitor, block_for, block_on};
 use crate::driver::peer::{Dialect, HOST};
 use crate::driver::peers::Peers;
-use crate::driver::runtime::spawn_thread;
+use crate::driver::runtime::{catch_unwind, spawn_thread};
 use crate::driver::stepper::Outlet;
 use crate::driver::{Runtime, lock};
 use crate::id::{GroupId, NodeId};
