@@ -240,7 +240,7 @@ impl Sagas {
     }
 
     /// Delivers the [signal](Saga::signal) `name`, before or while the saga waits for it. The first signal wins, unless the
-    /// deadline has passed. Repeating it with an equal value succeeds.
+    /// deadline has passed. Repeating it with an equal value succeeds, unless its step was [skipped](Saga::only_if) meanwhile.
     pub fn signal<T: Value + PartialEq>(&self, key: &str, name: &str, value: &T) -> Reply<Report> {
         let unfit = self.0.requests.catalog.unfit::<T>(name);
         self.send_result(name, value, Role::Signal(are_equal::<T>), |id, value| Command::Signal {

@@ -14,6 +14,7 @@ mod recovery;
 mod requests;
 mod service;
 mod service_bench;
+mod skipped_signals;
 mod stories;
 #[path = "../support/tier.rs"]
 mod tier;

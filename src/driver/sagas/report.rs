@@ -49,7 +49,7 @@ pub enum StepStatus {
     Skipped,
     /// Its compensation runs.
     Compensating,
-    /// It has no effect: it was compensated, refused, or cancelled before its call.
+    /// It was compensated, refused, or cancelled before its call. It has no effect, unless it is a step without an undo.
     Undone,
     /// It needs an operator.
     Stuck,

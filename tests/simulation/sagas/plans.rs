@@ -122,6 +122,38 @@ fn an_earlier_result_skips_steps_in_each_encoding() {
 }
 
 #[test]
+fn a_skipped_signal_has_no_result_although_it_came_early() {
+    use StepStatus::{Done, Skipped};
+
+    once(|_| {
+        let saga = Saga::<()>::new("claim").signal::<bool>("is barred", HOUR);
+        let saga = saga.signal::<bool>("wants waiver", HOUR).unless("is barred");
+        let saga = saga.optional_signal::<bool>("is approved", HOUR).only_if("wants waiver");
+        let saga = saga.signal::<()>("go", HOUR).blocking_pivot("waive", done).only_if("is approved");
+        let saga = saga.blocking_retriable("audit", |step| Ok(step.optional_result::<bool>("is approved")?));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        for (key, is_barred) in [("barred", true), ("eligible", false)] {
+            ok(sagas.start(&saga, key, &()));
+            ok(sagas.signal(key, "wants waiver", &true));
+            ok(sagas.signal(key, "is approved", &true));
+            ok(sagas.signal(key, "is barred", &is_barred));
+        }
+        assert_eq!(refusal(sagas.signal("barred", "wants waiver", &true)), Refusal::SignalTooLate);
+        crash(sagas);
+
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        for (key, status, result) in [("barred", Skipped, None), ("eligible", Done, Some(true))] {
+            ok(sagas.signal(key, "go", &()));
+            let report = ok(sagas.wait(key));
+            let statuses: Vec<_> = report.steps().iter().map(|step| step.status).collect();
+            assert_eq!(statuses, [Done, status, status, Done, status, Done]);
+            assert_eq!(report.result::<bool>("wants waiver").ok(), result);
+            assert_eq!(report.result::<Option<bool>>("audit").unwrap(), result);
+        }
+    });
+}
+
+#[test]
 fn skipped_items_have_no_results() {
     once(|_| {
         let saga = Saga::new("order").blocking_step_without_undo("is physical", |_| Ok(false));

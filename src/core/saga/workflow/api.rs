@@ -364,7 +364,7 @@ pub enum Refusal {
     UnknownStep,
     /// The saga has reached its pivot or has ended, so it cannot be cancelled.
     PastPivot,
-    /// The signal's deadline has passed, or the saga no longer runs forward.
+    /// The signal's deadline has passed, its step was skipped, or the saga no longer runs forward.
     SignalTooLate,
     /// The step has received another signal. An engine reports this as [`Notice::Conflict`], so that values can be compared.
     AlreadySignalled,
@@ -401,7 +401,7 @@ impl fmt::Display for Refusal {
             Self::UnknownKey => "no saga has this key: it was never started, or its retention has passed",
             Self::UnknownStep => "the saga has no such step or signal: check the name",
             Self::PastPivot => "the saga has reached its pivot, or has ended: too late to cancel it",
-            Self::SignalTooLate => "too late: the signal's deadline has passed, or the saga no longer runs forward",
+            Self::SignalTooLate => "too late: the signal's deadline has passed, its step was skipped, or the saga no longer runs forward",
             Self::AlreadySignalled => "the step has received another signal, which stays in force",
             Self::WrongType => "the saga's definition has another type for this step: use that type",
             Self::NotStuck => "the step is not stuck",

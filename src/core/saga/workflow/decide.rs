@@ -92,6 +92,15 @@ impl Workflow {
         step.condition.as_ref().is_some_and(|condition| !condition.allows(result(condition.step)))
     }
 
+    /// The step that `event` skips, if its signal has arrived early.
+    pub(super) fn signal_skipped_by(&self, event: &Event, plan: &Plan) -> Option<StepId> {
+        // After a crash, the compensation can start between the result of a condition and the skip.
+        let Event::Progress(Progress::Done(id) | Progress::Undone(id)) = *event else { return None };
+        // Later steps may have run on a signal that an earlier release has retained. Their conditions must not change.
+        let is_pending = !self.progress.done.contains(id);
+        (is_pending && self.step(id)?.result.is_some() && self.skips(plan.step(id)?)).then_some(id)
+    }
+
     fn after_refusal(&self, id: StepId, kind: Kind, work: Work) -> Event {
         match (self.progress.direction(), kind) {
             (Action::Do, Kind::Compensatable) if work != Work::Call => {

@@ -56,7 +56,7 @@ pub struct PlanStep {
     /// Whether the step counts as compensated without a call.
     #[cfg_attr(feature = "serde", serde(default))]
     pub lacks_undo: bool,
-    /// The earlier result that decides whether the step runs. A skipped step is done, without an effect.
+    /// The earlier result that decides whether the step runs. A skipped step is done, without an effect or a result.
     #[cfg_attr(feature = "serde", serde(default))]
     pub condition: Option<StepCondition>,
     /// Whether a run has this step once for each item: see [`Plan::with_items`].

@@ -66,19 +66,23 @@ impl Engine {
             }
             _ => None,
         };
+        let skipped_signal = self.planned(id).and_then(|(saga, plan)| saga.signal_skipped_by(&event, plan));
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let state = Arc::make_mut(&mut saga.state);
         if let Event::Done(_, value) | Event::Signalled(_, value) = &event {
             self.journal.credit(value.len());
         }
         state.apply(&event);
-        match uncalled_pivot {
+        if let Some(pivot) = uncalled_pivot {
             // One record, because recovery refuses a compensation with a pending pivot.
-            Some(pivot) => {
-                state.apply(&Event::Progress(Progress::Undone(pivot)));
-                self.copy(id, cx);
-            }
-            None => self.journal.append_event(Entry::Event(id, event), cx),
+            state.apply(&Event::Progress(Progress::Undone(pivot)));
+            self.copy(id, cx);
+        } else if let Some(step) = skipped_signal {
+            // One record, so that no crash leaves a skipped step with a result. Every release reads a copy alike, so it needs no level.
+            state.discard_signal(step);
+            self.copy(id, cx);
+        } else {
+            self.journal.append_event(Entry::Event(id, event), cx);
         }
     }
 

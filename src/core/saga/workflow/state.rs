@@ -57,7 +57,7 @@ pub struct Workflow {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub struct StepState {
-    /// What it returned, or its signal.
+    /// What it returned, or its signal. An early signal is removed when its step is skipped.
     #[cfg_attr(feature = "serde", serde(default, with = "super::serial"))]
     pub result: Option<Arc<[u8]>>,
     /// The reason of its last refusal or failure, unless it succeeded afterwards.
@@ -120,7 +120,7 @@ pub enum Status {
     Paused,
     /// An end: every step is done.
     Completed,
-    /// An end: no step has an effect.
+    /// An end: no step has an effect, except for those that [lack an undo](super::PlanStep::lacks_undo).
     Compensated,
     /// An end: an operator gave a step up. Effects may remain.
     GivenUp,
@@ -269,6 +269,11 @@ impl Workflow {
             step.error = Some(reason);
             step.may_have_effect |= has_begun;
         });
+    }
+
+    /// Removes the early signal of a step that is skipped.
+    pub(super) fn discard_signal(&mut self, id: StepId) {
+        self.change(id, |step| step.result = None);
     }
 
     /// The durable part of this state.

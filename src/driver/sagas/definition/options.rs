@@ -43,6 +43,9 @@ impl<I: Value> Saga<I> {
 
     /// Skips the step that was added last, unless the earlier step or signal `name` has the result `true`. A skipped step has no
     /// result and is never compensated.
+    ///
+    /// A signal that has arrived early is discarded when its step is skipped. From then on it is refused as
+    /// [too late](crate::saga::workflow::Refusal::SignalTooLate), also if it is a repetition.
     #[must_use]
     pub fn only_if(self, name: &str) -> Self {
         self.with_condition(name, true)
