@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::coordination::jobs::{Job, Schedule};
 use quorate::coordination::keyspace::{Get, KeyRange, KeyspaceError, Put};
-use quorate::coordination::{LeaseTerms, RecipeError};
+use quorate::coordination::{Fence, FencingToken, LeaseTerms, RecipeError};
 use quorate::driver::coordination::{CoordinationError, KeyspaceNode};
 use quorate::id::NodeId;
 use quorate::testing::simulation::{Fault, Sim};
@@ -253,5 +253,30 @@ fn a_waiter_that_times_out_leaves_no_key_and_no_lease() {
             assert_eq!(node.range(Get::prefix("a/")).await.unwrap().count, 1);
             assert_eq!(node.status().await.unwrap().leases, 1);
         }
+    });
+}
+
+/// The server answers `Lock` with the key and the revision of `enqueue_with_revision`. Its client then reads the key.
+#[test]
+fn a_guard_fences_off_the_remote_holder_before_it() {
+    at_a_follower(async |sim, node, _| {
+        let first = node.lock("door").await.unwrap();
+        let lease = node.grant(TTL).await.unwrap();
+        let remote = sim.spawn(node.enqueue_with_revision("door", lease, "").into_future());
+        sim.sleep(SECOND).await;
+        let embedded = sim.spawn(node.lock("door").into_future());
+        sim.sleep(SECOND).await;
+        first.release().await.unwrap();
+
+        let (entry, header) = remote.await.unwrap().unwrap();
+        let read = node.range(Get::new(KeyRange::key(entry.key())).max_create(header)).await.unwrap();
+        let expired = FencingToken(read.entries[0].create_revision().0);
+        let mut fence = Fence::default();
+        fence.admit(expired).unwrap();
+
+        let current = embedded.await.unwrap().unwrap().token();
+        assert!(current < FencingToken(header.0), "the header would have done as a token");
+        assert!(fence.admit(current).is_ok());
+        assert!(fence.admit(expired).is_err());
     });
 }
