@@ -20,7 +20,7 @@ impl UserSearch {
         let on_stateright = world.on_stateright().filter(|_| self.uses_stateright);
         let world = on_stateright.as_deref().unwrap_or(world);
         let options = RunOptions { max_states: Some(self.max_states), ..RunOptions::default() };
-        let mut report = world.run(Level::Quick, &options, &Progress::default());
+        let mut report = Progress::printed(|progress| world.run(Level::Quick, &options, progress));
         let optional =
             report.properties.extract_if(.., |it| it.kind == Kind::Sometimes && goals.contains(&it.name));
         let mut reached: Vec<_> = optional.filter(|it| it.holds).map(|it| it.name).collect();

@@ -27,7 +27,7 @@ impl dyn Check + '_ {
     /// As [`assert_holds`](crate::assert_holds), and if the search stops at a limit of `options`. The message names the world.
     #[track_caller]
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
-        let report = self.run(Level::Quick, options, &Progress::default());
+        let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
         let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
         self.assert_report_holds(&report, options);
         report

@@ -145,7 +145,7 @@ pub trait Replicated: Send + Sync + 'static {
     }
 
     /// The name of an invariant that `state` violates; none by default. It is asked of each replica that has all changes which its
-    /// changes had seen.
+    /// changes had seen, but not of the empty state.
     fn violated(&self, state: &Self::State) -> Option<&'static str> {
         let _ = state;
         None

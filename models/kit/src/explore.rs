@@ -222,6 +222,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// The steps from the first 1,024 states are repeated 16 times, and must give equal results. That finds a random number or the order
 /// of a `HashMap`, but not a clock that counts seconds.
 ///
+/// The search has no limit of states. A long one [prints its progress](Progress::printed).
+///
 /// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
 ///
 /// # Panics
@@ -246,8 +248,9 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
 fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
-    let report = impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(|| {
-        search_report(rules.clone(), explorer, &header, &RunOptions::default(), &Progress::default())
+    let report = Progress::printed(|progress| {
+        let search = || search_report(rules.clone(), explorer, &header, &RunOptions::default(), progress);
+        impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(search)
     });
     let report = judged_alone(report, rules.waives(Waiver::UnmetPremises));
     crate::assertion::assert_holds(&report, Some(&*rules));
@@ -354,7 +357,7 @@ fn run_workers(threads: usize, work: &(dyn Fn() + Sync), watch: &dyn Fn()) -> bo
 }
 
 /// Calls `is_done` at growing intervals until it returns true.
-fn poll(is_done: &mut dyn FnMut() -> bool) {
+pub(crate) fn poll(is_done: &mut dyn FnMut() -> bool) {
     let mut pause = Duration::from_micros(200);
     while !is_done() {
         std::thread::sleep(pause);

@@ -55,6 +55,7 @@ mod panics;
 mod per_thread;
 pub mod planted;
 pub mod prelude;
+mod progress;
 mod registry;
 pub mod simulate;
 pub mod spec;

@@ -22,7 +22,7 @@
 // | file | concern |
 // |---|---|
 // | `model.rs`, `scope.rs` | what a user supplies |
-// | `commands.rs` | the model of a list of commands |
+// | `commands.rs`, `queries.rs` | the model of a list of commands; the answers of its replicas |
 // | `determinism.rs` | repeats transitions, and compares their results |
 // | `erased.rs`, `typed.rs` | values of any type, and the only generic code |
 // | `system.rs`, `log.rs` | a world: calls in flight and clocks; the state, its snapshots and backups |
@@ -36,6 +36,7 @@ mod erased;
 mod hosted;
 mod log;
 mod model;
+mod queries;
 mod scope;
 mod simulation;
 mod spec;
@@ -83,6 +84,10 @@ pub(crate) fn remedy(property: &str) -> Option<&'static str> {
             "serde must cover each field. A `serde_json::Value`, or a field that serde may skip, needs \
              `const ENCODING: Encoding = Encoding::SelfDescribing`",
         ),
+        queries::ANSWERS_AGREE => Some(
+            "`restore` must rebuild each cache or index that `query` reads, and `apply` and `advance` must update it. An answer must \
+             not depend on a clock, or on the order of a `HashMap`",
+        ),
         _ => None,
     }
 }
@@ -104,7 +109,7 @@ pub fn check<M: Model>(model: M, scope: Scope) -> Report {
 /// It applies each prefix of `commands` to `empty`, followed by any two commands of the list. A snapshot may be restored between any
 /// two of them, and a second of log time may pass. After each command, copies of the state also advance to their next three
 /// deadlines. The restored state must have the hash of the original, so leave caches out of
-/// `Hash`. Queries are not checked: they need a [`Model`]. In a test, call [`assert_commands_hold`], which also draws a violation.
+/// `Hash`. It runs no query. In a test, call [`assert_commands_and_queries_hold`], which does, and also draws a violation.
 #[must_use]
 pub fn check_commands<S>(empty: S, commands: impl IntoIterator<Item = S::Command>) -> Report
 where
@@ -113,7 +118,8 @@ where
     check(Commands::new(empty, commands.into_iter().collect()), commands::scope())
 }
 
-/// Fails a test unless [`check_commands`] holds.
+/// Fails a test unless [`check_commands`] holds. It runs no query, so it misses a cache that `restore` does not rebuild:
+/// [`assert_commands_and_queries_hold`] finds that.
 ///
 /// # Panics
 /// If a property is violated, or no command changes the state. For a violation, the message has a shortest trace in words, the state at its
@@ -140,6 +146,41 @@ where
     assert_model(define(model, commands::scope()), stateright_search);
 }
 
+/// As [`assert_commands_hold`], and a replica that has restored a snapshot must answer each of `queries` as the original does.
+///
+/// The answers are compared right after the restoration, after the next command, and at the next three deadlines. That covers the
+/// fields that `Hash` omits, such as a cache or an index. It does not judge whether an answer is right: that needs a [`Model`].
+///
+/// # Panics
+/// As [`assert_commands_hold`], and if no command changes an answer. If answers differ, the message has the query and both answers.
+#[track_caller]
+pub fn assert_commands_and_queries_hold<S>(
+    empty: S,
+    commands: impl IntoIterator<Item = S::Command>,
+    queries: impl IntoIterator<Item = S::Query>,
+) where
+    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+{
+    let model = Commands::new(empty, commands.into_iter().collect());
+    assert_model(model.with_queries(queries.into_iter().collect()), builtin_search);
+}
+
+/// As [`assert_commands_and_queries_hold`], with [`stateright`] as the engine.
+///
+/// # Panics
+/// As [`assert_commands_and_queries_hold`].
+#[track_caller]
+pub fn assert_commands_and_queries_hold_with_stateright<S>(
+    empty: S,
+    commands: impl IntoIterator<Item = S::Command>,
+    queries: impl IntoIterator<Item = S::Query>,
+) where
+    S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+{
+    let model = Commands::new(empty, commands.into_iter().collect());
+    assert_model(model.with_queries(queries.into_iter().collect()), stateright_search);
+}
+
 #[track_caller]
 fn assert_model(definition: Definition, engine: fn(ModelSpec) -> Report) {
     let spec = ModelSpec::world(definition);
@@ -148,13 +189,13 @@ fn assert_model(definition: Definition, engine: fn(ModelSpec) -> Report) {
 }
 
 fn builtin_search(spec: ModelSpec) -> Report {
-    explore::run(Rules::new(spec, LIMITS), &RunOptions::default(), &Progress::default())
+    Progress::printed(|progress| explore::run(Rules::new(spec, LIMITS), &RunOptions::default(), progress))
 }
 
 fn stateright_search(spec: ModelSpec) -> Report {
     let world = WorldCheck::new("", "", "", move |_| (spec.clone(), LIMITS));
     let Some(world) = world.on_stateright() else { unreachable!("stateright explores every safety world") };
-    world.run(Level::Quick, &RunOptions::default(), &Progress::default())
+    Progress::printed(|progress| world.run(Level::Quick, &RunOptions::default(), progress))
 }
 
 fn explore_all(spec: &ModelSpec, engine: fn(ModelSpec) -> Report) -> Report {

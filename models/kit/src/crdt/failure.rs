@@ -1,9 +1,9 @@
 //! Turns a history that violates a rule into the failure of a test: a trace in words, and a drawing.
 
-use super::search::{CHANGES_MAX, model};
-use super::{Bounds, EFFECT, Replicated, Violation, exhaustive};
+use super::search::{CHANGES_MAX, deepen, model};
+use super::{Bounds, EFFECT, Replicated, Violation};
 use crate::assertion::trace_text;
-use crate::check;
+use crate::check::{self, Progress};
 use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
 
 /// Explores all histories within `bounds`, and fails a test unless all rules hold.
@@ -13,7 +13,7 @@ use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
 /// shortest history, what each replica sees, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, || exhaustive(&subject, bounds).err());
+    assert_search(bounds, |progress| deepen(&subject, bounds, progress).err());
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine. Each history is one of its states.
@@ -22,16 +22,16 @@ pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
 /// As [`assert_holds`].
 #[track_caller]
 pub fn assert_holds_with_stateright<R: Replicated>(subject: R, bounds: Bounds) {
-    assert_search(bounds, || model::explore(subject, bounds).err());
+    assert_search(bounds, |progress| model::explore(subject, bounds, progress).err());
 }
 
 #[track_caller]
-fn assert_search(Bounds { changes, .. }: Bounds, search: impl FnOnce() -> Option<Violation>) {
+fn assert_search(Bounds { changes, .. }: Bounds, search: impl FnOnce(&Progress) -> Option<Violation>) {
     assert!(
         changes <= CHANGES_MAX,
         "changes is {changes}, but a search holds at most {CHANGES_MAX}: lower it"
     );
-    if let Some(violation) = search() {
+    if let Some(violation) = Progress::printed(search) {
         panic!("{}", failure(violation));
     }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::failure::{Scene, SceneChange};
 use super::history::{Set, Visible};
 use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Origin, Replicated, VIEW};
+use crate::check::Progress;
 use crate::simulate::Rng;
 
 /// The size of histories.
@@ -62,10 +63,23 @@ impl std::error::Error for Violation {}
 /// # Errors
 /// The first [`Violation`]; that of [`EFFECT`] if no change was made.
 pub fn exhaustive<R: Replicated>(subject: &R, bounds: Bounds) -> Result<Explored, Violation> {
+    deepen(subject, bounds, &Progress::default())
+}
+
+/// As [`exhaustive`], by iterative deepening. Each history counts as a state in `progress`.
+pub(super) fn deepen<R: Replicated>(
+    subject: &R,
+    bounds: Bounds,
+    progress: &Progress,
+) -> Result<Explored, Violation> {
+    let count = || {
+        progress.unique.fetch_add(1, Ordering::Relaxed);
+        false
+    };
     let changes = bounds.changes.min(CHANGES_MAX);
     let mut explored = Explored::default();
     for changes in 1..=changes {
-        explored = explore(subject, Bounds { changes, ..bounds }, 1, &|| false)?;
+        explored = explore(subject, Bounds { changes, ..bounds }, 1, &count)?;
     }
     unless_vacuous(explored)
 }

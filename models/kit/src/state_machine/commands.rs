@@ -8,6 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::determinism::{FOLLOWED_DEADLINES, REPETITIONS};
+use super::erased::Erased;
+use super::queries::{ANSWER_CHANGES, ANSWERS_AGREE, Queries};
+use super::typed::{Definition, define};
 use super::{Client, DETERMINISTIC, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
 use crate::hash::fingerprint;
 use crate::simulate::Rng;
@@ -34,11 +37,38 @@ pub(super) struct Commands<S: StateMachine> {
     /// The number of commands after the prefix.
     free: u8,
     is_waiting: bool,
+    has_queries: bool,
+}
+
+/// The ghost state: what the entries so far have shown.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Findings<Q> {
+    /// Whether a command has changed the state.
+    has_changed: bool,
+    queries: Option<Queries<Q>>,
+}
+
+impl<Q> Default for Findings<Q> {
+    fn default() -> Self {
+        Self { has_changed: false, queries: None }
+    }
 }
 
 impl<S: StateMachine> Commands<S> {
     pub(super) const fn new(empty: S, list: Vec<S::Command>) -> Self {
-        Self { empty, list, in_order: 0, free: 0, is_waiting: false }
+        Self { empty, list, in_order: 0, free: 0, is_waiting: false, has_queries: false }
+    }
+
+    /// This model in its scope, with queries. They are a part of the ghost state, because `observe` does not receive the model.
+    pub(super) fn with_queries(self, queries: Vec<S::Query>) -> Definition
+    where
+        S: StateMachine<Command: Value, Response: Value, Query: Value, Answer: Value> + Value,
+    {
+        let findings = Findings { has_changed: false, queries: Some(Queries::new(queries)) };
+        let model = Self { has_queries: true, ..self };
+        let mut definition = define(model, scope());
+        definition.ghost = Erased::new(findings);
+        definition
     }
 }
 
@@ -54,8 +84,7 @@ where
     type State = S;
     type Action = S::Command;
     type Tag = ();
-    /// Whether a command has changed the state.
-    type Ghost = bool;
+    type Ghost = Findings<S::Query>;
 
     fn actions(&self, _client: usize, _now: Time) -> Vec<S::Command> {
         if self.is_waiting || self.free == FREE_COMMANDS { Vec::new() } else { self.list.clone() }
@@ -81,7 +110,7 @@ where
     }
 
     fn observe(
-        has_changed: &mut bool,
+        findings: &mut Self::Ghost,
         before: &S,
         entry: Entry<'_, S>,
         after: &S,
@@ -91,7 +120,7 @@ where
                 let is_read_back = reads_back(S::ENCODING, command) && reads_back(S::ENCODING, response);
                 ensure(is_read_back, VALUES_READ_BACK)?;
                 ensure(S::version_of(command) <= S::VERSION, VERSIONS_ARE_SUPPORTED)?;
-                *has_changed |= fingerprint(before) != fingerprint(after);
+                findings.has_changed |= fingerprint(before) != fingerprint(after);
                 index
             }
             Entry::Advance { index, .. } => index,
@@ -108,6 +137,9 @@ where
             ensure(applied(&mut replica, &entry) == outcome, DETERMINISTIC)?;
             ensure(expired(replica, index, |_| {}) == expiries, DEADLINES_ARE_DETERMINISTIC)?;
         }
+        if let Some(queries) = &mut findings.queries {
+            queries.observe(before, &entry, index);
+        }
         ensure(is_restored_later || !is_restored, DEADLINES_SURVIVE_SNAPSHOTS)
     }
 
@@ -118,8 +150,15 @@ where
             DEADLINES_SURVIVE_SNAPSHOTS,
             VERSIONS_ARE_SUPPORTED,
         ];
-        let changes = Property::sometimes(CHANGES, |view| *view.ghost);
-        observed.map(Property::observed).into_iter().chain([changes]).collect()
+        let mut all = Vec::from(observed.map(Property::<Self>::observed));
+        all.push(Property::sometimes(CHANGES, |view| view.ghost.has_changed));
+        if self.has_queries {
+            all.push(Property::always(ANSWERS_AGREE, |view| view.ghost.queries.iter().all(Queries::agree)));
+            all.push(Property::sometimes(ANSWER_CHANGES, |view| {
+                view.ghost.queries.iter().any(Queries::has_changed)
+            }));
+        }
+        all
     }
 
     fn sampled(_rng: &mut Rng) -> (Self, Scope) {
@@ -128,7 +167,7 @@ where
 }
 
 /// Applies `entry`, and returns a hash of everything on which replicas must agree.
-fn applied<S: StateMachine<Command: Value, Response: Value> + Value>(
+pub(super) fn applied<S: StateMachine<Command: Value, Response: Value> + Value>(
     state: &mut S,
     entry: &Entry<'_, S>,
 ) -> u64 {
@@ -159,7 +198,7 @@ fn expired<S: StateMachine<Command: Value, Response: Value> + Value>(
 }
 
 /// An equal state as another replica builds it. A clone would not do: it retains the order of a `HashMap`.
-fn rebuilt<S: StateMachine + Value>(state: &S) -> Option<S> {
+pub(super) fn rebuilt<S: StateMachine + Value>(state: &S) -> Option<S> {
     let mut replica = state.empty();
     replica.set_version(S::VERSION);
     for part in state.snapshot() {

@@ -1,15 +1,30 @@
 //! The histories of a type as a stateright model: a state is a history, and an action adds one change.
 
+use std::sync::atomic::Ordering;
+
 use stateright::{Checker, Model, Property};
 
 use super::{Bounds, Choice, Explored, History, Replicated, Violation, unless_vacuous};
+use crate::check::Progress;
+use crate::explore::poll;
 
 const RULES: &str = "the rules of a replicated type";
 
 /// Explores all histories within `bounds` by stateright's breadth-first search, so that a violating one is a shortest one.
-pub(in crate::crdt) fn explore<R: Replicated>(subject: R, bounds: Bounds) -> Result<Explored, Violation> {
+pub(in crate::crdt) fn explore<R: Replicated>(
+    subject: R,
+    bounds: Bounds,
+    progress: &Progress,
+) -> Result<Explored, Violation> {
     let ops = subject.ops();
-    let checker = Histories { subject, ops, bounds }.checker().spawn_bfs().join();
+    let mut checker = Histories { subject, ops, bounds }.checker().spawn_bfs();
+    for worker in checker.handles() {
+        poll(&mut || {
+            progress.unique.store(checker.unique_state_count() as u64, Ordering::Relaxed);
+            worker.is_finished()
+        });
+        worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
     if let Some(path) = checker.discovery(RULES) {
         let Histories { subject, ops, .. } = checker.model();
         let replayed = History::new(subject).replay(&path.last_state().choices, ops);
