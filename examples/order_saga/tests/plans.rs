@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use quorate::driver::sagas::{Failure, Saga, Status, Step};
-use quorate_models::saga::PlanCheck;
+use quorate_models::saga::{PlanCheck, SagaView};
 
 use {run as charge, run as reserve, run as ship, undo as release};
 
@@ -128,4 +128,90 @@ fn waits_with_a_condition_hold() {
     for wait in waits {
         check(&wait.only_if("is due")).max_crashes(0).assert_holds();
     }
+}
+
+type Claim = fn(&SagaView<'_>) -> bool;
+
+/// The check must find a run that violates `claim`, and explain it with `words`.
+#[track_caller]
+fn assert_refuted(saga: &Saga<u32>, claim: Claim, words: &str) {
+    let check = check(saga).max_crashes(0).always("the claim", claim);
+    assert_explained(|| check.assert_holds(), &["VIOLATED: the claim", words]);
+}
+
+fn is_compensated(saga: &SagaView<'_>) -> bool {
+    saga.status() == Status::Compensated
+}
+
+#[test]
+fn a_false_claim_with_each_predicate_fails() {
+    let claims: [(Claim, &str); 9] = [
+        (|saga| saga.status() != Status::Running, "n0: Running"),
+        (|saga| saga.status() != Status::Compensating, "n0: Compensating"),
+        (|saga| saga.status() != Status::Stuck, "n0: Stuck"),
+        (|saga| saga.status() != Status::Completed, "n0: Completed"),
+        (|saga| saga.status() != Status::Compensated, "n0: Compensated"),
+        (|saga| !saga.is_done("ship"), "ship done"),
+        (|saga| !is_compensated(saga) || saga.is_done("charge"), "refusal of charge"),
+        (|saga| !saga.may_have_effect("ship"), "ship called"),
+        (|saga| !saga.is_done("charge") || saga.may_have_effect("charge"), "charge undone"),
+    ];
+    for (claim, words) in claims {
+        assert_refuted(&order(), claim, words);
+    }
+}
+
+#[test]
+fn a_step_stays_done_after_its_compensation() {
+    let first_steps = [
+        Saga::new("order").blocking_step("first", run, undo),
+        Saga::new("order").blocking_step_without_undo("first", run),
+        Saga::new("order").signal::<()>("first", HOUR),
+        Saga::new("order").sleep("first", HOUR),
+    ];
+    let claim: Claim = |saga| !is_compensated(saga) || !saga.is_done("first");
+    for saga in first_steps {
+        assert_refuted(&saga.clone().blocking_pivot("charge", run), claim, "n0: Compensated");
+        // The request that finishes the first step also starts the compensation.
+        assert_refuted(&saga.signal::<()>("at once", Duration::ZERO), claim, "n0: Compensated");
+    }
+}
+
+/// The saga is compensated one call after it has passed `reserve`.
+fn order_without_release() -> Saga<u32> {
+    let order = Saga::new("order").blocking_step("hold", run, undo);
+    order.blocking_step_without_undo("reserve", run).blocking_pivot("charge", run)
+}
+
+#[test]
+fn a_forgotten_compensation_is_found() {
+    let order = order_without_release();
+    assert_refuted(
+        &order,
+        |saga| !is_compensated(saga) || !saga.may_have_effect("reserve"),
+        "reserve has no undo",
+    );
+    let is_known: Claim =
+        |saga| !is_compensated(saga) || saga.may_have_effect("reserve") == saga.is_done("reserve");
+    assert_refuted(&order, is_known, "failure of reserve");
+}
+
+/// After a crash, the deadline can also end a saga whose pivot has not been called.
+#[test]
+fn true_claims_about_a_compensation_survive_a_crash() {
+    check(&order_without_release().deadline(HOUR))
+        .always("the stock remains", |saga| !saga.is_done("reserve") || saga.may_have_effect("reserve"))
+        .always("steps run in order", |saga| !saga.may_have_effect("reserve") || saga.is_done("hold"))
+        .always("the hold ends", |saga| !is_compensated(saga) || !saga.may_have_effect("hold"))
+        .always("nothing is charged", |saga| {
+            !is_compensated(saga) || !(saga.is_done("charge") || saga.may_have_effect("charge"))
+        })
+        .assert_holds();
+}
+
+#[test]
+fn a_success_during_the_compensation_is_not_done() {
+    check(&Saga::new("order").deadline(HOUR).blocking_step("only", run, undo))
+        .always("it completes the saga", |saga| !is_compensated(saga) || !saga.is_done("only"))
+        .assert_holds();
 }

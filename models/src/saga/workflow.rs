@@ -8,13 +8,14 @@
 // | `wrong_clock.rs` | a wall clock that is set back |
 // | `on_raft.rs` | the engine on two replicas |
 // | `worlds.rs` | the worlds and their scripts |
-// | `check.rs`, `plan_spec.rs` | a user's plan: the call in a test, and its world |
+// | `check.rs`, `plan_spec.rs`, `plan_history.rs` | a user's plan: the call in a test, its world, and its ghost state |
 // | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
 
 pub(super) mod check;
 mod functions;
 pub mod fuzz;
 mod on_raft;
+mod plan_history;
 mod plan_spec;
 mod properties;
 mod scheduling;

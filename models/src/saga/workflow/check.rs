@@ -10,8 +10,9 @@ use quorate_check::explore::WorldCheck;
 use quorate_check::world::Limits;
 
 use super::WorkflowSpec;
-use super::plan_spec::{Invariant, PlanSpec};
-use super::properties::is_skipped;
+use super::plan_history::PlanHistory;
+use super::plan_spec::{Invariant, PlanSpec, lacks_undo};
+use super::properties::was_skipped;
 use crate::user_search::UserSearch;
 
 /// The items of each step that has items.
@@ -152,10 +153,11 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 pub struct SagaView<'a> {
     pub(super) saga: &'a Workflow,
     pub(super) spec: &'a WorkflowSpec,
+    pub(super) history: &'a PlanHistory,
 }
 
 impl SagaView<'_> {
-    /// How far the saga is.
+    /// How far the saga is. It is never paused or given up, because the check has no operator and no other release.
     #[must_use]
     pub fn status(&self) -> Status {
         let has_plan = true;
@@ -171,10 +173,11 @@ impl SagaView<'_> {
     #[track_caller]
     pub fn is_done(&self, step: &str) -> bool {
         let id = self.id(step);
-        self.saga.progress.done.contains(id) && !is_skipped(self.spec, self.saga, id)
+        self.history.done_forward(self.saga).contains(id) && !was_skipped(self.spec, self.saga, id)
     }
 
-    /// Whether a call of the step runs, has succeeded or has an unknown outcome, and no compensation has succeeded.
+    /// Whether a call of the step runs, has succeeded or has an unknown outcome, and no compensation has succeeded. The effect of a
+    /// step without an undo remains in a compensated saga.
     ///
     /// # Panics
     /// If the plan has no such step.
@@ -182,7 +185,8 @@ impl SagaView<'_> {
     #[track_caller]
     pub fn may_have_effect(&self, step: &str) -> bool {
         let id = self.id(step);
-        self.saga.effects().contains(id) && !is_skipped(self.spec, self.saga, id)
+        let remains = lacks_undo(self.spec, id) && self.history.application.may_have_effect(self.saga.id, id);
+        remains || self.saga.effects().contains(id)
     }
 
     #[track_caller]

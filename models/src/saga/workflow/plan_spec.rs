@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate::durable::{IDENTITY, JOURNAL, Record, RecoverError};
 use quorate::id::NodeId;
 use quorate::saga::workflow::{
-    Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Workflow,
+    Command, Engine, Entry, Event, Notice, Request, Returned, StepState, WallTime, Work, Workflow,
 };
-use quorate::saga::{Action, Canonicalized, StepId, StepSet};
+use quorate::saga::{Action, Canonicalized, Event as Progress, StepId, StepSet};
 use quorate_check::node::{ImageOf, Node};
 use quorate_check::spec::{
     Environment, Extensions, Observation, Property, ReductionClaims, Rendering, Shown, Spec, Waiver, ensure,
@@ -16,8 +16,9 @@ use quorate_check::spec::{
 use quorate_check::world::World;
 
 use super::check::SagaView;
-use super::properties::is_skipped;
-use super::{History, WorkflowSpec, true_result};
+use super::plan_history::PlanHistory;
+use super::properties::{is_harmless, was_skipped};
+use super::{WorkflowSpec, true_result};
 use crate::canonical_log::{CanonicalLog, with_canonical_log};
 use crate::waivers;
 
@@ -33,15 +34,9 @@ pub(super) struct Invariant {
     pub(super) holds: fn(&SagaView<'_>) -> bool,
 }
 
-impl PlanSpec {
-    const fn view<'a>(&'a self, saga: &'a Workflow) -> SagaView<'a> {
-        SagaView { saga, spec: &self.workflow }
-    }
-}
-
 impl Spec for PlanSpec {
     type Machine = Engine;
-    type History = History;
+    type History = PlanHistory;
 
     fn nodes(&self) -> usize {
         1
@@ -60,7 +55,7 @@ impl Spec for PlanSpec {
         if world.nodes().iter().any(|node| node.ledger.has_pending()) {
             return;
         }
-        let history = world.history();
+        let history = &world.history().application;
         let mut commands = self.workflow.commands(history);
         // Signals, a cancellation and time change a saga only while it runs forward.
         let mut sagas = world.machines().flat_map(Engine::sagas);
@@ -79,11 +74,16 @@ impl Spec for PlanSpec {
         requests.extend(commands.into_iter().map(|command| Request { now, command }));
     }
 
-    fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
-        history.observe(&self.workflow, seen)?;
+    fn observe(&self, seen: &Observation<'_, Self>, history: &mut PlanHistory) -> Result<(), &'static str> {
+        history.application.observe(&self.workflow, seen)?;
+        // That ghost state adds states to the search, and only invariants read it.
+        if !self.invariants.is_empty() {
+            history.follow_compensation(seen);
+        }
         for saga in seen.after.sagas() {
+            let view = SagaView { saga, spec: &self.workflow, history };
             for Invariant { name, holds } in &self.invariants {
-                ensure(holds(&self.view(saga)), name)?;
+                ensure(holds(&view), name)?;
             }
         }
         Ok(())
@@ -127,13 +127,13 @@ impl ReductionClaims<Self> for PlanSpec {
         &self,
         id: NodeId,
         node: &Node<Self>,
-        history: &History,
-    ) -> Option<(Node<Self>, History)> {
+        history: &PlanHistory,
+    ) -> Option<(Node<Self>, PlanHistory)> {
         // Pending notices and records still have the details of the steps.
         let is_durable = !node.ledger.has_pending();
         let mut history = history.clone();
         for saga in node.machine.sagas().filter(|_| is_durable) {
-            finished_steps(saga).iter().for_each(|step| history.forget_calls(saga.id, step));
+            finished_steps(saga).iter().for_each(|step| history.application.forget_calls(saga.id, step));
         }
         let simplify = |saga: &mut Workflow| {
             if is_durable {
@@ -149,7 +149,7 @@ impl ReductionClaims<Self> for PlanSpec {
 
 impl Rendering<Self> for PlanSpec {
     fn summary(&self, engine: &Engine) -> String {
-        engine.sagas().next().map_or_else(|| "no saga".to_owned(), |saga| saga_text(self.view(saga)))
+        engine.sagas().next().map_or_else(|| "no saga".to_owned(), |saga| saga_text(&self.workflow, saga))
     }
 
     fn show(&self, shown: &Shown<'_, Self>) -> String {
@@ -160,7 +160,7 @@ impl Rendering<Self> for PlanSpec {
             }
             Shown::Notice(Notice::Call(call)) => format!("{:?} {}", call.action, self.name(call.step)),
             Shown::Notice(Notice::Accepted { .. }) => "accepted".to_owned(),
-            Shown::Notice(Notice::Settled(saga)) => format!("{:?}", self.view(saga).status()),
+            Shown::Notice(Notice::Settled(saga)) => status_text(saga),
             Shown::Record(Record::Append { entries, .. }) => {
                 entries.iter().map(|entry| self.entry_text(entry)).collect::<Vec<_>>().join(" and ")
             }
@@ -189,6 +189,9 @@ impl PlanSpec {
             Entry::Event(_, Event::Refused(step, _)) => format!("{} is refused", self.name(*step)),
             Entry::Event(_, Event::Failed(step, ..)) => format!("{} has failed", self.name(*step)),
             Entry::Event(_, Event::Signalled(step, _)) => format!("{} is signalled", self.name(*step)),
+            Entry::Event(_, Event::Progress(Progress::Undone(step))) if lacks_undo(&self.workflow, *step) => {
+                format!("{} has no undo", self.name(*step))
+            }
             Entry::Event(_, event) => format!("{event:?}"),
             other => format!("{other:?}"),
         }
@@ -239,20 +242,29 @@ fn forget_calls(spec: &WorkflowSpec, saga: &mut Workflow) {
 }
 
 /// The status, and then each step. A trace shows the parts that change.
-fn saga_text(view: SagaView<'_>) -> String {
-    let saga = view.saga;
+fn saga_text(spec: &WorkflowSpec, saga: &Workflow) -> String {
     let steps = (0..).map(StepId).zip(saga.outline.steps.iter().zip(&saga.steps));
-    let steps = steps.map(|(id, (name, state))| format!("{name} {}", step_text(view, id, state)));
-    let status = format!("{:?}", view.status());
-    [status].into_iter().chain(steps).collect::<Vec<_>>().join(", ")
+    let steps = steps.map(|(id, (name, state))| format!("{name} {}", step_text(spec, saga, id, state)));
+    [status_text(saga)].into_iter().chain(steps).collect::<Vec<_>>().join(", ")
 }
 
-fn step_text(SagaView { saga, spec }: SagaView<'_>, id: StepId, state: &StepState) -> &'static str {
+fn status_text(saga: &Workflow) -> String {
+    let has_plan = true;
+    format!("{:?}", saga.status(has_plan))
+}
+
+/// Whether the step has a function, but no compensation. The engine records it as undone without a call.
+pub(super) fn lacks_undo(spec: &WorkflowSpec, id: StepId) -> bool {
+    spec.steps.get(usize::from(id.0)).is_some_and(|step| step.work == Work::Call && is_harmless(step))
+}
+
+fn step_text(spec: &WorkflowSpec, saga: &Workflow, id: StepId, state: &StepState) -> &'static str {
     match state.running {
-        None if saga.progress.done.contains(id) && is_skipped(spec, saga, id) => "skipped",
+        None if was_skipped(spec, saga, id) => "skipped",
         Some(Action::Do) => "called",
         Some(_) => "undoing",
         None if saga.stuck().contains(id) => "stuck",
+        None if saga.progress.undone.contains(id) && lacks_undo(spec, id) => "has no undo",
         None if saga.progress.undone.contains(id) => "undone",
         None if saga.progress.done.contains(id) => "done",
         None if state.may_have_effect && state.result.is_some() => "done late",

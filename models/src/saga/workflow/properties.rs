@@ -35,12 +35,13 @@ const AT_MOST_ONCE: &str = "a step that runs at most once is never repeated";
 const CLEAN_STOP: &str = "a graceful stop leaves no call that counts as a restart";
 const ONLY_NEEDED: &str =
     "exactly the steps whose condition holds are called, and none that lacks an undo is undone";
+const SKIPPED_HAS_NO_RESULT: &str = "a skipped step has no result";
 const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is called";
 
 /// A suspect excludes the others for at least this long.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 20] = [
+pub(super) const ALL: [&str; 21] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
@@ -61,6 +62,7 @@ pub(super) const ALL: [&str; 20] = [
     CLEAN_STOP,
     ONLY_NEEDED,
     CANCELLABLE,
+    SKIPPED_HAS_NO_RESULT,
 ];
 
 type Verdict = Result<(), &'static str>;
@@ -201,6 +203,12 @@ impl History {
             *past =
                 StepPast { may_have_effect: past.may_have_effect, is_undoing: true, ..StepPast::default() };
         }
+    }
+
+    /// Whether a call of the step may have had an effect that no compensation has removed.
+    pub(super) fn may_have_effect(&self, saga: SagaId, step: StepId) -> bool {
+        let past = self.sagas.get(&saga).and_then(|past| past.steps.get(usize::from(step.0)));
+        past.is_some_and(|past| past.may_have_effect)
     }
 
     fn step(&mut self, saga: SagaId, step: StepId) -> Option<&mut StepPast> {
@@ -345,7 +353,7 @@ impl History {
         past.ended_at = saga.ended_at;
         let status = saga.status(true);
         for ((at, state), past) in (0..).zip(&saga.steps).zip(&mut past.steps) {
-            ensure(past.reported_result.is_none() || past.reported_result == state.result, RESULT_STAYS)?;
+            check_result(spec, saga, StepId(at), past)?;
             ensure(state.result.as_deref() != Some(&[STALE]), RESULT_STAYS)?;
             past.reported_result.clone_from(&state.result);
             ensure(u32::from(state.restarts) <= state.calls, FAIR_RESTARTS)?;
@@ -371,12 +379,21 @@ impl History {
                 ensure(self.may_have_expired(spec, past), ONE_SAGA)?;
                 continue;
             };
-            let stays = |(past, state): (&StepPast, &StepState)| {
-                past.reported_result.is_none() || past.reported_result == state.result
-            };
-            ensure(past.steps.iter().zip(&saga.steps).all(stays), RESULT_STAYS)?;
+            for (step, past) in (0..).map(StepId).zip(&past.steps) {
+                check_result(spec, &saga, step, past)?;
+            }
         }
         Ok(())
+    }
+}
+
+/// A reported result stays, except for the early signal of a step that was skipped since.
+fn check_result(spec: &WorkflowSpec, saga: &Workflow, step: StepId, past: &StepPast) -> Verdict {
+    let Some(StepState { result, .. }) = saga.step(step) else { return Ok(()) };
+    if was_skipped(spec, saga, step) {
+        ensure(result.is_none(), SKIPPED_HAS_NO_RESULT)
+    } else {
+        ensure(past.reported_result.is_none() || past.reported_result == *result, RESULT_STAYS)
     }
 }
 
@@ -492,11 +509,16 @@ fn check_cancel(spec: &WorkflowSpec, command: &Command, before: &Engine, after: 
 }
 
 /// Whether the author of the plan has declared that the effect of `step` may remain.
-fn is_harmless(step: &PlanStep) -> bool {
+pub(super) fn is_harmless(step: &PlanStep) -> bool {
     step.lacks_undo && step.kind == Kind::Compensatable
 }
 
-pub(super) fn is_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
+/// Whether the saga has passed `step`, and its condition did not hold.
+pub(super) fn was_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
+    saga.progress.done.union(saga.progress.undone).contains(step) && is_skipped(spec, saga, step)
+}
+
+fn is_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
     let Some(condition) = spec.steps.get(usize::from(step.0)).and_then(|step| step.condition.as_ref()) else {
         return false;
     };

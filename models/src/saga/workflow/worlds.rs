@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::id::RequestId;
 use quorate::saga::Kind::{self, Compensatable, Pivot, Retriable};
-use quorate::saga::workflow::{Command, PlanStep, Remedy, Work};
+use quorate::saga::workflow::{Command, PlanStep, Remedy, StepCondition, Work};
 use quorate::saga::{StepId, Version};
 
 use super::functions::FunctionsSpec;
@@ -20,6 +20,7 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
         .world("keys", "a key that is started again, before and after its retention", keys)
         .world("restarts", "parallel steps and compensations that crash their process", restarts)
         .world("signals", "a sleep, then two signals that race with their deadline", signals)
+        .world("skipped-signal", "a signal that arrives before a condition skips its step", skipped_signal)
         .world("giving-up", "an operator who gives up a compensation, a pivot or a later step", giving_up)
         .world("changed-plan", "a workflow whose steps are renamed at a restart", changed_plan)
         .world("bad-values", "values that cannot be read, and results that cannot be stored", bad_values)
@@ -137,6 +138,19 @@ fn signals(level: Level) -> (WorkflowSpec, Limits) {
     let steps = [(Compensatable, Work::Sleep(TICK)), (Compensatable, Work::Signal(TICK))];
     let spec = chain(&steps, &[Start("a", 0), Signal(1, 1), Signal(1, 2)]);
     let spec = WorkflowSpec { max_time: by_level(level, 2, 3, 3), expect: [true, true, false], ..spec };
+    (spec, crashes(by_level(level, 1, 2, 3)))
+}
+
+/// A query decides whether the saga waits for a signal, and the signal decides whether the pivot runs.
+fn skipped_signal(level: Level) -> (WorkflowSpec, Limits) {
+    const TRUE: u8 = u8::MAX;
+    let only_if = |step| Some(StepCondition::new(StepId(step), vec![[TRUE].into()]));
+    let steps = [UNDOABLE, (Compensatable, Work::Signal(TICK)), PIVOT];
+    let mut spec = chain(&steps, &[Start("a", 0), Signal(1, TRUE)]);
+    spec.steps[0].lacks_undo = true;
+    spec.steps[1].condition = only_if(0);
+    spec.steps[2].condition = only_if(1);
+    let spec = WorkflowSpec { deadline: Some(TICK), max_time: 1, expect: [true, true, false], ..spec };
     (spec, crashes(by_level(level, 1, 2, 3)))
 }
 
