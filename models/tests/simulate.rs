@@ -25,7 +25,8 @@ use quorate_models::tcc::{self, TccSpec};
 
 mod tasks;
 use tasks::{
-    AIMS_TOO_HIGH, BOUNDED, CORRECT, IDLE, NEVER_RETRIES, NOTIFIES_TWICE, STARTS_BADLY, STARTS_WELL, TaskSpec,
+    AIMS_TOO_HIGH, BOUNDED, CLAIMS_IDLENESS, CLAIMS_SILENCE, CORRECT, IDLE, IS_IDLE, IS_SILENT,
+    NEVER_RETRIES, NEVER_SETTLES, NOTIFIES_TWICE, STARTS_BADLY, STARTS_WELL, TaskSpec,
 };
 
 fn simulation(protocol: Protocol) -> Box<dyn Simulation> {
@@ -214,6 +215,19 @@ fn a_duplicate_answer_is_detected() {
 fn a_state_above_the_protocols_own_bound_is_reported() {
     let short = shortest(&tasks::<BOUNDED>(), NOTHING_WITHHELD);
     assert!(short.steps.len() <= 3, "{:#?}", short.steps);
+}
+
+#[test]
+fn a_false_claim_about_states_time_or_healing_fails() {
+    let cases = [
+        (tasks::<CLAIMS_IDLENESS>(), IS_IDLE),
+        (tasks::<CLAIMS_SILENCE>(), IS_SILENT),
+        (tasks::<NEVER_SETTLES>(), HEALS),
+    ];
+    for (simulation, property) in cases {
+        let report = run(&simulation, &Campaign { explained_max: 0, ..plan(0..3, 300) });
+        assert_eq!(report.failures.first().map(|failure| failure.property), Some(property));
+    }
 }
 
 #[test]

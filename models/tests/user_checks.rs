@@ -1,11 +1,15 @@
 //! A check that explored nothing, or not everything, never reads as a pass; and a failure can be read.
 
 mod configurations;
+mod counter;
 mod expiries;
+mod false_claims;
 mod fuzzing;
 mod gaps;
 mod panics;
+mod progress;
 mod purity;
+mod queries;
 mod records;
 mod replicas;
 mod specs;

@@ -2,6 +2,7 @@
 #![cfg(feature = "std")]
 #![allow(clippy::disallowed_types, reason = "two closures of a test share a directory")]
 
+mod broken;
 #[cfg(unix)]
 mod directory;
 mod recovery;

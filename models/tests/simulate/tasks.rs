@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use quorate::durable::{Image, RecoverError};
 use quorate::id::{NodeId, Permute};
+use quorate::ledger::OutputOf;
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Delay;
-use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated};
+use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated, Timeline};
 use quorate_check::spec::{Environment, Extensions, Observation, Property, RequestOf, Spec, ensure};
-use quorate_check::world::World;
+use quorate_check::world::{ActionOf, World};
 use serde::{Deserialize, Serialize};
 
 /// Correct: repeats a task until it is answered.
@@ -26,7 +27,15 @@ pub(crate) const IDLE: u8 = 4;
 pub(crate) const AIMS_TOO_HIGH: u8 = 5;
 /// Bug: its first start violates [`STARTS_WELL`].
 pub(crate) const STARTS_BADLY: u8 = 6;
+/// Correct, with the false claim [`IS_SILENT`] of the observer of time.
+pub(crate) const CLAIMS_SILENCE: u8 = 7;
+/// Correct, with the false claim [`IS_IDLE`] about each state.
+pub(crate) const CLAIMS_IDLENESS: u8 = 8;
+/// Correct, but it never counts as settled.
+pub(crate) const NEVER_SETTLES: u8 = 9;
 
+pub(crate) const IS_SILENT: &str = "no node has an output";
+pub(crate) const IS_IDLE: &str = "no task is open";
 pub(crate) const STARTS_WELL: &str = "a node starts well";
 
 const RETRY: Delay = Delay::exactly(Duration::from_millis(10));
@@ -87,6 +96,10 @@ pub(crate) struct TaskSpec {
     pub(crate) bug: u8,
 }
 
+fn is_idle(world: &World<TaskSpec>) -> bool {
+    world.machines().all(|runner| runner.open.is_empty())
+}
+
 impl Spec for TaskSpec {
     type Machine = TaskNode;
     type History = ();
@@ -110,6 +123,9 @@ impl Spec for TaskSpec {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        if self.bug == CLAIMS_IDLENESS {
+            return vec![Property::always(IS_IDLE, is_idle)];
+        }
         vec![Property::sometimes("a task is pending", |world| {
             world.machines().any(|runner| !runner.open.is_empty())
         })]
@@ -157,6 +173,16 @@ impl Simulated for TaskSpec {
         Some(*notice)
     }
 
+    fn observe_time(
+        &self,
+        _: &mut Timeline,
+        _: &ActionOf<Self>,
+        outputs: &[&OutputOf<TaskNode>],
+        _: &World<Self>,
+    ) -> Result<(), &'static str> {
+        ensure(self.bug != CLAIMS_SILENCE || outputs.is_empty(), IS_SILENT)
+    }
+
     fn timer_delay(&self, _: u8) -> Delay {
         RETRY
     }
@@ -166,7 +192,7 @@ impl Simulated for TaskSpec {
     }
 
     fn is_settled(&self, world: &World<Self>) -> bool {
-        world.machines().all(|runner| runner.open.is_empty())
+        is_idle(world) && self.bug != NEVER_SETTLES
     }
 
     fn heals_within(&self) -> Duration {

@@ -74,6 +74,7 @@ fn a_violation_in_a_configuration_is_explained() {
 }
 
 const AT_MOST_ONE: &str = "at most one command is applied";
+const AT_MOST_THREE: &str = "at most three commands are applied";
 const THREE: &str = "three commands are applied";
 
 /// Each replica counts the commands.
@@ -101,7 +102,12 @@ impl Application for Counting {
 
     fn properties(&self) -> Vec<Property<RaftSpec<Self>>> {
         let has_three = |world: &World<RaftSpec<Self>>| world.history().replicas.contains(&3);
-        vec![Property::observed(AT_MOST_ONE), Property::sometimes(THREE, has_three)]
+        let is_few = |world: &World<RaftSpec<Self>>| world.history().replicas.iter().all(|count| *count <= 3);
+        vec![
+            Property::observed(AT_MOST_ONE),
+            Property::sometimes(THREE, has_three),
+            Property::always(AT_MOST_THREE, is_few),
+        ]
     }
 }
 
@@ -123,6 +129,13 @@ fn one_world_suffices_for_a_goal_of_an_application() {
     ConfigCheck::with_application(config(1), Counting { allows_several: true })
         .max_commands(3)
         .assert_holds();
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_false_invariant_of_an_application_fails() {
+    let check = ConfigCheck::with_application(config(1), Counting { allows_several: true }).max_commands(4);
+    assert_explained(|| check.assert_holds(), &["VIOLATED", AT_MOST_THREE]);
 }
 
 /// It counts as [`Counting`] does, and three commands are a premise.

@@ -151,3 +151,10 @@ fn a_machine_that_differs_from_its_disk_fails_the_test() {
     node.machine.sum = 1;
     node.carry_out_next();
 }
+
+#[test]
+#[should_panic(expected = "n1: an invariant is violated: the sum has grown")]
+fn a_false_invariant_fails_the_test() {
+    let is_zero = |adder: &Adder| if adder.sum == 0 { Ok(()) } else { Err("the sum has grown") };
+    Node::<Adder>::new(ONE, ONE).with_check(is_zero).feed(Input::Request(1));
+}

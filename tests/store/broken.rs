@@ -1,0 +1,93 @@
+//! Each rule of the conformance suite fails for a store that violates it.
+
+use std::ops::RangeInclusive;
+use std::panic::catch_unwind;
+
+use quorate::driver::{MemoryStore, Store, StoreError};
+use quorate::durable::{DurableState, Record, RecoverError};
+use quorate::id::{CellId, LogId};
+use quorate::testing::check_store;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Bug {
+    HidesErrors,
+    ContinuesAfterError,
+    HasNoLastEntry,
+    VisitsFromStart,
+    ClearsBuffer,
+    LoadsPastRange,
+    LoadsNothing,
+    IgnoresLimit,
+}
+
+struct Broken {
+    inner: MemoryStore<String, String>,
+    bug: Bug,
+}
+
+impl DurableState<String, String> for Broken {
+    fn cell(&self, cell: CellId) -> Result<Option<String>, RecoverError> {
+        self.inner.cell(cell)
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, String) -> bool,
+    ) -> Result<(), RecoverError> {
+        self.inner.entries(log, if self.bug == Bug::VisitsFromStart { 0 } else { from }, visit)
+    }
+
+    fn last_entry(&self, log: LogId) -> Result<Option<(u64, String)>, RecoverError> {
+        if self.bug == Bug::HasNoLastEntry { Ok(None) } else { self.inner.last_entry(log) }
+    }
+}
+
+impl Store<String, String> for Broken {
+    fn write(&mut self, records: &[Record<String, String>]) -> Result<(), StoreError> {
+        if self.bug == Bug::ContinuesAfterError {
+            self.inner = self.inner.reopen();
+        }
+        let written = self.inner.write(records);
+        if self.bug == Bug::HidesErrors { Ok(()) } else { written }
+    }
+
+    fn load(
+        &self,
+        log: LogId,
+        mut range: RangeInclusive<u64>,
+        mut max_bytes: usize,
+        entries: &mut Vec<String>,
+    ) -> Result<(), StoreError> {
+        match self.bug {
+            Bug::ClearsBuffer => entries.clear(),
+            Bug::LoadsPastRange => range = *range.start()..=u64::MAX,
+            Bug::LoadsNothing => return Ok(()),
+            Bug::IgnoresLimit => max_bytes = usize::MAX,
+            _ => {}
+        }
+        self.inner.load(log, range, max_bytes, entries)
+    }
+}
+
+#[test]
+fn each_rule_detects_a_broken_store() {
+    let cases = [
+        (Bug::HidesErrors, "an invalid record is accepted"),
+        (Bug::ContinuesAfterError, "a write after a failed one is accepted"),
+        (Bug::HasNoLastEntry, "the last entry of"),
+        (Bug::VisitsFromStart, "a visit of"),
+        (Bug::ClearsBuffer, "must only append"),
+        (Bug::LoadsPastRange, "returns other entries"),
+        (Bug::LoadsNothing, "must return the first entry"),
+        (Bug::IgnoresLimit, "exceeds the limit"),
+    ];
+    for (bug, rule) in cases {
+        let create = || Broken { inner: MemoryStore::new(), bug };
+        let reopen = |store: Broken| Broken { inner: store.inner.reopen(), bug };
+        let panic = catch_unwind(|| check_store(create, reopen)).unwrap_err();
+        let text: &String = panic.downcast_ref().unwrap();
+        assert!(text.contains(rule), "{bug:?}: {text}");
+    }
+}
