@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
+use quorate::time::Time;
+use quorate_check::simulate::Rng;
 use quorate_check::state_machine::{
-    assert_commands_and_queries_hold, assert_commands_and_queries_hold_with_stateright,
+    Client, Model, Property, Reply, SNAPSHOTS_PRESERVE_BEHAVIOUR, Scope, assert_commands_and_queries_hold,
+    assert_commands_and_queries_hold_with_stateright, check,
 };
 
 use super::assert_explained;
 
 const LIFETIME: Duration = Duration::from_secs(3600);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Hash)]
 enum Bug {
     #[default]
     None,
@@ -148,4 +151,49 @@ fn a_check_without_queries_fails() {
 #[should_panic(expected = "NEVER REACHED: a command changes the answer to a query")]
 fn queries_with_constant_answers_fail() {
     assert_commands_and_queries_hold(cart(Bug::None), [0], QUERIES);
+}
+
+/// It adds one price, and reads the total.
+#[derive(Clone, Debug, Hash)]
+struct Shopper {
+    bug: Bug,
+    has_begun: bool,
+}
+
+impl Model for Shopper {
+    type State = Cart;
+    type Action = ();
+    type Tag = ();
+    type Ghost = ();
+
+    fn actions(&self, _: usize, _: Time) -> Vec<()> {
+        if self.has_begun { Vec::new() } else { vec![()] }
+    }
+
+    fn act(&mut self, (): (), cx: &mut Client<'_, Self>) {
+        self.has_begun = true;
+        cx.write((), 4);
+        cx.read((), Query::Total);
+    }
+
+    fn reply(&mut self, (): (), _: Reply<Cart>, _: &mut Client<'_, Self>) {}
+
+    fn empty(&self) -> Cart {
+        cart(self.bug)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        Vec::new()
+    }
+
+    fn sampled(_: &mut Rng) -> (Self, Scope) {
+        unreachable!("this model is only explored")
+    }
+}
+
+#[test]
+fn the_reads_of_a_model_find_a_wrong_cache() {
+    let report = |bug| check(Shopper { bug, has_begun: false }, Scope::new(2));
+    report(Bug::None).assert_holds();
+    assert_eq!(report(Bug::RestoreOmitsTotal).violation.unwrap().property, SNAPSHOTS_PRESERVE_BEHAVIOUR);
 }

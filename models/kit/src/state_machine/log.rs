@@ -89,6 +89,19 @@ impl Log {
         ensure(agrees, SNAPSHOTS_PRESERVE_BEHAVIOUR).map(|()| answer)
     }
 
+    /// The answer to a linearizable read. Unlike a local read, it cannot ask for a hint that only one replica has.
+    pub(super) fn read(&self, model: &Definition, query: &Erased) -> Checked<Erased> {
+        let lag = 0;
+        let answer = self.query(model, query, lag)?;
+        // A copy with an equal hash never becomes a twin, but it may lack a cache that `Hash` omits.
+        if self.twin.is_none() && !self.has_other_copy(model) {
+            let copy = copy(model, &self.state)?;
+            let other = model.cached(("query of a copy", &copy, query), || model.code.query(&copy, query));
+            ensure(other == answer, SNAPSHOTS_PRESERVE_BEHAVIOUR)?;
+        }
+        Ok(answer)
+    }
+
     /// Whether a restored snapshot would be a new state. A panic counts, so that the step reports it.
     pub(super) fn has_other_copy(&self, model: &Definition) -> bool {
         self.twin.is_none()

@@ -147,7 +147,7 @@ impl<M: Model> Client<'_, M> {
         self.turn.call(Erased::new(tag), Stage::Write(Erased::new(command)));
     }
 
-    /// Sends a linearizable read.
+    /// Sends a linearizable read. A restored snapshot must give the same answer, also from fields that `Hash` omits.
     pub fn read(&mut self, tag: M::Tag, query: QueryOf<M>) {
         self.turn.call(Erased::new(tag), Stage::Read(Erased::new(query)));
     }

@@ -234,9 +234,8 @@ impl System {
         }
         let stage = match (&call.stage, &call.tag) {
             (Stage::Write(command), _) => Stage::Written(self.log.apply(definition, command)?),
-            (Stage::Read(query) | Stage::ReadLocal(query), _) => {
-                Stage::Answered(self.log.query(definition, query, lag)?)
-            }
+            (Stage::Read(query), _) => Stage::Answered(self.log.read(definition, query)?),
+            (Stage::ReadLocal(query), _) => Stage::Answered(self.log.query(definition, query, lag)?),
             (stage, Some(tag)) => return self.turn(call.client, Stimulus::Reply { tag, stage }),
             (_, None) => return Ok(()),
         };
