@@ -133,6 +133,31 @@ fn scattered_latencies_are_no_overload() {
     }
 }
 
+/// Whether a call misses a cache, as `percent` of all calls do.
+fn misses(number: u64, percent: u32) -> bool {
+    oorandom::Rand32::new(number).rand_range(0..100) < percent
+}
+
+#[test]
+fn the_limit_recovers_under_mixed_latencies() {
+    for percent in [40, 45, 50, 55] {
+        let mut load = Load { demand: 50, ..Load::new(16) };
+        load.run(100, workers(99, 10));
+        let (low, _) = load.run(20_000, |number, _| if misses(number, percent) { 500 * MS } else { 10 * MS });
+        assert!(low >= 50, "{low} with {percent} % of misses");
+    }
+}
+
+#[test]
+fn fast_hits_do_not_hide_a_queue_of_misses() {
+    let database = workers(20, 100);
+    let mut load = Load::new(16);
+    load.run(100, &database);
+    let (_, high) =
+        load.run(20_000, |number, running| if misses(number, 60) { database(number, running) } else { MS });
+    assert!(high <= 60, "{high}");
+}
+
 #[test]
 fn an_invalid_config_names_its_field() {
     let field = |min, initial, tolerance_percent| {

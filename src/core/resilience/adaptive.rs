@@ -12,10 +12,14 @@
 //! | most calls were slow, or two were [overloaded](Signal::Overloaded) | falls by a quarter, at most once for each round trip |
 //! | otherwise, if half of the limit was in use | rises by one |
 //!
-//! The baseline follows a lower latency at any time. It follows a higher one only if less than half of the limit is in
+//! The baseline follows a lower latency at any time. It follows a higher one if less than half of the limit is in
 //! use, or if the limit is at its minimum. So lasting overload cannot raise it. The price: if a busy service becomes
 //! slower for another reason, the limit visits its minimum before it rises again. So does any service of which
 //! a tenth of the calls time out, even without load: raise [`Config::min`] for it.
+//!
+//! *Mixed latencies*, such as the hits and misses of a cache, can make most calls of a round slow without any queue. So the
+//! baseline also rises if some calls are still fast, and the slow ones take as long as they did at twice the load. If their
+//! latencies scatter widely, that comparison can err: the limit then recovers later, or settles higher under overload.
 //!
 //! ```
 //! use core::time::Duration;
@@ -87,6 +91,35 @@ pub struct AdaptiveLimit {
     /// The lowest reading of the clock since the last decrease.
     decreased: Time,
     round: Round,
+    mix: Mix,
+}
+
+/// Finds out whether slow calls beside fast ones are slow by nature, or wait in a queue that the fast ones bypass.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Mix {
+    /// The load and the latency of the busiest round with the present latency.
+    busiest: Option<(u32, u64)>,
+    /// A latency that did not fall with the load. It is retained, because a run of fast calls can lower the baseline again.
+    inherent: Option<u64>,
+}
+
+impl Mix {
+    /// Records a slow round that also had fast calls. Returns whether its `latency` is independent of the load.
+    fn explains(&mut self, load: u32, latency: u64, tolerated: u128) -> bool {
+        let is_alike = |other: u64| latency.abs_diff(other) <= other / 3;
+        // The limit holds a real queue near the tolerated latency. Only far above it, a wide scatter may pass as noise.
+        let is_far = u128::from(latency) > 8 * tolerated;
+        let is_comparable =
+            |other: u64| is_alike(other) || (is_far && latency.max(other) / 3 < latency.min(other));
+        match self.busiest.filter(|(_, other)| is_comparable(*other)) {
+            Some((most, other)) if load <= most / 2 && latency >= other - other / 8 => {
+                self.inherent = Some(latency)
+            }
+            Some((most, _)) if load <= most => {}
+            _ => self.busiest = Some((load, latency)),
+        }
+        self.inherent.is_some_and(is_alike)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -122,6 +155,7 @@ impl AdaptiveLimit {
             recent: 0,
             decreased: Time::ZERO,
             round,
+            mix: Mix::default(),
         })
     }
 
@@ -136,8 +170,7 @@ impl AdaptiveLimit {
         self.decreased = self.decreased.min(now);
         // The clock went back, so the time of the call is unknown.
         let Some(took) = now.0.checked_sub(began.0) else { return };
-        let tolerated = |baseline| u128::from(baseline) * u128::from(self.config.tolerance_percent) / 100;
-        let is_slow = self.baseline.is_some_and(|baseline| u128::from(took) > tolerated(baseline));
+        let is_slow = self.baseline.is_some_and(|baseline| u128::from(took) > self.tolerated(baseline));
         let round = &mut self.round;
         match signal {
             Signal::Succeeded => {
@@ -157,23 +190,40 @@ impl AdaptiveLimit {
         }
     }
 
+    fn tolerated(&self, baseline: u64) -> u128 {
+        u128::from(baseline) * u128::from(self.config.tolerance_percent) / 100
+    }
+
+    /// Whether a mix of calls explains a slow round, whose successes have the quartiles `fast` and `slow`.
+    fn is_inherent(&mut self, load: u32, fast: u64, slow: u64) -> bool {
+        let Some(baseline) = self.baseline else { return false };
+        let tolerated = self.tolerated(baseline);
+        let is_mixed = fast <= baseline.saturating_add(baseline / 4) && u128::from(slow) > tolerated;
+        is_mixed && self.mix.explains(load, slow, tolerated)
+    }
+
     fn end_round(&mut self, now: Time) {
         let mut round = core::mem::take(&mut self.round);
         let is_current = round.outdated < ROUND / 2;
         let is_used = round.most_running >= self.limit.div_ceil(2);
         let samples = &mut round.latencies[..round.successes];
         samples.sort_unstable();
+        let mut is_slow = round.slow > ROUND / 2;
         if let Some(&latency) = samples.get(samples.len() * 3 / 4) {
             let follow = |average: u64| average - average / 8 + latency / 8;
+            let fast = samples[samples.len() / 4];
+            let is_inherent = is_slow && is_current && self.is_inherent(round.most_running, fast, latency);
+            is_slow &= !is_inherent;
             let (baseline, recent) = match self.baseline {
                 None => (latency, latency),
+                Some(_) if is_inherent => (latency, latency),
                 Some(_) if is_current && self.limit == self.config.min => (latency, latency),
                 Some(baseline) if is_used => (baseline.min(follow(self.recent)), follow(self.recent)),
                 Some(baseline) => (follow(baseline), follow(self.recent)),
             };
             (self.baseline, self.recent) = (Some(baseline), recent);
         }
-        let is_congested = round.slow > ROUND / 2 || round.overloaded >= 2;
+        let is_congested = is_slow || round.overloaded >= 2;
         if is_congested && is_current {
             self.limit = (self.limit - self.limit.div_ceil(4)).max(self.config.min);
             self.decreased = now;
