@@ -69,7 +69,8 @@ pub fn protocol() -> Protocol {
             (it.sheds, it.config.budget) = (true, None);
             it.config.bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 3 };
             it.config.breaker = Some(small_breaker(1, 1, TICK));
-            it.config.quota = Quota::new(1, TICK, 1).ok();
+            // With a smaller burst, the quota would refuse the second rival of a waiting call.
+            it.config.quota = Quota::new(1, TICK, 2).ok();
         })
     })
     .world("pauses", "each failure pauses all calls, and leases are extended", |level| {

@@ -156,6 +156,7 @@ pub mod sharding {
 
 #[cfg(feature = "routing")]
 pub mod routing {
+    pub use crate::routing::balancer::evidence::{has_untried, is_isolated_failure, outcome_of_timeout};
     pub use crate::routing::tried::{BalancerId, TriedEndpoints};
 }
 
@@ -166,9 +167,17 @@ pub mod events {
 
 #[cfg(all(feature = "resilience", feature = "std"))]
 pub mod resilience {
-    use crate::resilience::retry::Call;
+    use crate::resilience::retry::{Call, Class};
 
     pub const fn forbid_retries(call: &mut Call) {
         call.forbid_retries();
+    }
+
+    pub const fn set_alternative(call: &mut Call, has_alternative: bool) {
+        call.set_alternative(has_alternative);
+    }
+
+    pub const fn count_refusal(call: &mut Call, class: Class, is_outage: bool) {
+        call.count_refusal(class, is_outage);
     }
 }

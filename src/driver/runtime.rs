@@ -50,6 +50,7 @@ pub(super) mod socket;
 #[cfg(test)]
 mod tests;
 mod throttle;
+pub(super) mod timing_out;
 
 use core::time::Duration;
 use std::io;

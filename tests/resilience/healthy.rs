@@ -122,3 +122,39 @@ fn its_own_timeout_fails_a_call_but_a_drop_does_not() {
         assert_eq!(breaker.state(), State::Closed);
     });
 }
+
+#[test]
+fn declined_calls_open_no_breaker() {
+    run(async {
+        let policy = guarded(breaker::Config::consecutive(1));
+        let alone = SharedBreaker::new("", UntrackedConfig::consecutive(1)).unwrap();
+        let declined = |_: &Result<(), ()>| Class::Overloaded { retry_after: SECOND };
+        _ = policy.call(retry::Config::default(), declined, |_| ready(Err(()))).await;
+        _ = alone.call(declined, ready(Err(()))).await;
+        _ = alone.call_within(SECOND, declined, ready(Err(()))).await;
+        _ = alone.call_blocking(declined, || Err(()));
+        assert_eq!((policy.status().breaker, alone.state()), (Some(State::Closed), State::Closed));
+    });
+}
+
+#[test]
+fn an_attempt_that_panics_has_failed() {
+    async fn broken() -> Result<(), ()> {
+        sleep(ms(1)).await;
+        panic!("planted")
+    }
+    run(async {
+        let policy = guarded(breaker::Config::consecutive(1));
+        let shared = policy.clone();
+        let call = async move { shared.call(retry::Config::default(), Class::of, |_| broken()).await };
+        assert!(tokio::spawn(call).await.is_err());
+        assert_eq!(policy.status().breaker, Some(State::Open));
+
+        let alone = SharedBreaker::new("", UntrackedConfig::consecutive(1)).unwrap();
+        let shared = alone.clone();
+        assert!(
+            tokio::spawn(async move { shared.call_within(SECOND, Class::of, broken()).await }).await.is_err()
+        );
+        assert_eq!(alone.state(), State::Open);
+    });
+}

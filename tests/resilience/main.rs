@@ -15,6 +15,7 @@ mod healthy;
 mod overload;
 #[cfg(feature = "tower")]
 mod reactions;
+mod recovery;
 #[cfg(feature = "tower")]
 mod shared_breaker;
 mod steps;

@@ -245,7 +245,7 @@ fn a_retry_without_backoff_yields() {
 #[test]
 fn a_caller_that_waits_as_told_is_admitted() {
     run(async {
-        for (patience, told) in [(9000, 599), (250, 349)] {
+        for (patience, told) in [(9000, 599), (250, 299)] {
             let policy = shared(9);
             policy.set_quota(Some(quota(100, 1)));
             for policy in vec![policy.clone(); 6] {
@@ -276,5 +276,29 @@ fn blocked_producers_are_polled_a_few_times_each() {
             assert_eq!(consumer.receive().await, Some(()));
         }
         assert!(polls.load(SeqCst) <= 3 * 500, "{polls:?}");
+    });
+}
+
+#[test]
+fn a_call_that_the_quota_cannot_serve_is_refused_at_once() {
+    run(async {
+        for (burst, pause, served) in [(1, 0, 4), (3, 0, 6), (3, 200, 4)] {
+            let policy = shared(1);
+            policy.set_quota(Some(quota(100, burst)));
+            policy.set_max_pause(ms(pause));
+            policy.pause(ms(pause));
+            let caller = |policy: SharedPolicy| async move {
+                call(&policy, config(|it| it.timeout = ms(350)), &[(1, OK)]).await
+            };
+            let calls: Vec<_> = (0..8).map(|_| tokio::spawn(caller(policy.clone()))).collect();
+            let refused = (Err(CallError::Refused(Refusal::Limited { retry_after: ms(400) })), ms(0));
+            for (number, call) in calls.into_iter().enumerate() {
+                let ended = call.await.unwrap();
+                assert!(
+                    if number < served { ended.0.is_ok() } else { ended == refused },
+                    "{number}: {ended:?}"
+                );
+            }
+        }
     });
 }

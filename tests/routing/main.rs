@@ -5,6 +5,8 @@ mod balancer;
 #[cfg(feature = "tokio")]
 mod cache;
 mod hashing;
+#[cfg(feature = "http")]
+mod outages;
 #[cfg(feature = "tower")]
 mod service;
 #[cfg(feature = "http")]

@@ -41,6 +41,6 @@ fn slow_calls_obey_pauses_and_count_as_healthy() {
         sim.concurrently(5, caller).await;
 
         let status = policy.status();
-        assert_eq!((status.calls, status.failures as usize), (20, pauses.lock().unwrap().len()));
+        assert_eq!((status.calls as usize, status.failures), (20 - pauses.lock().unwrap().len(), 0));
     });
 }

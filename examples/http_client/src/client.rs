@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorate::driver::admission::http::{classify, classify_error};
 use quorate::driver::admission::{CallRules, PolicyLayer, SharedPolicy};
@@ -51,6 +51,10 @@ impl CallRules<Request<String>, Response<Incoming>, io::Error> for Http {
     fn set_time_left(&self, request: &mut Request<String>, left: Duration) {
         let left = left.saturating_sub(ms(5)).as_millis() as u64;
         request.headers_mut().insert(TIME_LEFT_MS, left.into());
+    }
+
+    fn is_outage(&self, result: &io::Result<Response<Incoming>>) -> bool {
+        result.as_ref().is_ok_and(|response| response.status() == StatusCode::SERVICE_UNAVAILABLE)
     }
 
     fn classify(&self, result: &io::Result<Response<Incoming>>) -> Class {

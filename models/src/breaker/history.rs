@@ -198,7 +198,12 @@ impl History {
                 {
                     return Some(Verdict::Opens(at));
                 }
-                (*successes + *failures == probes).then_some(Verdict::Closes)
+                // Any number of the remaining probes may fail, or be slow.
+                let can_fail = (1..=probes.saturating_sub(*successes + *failures)).any(|more| {
+                    reached(config.probe_threshold.into(), *failures + more, probes)
+                        || too_slow(*slow_probes + more, probes)
+                });
+                (!can_fail).then_some(Verdict::Closes)
             }
             Phase::Open { .. } => None,
         }

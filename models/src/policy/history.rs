@@ -225,15 +225,17 @@ impl History {
                 self.start(config, token, attempt)?;
             }
             (&Request::Acquire { attempt, max_wait, .. }, Notice::Queued { token, .. }) => {
+                let is_in_time = self.spare_cell() < max_wait;
                 self.waiting.push(Waiter { token: token.clone(), attempt, since: self.now, max_wait });
                 ensure(self.waiting.len() <= config.bulkhead.max_waiting as usize, LIMITS)?;
+                ensure(is_in_time, WAITS)?;
             }
             (&Request::Acquire { attempt, max_wait, .. }, Notice::Refused { reason, .. }) => {
                 let live = self.waiting.iter().filter(|waiter| !waiter.left(self.now).is_zero()).count();
                 let may_wait = !max_wait.is_zero() && live < config.bulkhead.max_waiting as usize;
                 let (next_cell, retry_after) = (self.next_cell(), self.spare_cell());
                 let full = (!self.has_place(config) && !may_wait).then_some(Refusal::Full);
-                let limited = !next_cell.is_zero() && (!may_wait || next_cell >= max_wait);
+                let limited = if may_wait { retry_after >= max_wait } else { !next_cell.is_zero() };
                 let first = self
                     .refusal(config, attempt)
                     .or(full)
@@ -351,7 +353,14 @@ impl History {
     /// A cell is left over once each waiting call has had one, or one interval after the last of them has left.
     fn spare_cell(&self) -> Duration {
         let interval = self.quota.map_or(Duration::ZERO, Quota::interval);
-        let all_served = self.waiting.iter().fold(self.next_cell(), |time, _| time + interval);
+        let reserve = self.quota.map_or(Duration::ZERO, |quota| interval * (quota.burst() - 1));
+        // Serves the waiting calls one by one, each as early as it may start.
+        let mut all_served = self.next_cell();
+        let mut full_at = self.debt();
+        for _ in &self.waiting {
+            full_at = full_at.max(all_served) + interval;
+            all_served = all_served.max(full_at.saturating_sub(reserve));
+        }
         let all_gone = self.waiting.iter().map(|waiter| waiter.left(self.now)).max();
         all_gone.map_or(all_served, |time| all_served.min(time + interval)).max(self.pause_left())
     }

@@ -11,7 +11,7 @@ use quorate_check::spec::{Property, ensure};
 const UNSENT: &str = "an attempt counts as unsent only if its own policy has reported that";
 const BELIEVED: &str = "the report of an attempt that overlaps no other is passed on";
 const AVOIDED: &str = "a balancer avoids exactly the endpoints that it has picked for the request";
-const EXCUSED: &str = "a breaker excuses exactly a refusal, a cancellation and an avoided endpoint, once";
+const EXCUSED: &str = "a breaker excuses exactly a refusal, a cancellation and an isolated failure, once";
 pub(super) const ALWAYS: &[&str] = &[UNSENT, BELIEVED, AVOIDED, EXCUSED];
 
 const BALANCERS: [usize; 2] = [0, 1];
@@ -31,7 +31,7 @@ pub enum Request {
     Refuse,
     Begin { balancer: usize, endpoint: EndpointId },
     Report { attempt: usize, is_unsent: bool },
-    End { attempt: usize, outcome: Option<Outcome>, is_eligible: bool },
+    End { attempt: usize, outcome: Option<Outcome>, is_isolated: bool },
 }
 
 impl Request {
@@ -40,7 +40,7 @@ impl Request {
             Self::Refuse => tried.refuse(),
             Self::Begin { balancer, endpoint } => tried.begin(BalancerId(balancer), endpoint),
             Self::Report { is_unsent, .. } => tried.report_delivery(is_unsent),
-            Self::End { outcome, is_eligible, .. } => tried.end(outcome, || is_eligible),
+            Self::End { outcome, is_isolated, .. } => tried.end(outcome, || is_isolated),
         }
     }
 }
@@ -50,6 +50,8 @@ pub(super) struct History {
     /// The endpoints that each balancer has picked.
     picks: [Vec<EndpointId>; 2],
     running: Vec<Attempt>,
+    /// Whether an excuse awaits its policy. That of a nested balancer outlasts the end of the outer attempt.
+    is_excused: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -73,7 +75,7 @@ impl History {
             }
             let outcomes = [Outcome::Succeeded, Outcome::Rejected, Outcome::Failed, Outcome::Cancelled];
             for outcome in outcomes.map(Some).into_iter().chain([None]) {
-                all.extend([false, true].map(|is_eligible| Request::End { attempt, outcome, is_eligible }));
+                all.extend([false, true].map(|is_isolated| Request::End { attempt, outcome, is_isolated }));
             }
         }
         all
@@ -83,21 +85,22 @@ impl History {
         let mut copy = after.clone();
         let excuses = [copy.take_excuse(), copy.take_excuse()];
         match request {
-            Request::Refuse => ensure(excuses == [true, false], EXCUSED)?,
+            Request::Refuse => self.is_excused = true,
             Request::Begin { balancer, endpoint } => {
                 self.picks[balancer].push(endpoint);
                 self.running.iter_mut().for_each(|attempt| attempt.has_overlapped = true);
                 self.running.push(Attempt { report: None, has_overlapped: !self.running.is_empty() });
-                ensure(excuses == [false, false], EXCUSED)?;
+                self.is_excused = false;
             }
             Request::Report { attempt, is_unsent } => self.running[attempt].report = Some(is_unsent),
-            Request::End { attempt, outcome, is_eligible } => {
+            Request::End { attempt, outcome, is_isolated } => {
                 self.running.remove(attempt);
                 let has_failed = outcome.is_none_or(|outcome| outcome == Outcome::Failed);
-                let is_excused = outcome == Some(Outcome::Cancelled) || (has_failed && !is_eligible);
-                ensure(excuses == [is_excused, false], EXCUSED)?;
+                self.is_excused =
+                    outcome == Some(Outcome::Cancelled) || (has_failed && (is_isolated || self.is_excused));
             }
         }
+        ensure(excuses == [self.is_excused, false], EXCUSED)?;
         // Any running attempt may ask next.
         for attempt in &self.running {
             ensure(after.is_unsent() != Some(true) || attempt.report == Some(true), UNSENT)?;

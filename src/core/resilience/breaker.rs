@@ -7,8 +7,8 @@
 //!            failures in the window >= threshold, over min_calls
 //!   Closed ------------------------------------------------------> Open
 //!      ^                                                          |    ^
-//!      | the round's outcomes are in,             open_for passed |    | failures in the round
-//!      | failures < probe_threshold                               v    | >= probe_threshold
+//!      | the round can no longer                  open_for passed |    | failures in the round
+//!      | reach probe_threshold                                    v    | >= probe_threshold
 //!      '------------------------------------------------------- HalfOpen
 //! ```
 //!
@@ -18,6 +18,7 @@
 //! | open at a slow-call rate | [`Config::slow`] |
 //! | stay open longer after each failed round | [`Config::max_open_for`] |
 //! | give one call more time than [`Config::lease`] | [`Breaker::extend_lease`] |
+//! | open only for the `Retry-After` of an unavailable service | [`Breaker::limit_open_time`] |
 //! | force open, disable, or only count | [`Breaker::set_mode`] |
 //!
 //! Source: the pattern is from Michael Nygard (*Release It!*, 2007, "Circuit Breaker"). Window, threshold and
@@ -31,8 +32,7 @@
 //!   threshold opens the breaker.
 //! - **The limit on probes is exact.** At most [`Config::probes_in_flight`] tokens are outstanding in the
 //!   half-open state. The first caller after the open time is admitted as the first probe and counts towards
-//!   the limit. The breaker admits no more probes than the round still needs outcomes, so every probe's outcome
-//!   is of use.
+//!   the limit. The breaker admits no more probes than the round still lacks outcomes.
 //! - **Every token ends once**: succeeded, failed, ignored or cancelled. A second end, an end in a later
 //!   [`Generation`] and the end of an unknown token change nothing and return a [`FinishError`].
 //! - **The breaker never gets stuck.** Once `open_for` has passed, the next caller is admitted. A token that is
@@ -46,8 +46,8 @@
 //!   [`Breaker::new`] allocates the room for them.
 //!
 //! # Decisions
-//! *A half-open round* takes [`Config::probes`] outcomes. The breaker closes when all of them have arrived and
-//! too few failed. It reopens as soon as enough probes failed, since no later success could change the result.
+//! *A half-open round* takes up to [`Config::probes`] outcomes, and ends as soon as the remaining ones cannot change
+//! its result. By default, five failures reopen the breaker and six successes close it. So one long probe blocks no call.
 //! [`Config::probe_threshold`] corresponds to [`Config::threshold`]; at `1/probes` any failure reopens. An
 //! ignored or cancelled probe frees its place for another one.
 //!
@@ -123,6 +123,7 @@ mod canonical;
 mod config;
 mod leases;
 mod machine;
+mod outage;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -144,6 +145,7 @@ pub use state::{Change, Event, Refusal, State};
 pub use untracked::UntrackedConfig;
 
 use leases::{Lease, Outstanding};
+use outage::Outage;
 use window::{Sample, Window};
 
 /// A circuit breaker. See the [module](self).
@@ -161,6 +163,8 @@ pub struct Breaker {
     window: Window,
     /// Empty while open.
     outstanding: Outstanding,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    outage: Option<Outage>,
 }
 
 /// The current state with its counters.
@@ -199,6 +203,7 @@ impl Breaker {
             doublings: 0,
             window: Window::new(&config),
             outstanding: Outstanding::with_capacity(config.max_in_flight as usize),
+            outage: None,
         })
     }
 
@@ -360,6 +365,7 @@ impl Breaker {
 
     /// Counts an outcome as of `at`, and makes the transition that it causes.
     fn count(&mut self, sample: Sample, at: Time, choose: impl FnOnce(u32) -> u32) -> Option<Change> {
+        self.age_outage(1);
         match &mut self.phase {
             Phase::Closed if self.mode == Mode::Disabled => None,
             Phase::Closed => {
@@ -369,7 +375,7 @@ impl Breaker {
             Phase::HalfOpen { successes, failures, slow } => {
                 *(if sample.failed { failures } else { successes }) += 1;
                 *slow += u32::from(sample.slow);
-                if self.has_round_failed() { Some(self.open(at, choose)) } else { self.close_if_complete() }
+                if self.has_round_failed() { Some(self.open(at, choose)) } else { self.close_if_decided() }
             }
             // No token is outstanding while open.
             Phase::Open { .. } => None,
@@ -379,18 +385,20 @@ impl Breaker {
     #[cold]
     fn open(&mut self, at: Time, choose: impl FnOnce(u32) -> u32) -> Change {
         let (backoff, more) = (self.config.backoff(), self.doublings.saturating_add(1));
-        if self.phase != Phase::Closed && backoff.range(more) != backoff.range(self.doublings) {
+        let limit = self.open_time_limit();
+        // An announced outage that ends sooner is no reason to back off further.
+        let backs_off = self.phase != Phase::Closed && limit >= backoff.range(self.doublings).min;
+        if backs_off && backoff.range(more) != backoff.range(self.doublings) {
             self.doublings = more;
         }
-        let wait = draw(backoff.range(self.doublings), choose);
+        let wait = draw(backoff.range(self.doublings), choose).min(limit);
         self.enter(Phase::Open { since: at, wait });
         Change::Opened { wait }
     }
 
-    /// Closes the breaker if all outcomes of the round have arrived. The caller has checked before that it does
-    /// not reopen.
-    fn close_if_complete(&mut self) -> Option<Change> {
-        (self.probes_missing() == 0).then(|| {
+    /// Closes the breaker if the remaining probes cannot fail the round.
+    fn close_if_decided(&mut self) -> Option<Change> {
+        (!self.would_round_fail(self.probes_missing())).then(|| {
             self.enter(Phase::Closed);
             Change::Closed
         })
@@ -404,6 +412,7 @@ impl Breaker {
         self.generation = self.generation.next();
         self.outstanding.clear();
         self.window.clear();
+        self.outage = None;
     }
 
     #[inline]
@@ -415,8 +424,13 @@ impl Breaker {
     }
 
     fn has_round_failed(&self) -> bool {
-        self.config.probe_threshold.is_reached_by(self.failures(), self.config.probes)
-            || self.is_too_slow(self.slow_calls(), self.config.probes)
+        self.would_round_fail(0)
+    }
+
+    /// Whether the round fails if `more` further probes are slow failures.
+    fn would_round_fail(&self, more: u32) -> bool {
+        self.config.probe_threshold.is_reached_by(self.failures() + more, self.config.probes)
+            || self.is_too_slow(self.slow_calls() + more, self.config.probes)
     }
 
     #[inline]
@@ -545,6 +559,7 @@ impl Breaker {
             Phase::HalfOpen { .. } if in_flight > self.max_probes_now() => {
                 Err("more probes are in flight than may be")
             }
+            // A stored round may be decided, but incomplete. Its next outcome closes the breaker.
             Phase::HalfOpen { .. } if self.probes_missing() == 0 => {
                 Err("the breaker is half-open although the round is complete")
             }

@@ -14,6 +14,7 @@
 //!   probe, whether the call waits or runs, and whatever the breaker has done meanwhile.
 //! - **Calls wait only for a place, a cell or the end of a [pause](Policy::pause)**, first come, first served. While the breaker
 //!   refuses, no call waits.
+//! - **A call that the quota cannot serve in time is refused at once.** Each call that waits before it claims one cell.
 //! - **A call is judged when it starts.** It never passes a breaker that opened while it waited, and its time in the queue
 //!   does not make it slow.
 //! - **A call that is shed takes nothing.** A [`Shedder`] finds the calls that have waited too long to meet their deadline.
@@ -234,7 +235,7 @@ impl Policy {
         if self.queue.may_run() && next_cell.is_zero() {
             let running = self.take_from_all(attempt, now);
             Notice::Admitted { id, token: self.queue.run(running) }
-        } else if may_wait && next_cell < max_wait {
+        } else if may_wait && self.spare_cell(now) < max_wait {
             Notice::Queued { id, token: self.queue.wait(Stage::Waiting(attempt), max_wait, now) }
         } else if may_wait || self.queue.has_place() {
             Notice::Refused { id, reason: Refusal::Limited { retry_after: self.spare_cell(now) } }
@@ -277,13 +278,17 @@ impl Policy {
         self.pause.map_or(Duration::ZERO, |mut pause| pause.left(now))
     }
 
-    /// The time until a cell that no waiting call takes, given that none is available now.
+    /// The time until a cell that no waiting call takes.
     fn spare_cell(&self, now: Time) -> Duration {
-        let interval = self.quota.map_or(Duration::ZERO, Quota::interval);
+        let pause = self.pause_left(now);
+        let Some(quota) = self.quota else { return pause };
+        let interval = quota.interval();
         let claimed = interval.saturating_mul(u32::try_from(self.waiting()).unwrap_or(u32::MAX));
+        // A pause saves up no more than the burst.
+        let all_replenished = Duration::from_nanos(self.bucket.debt(now)).max(pause).saturating_add(claimed);
+        let all_served = all_replenished.saturating_sub(interval.saturating_mul(quota.burst() - 1));
         let all_gone = self.queue.last_timeout().map_or(Duration::MAX, |last| last.since(now));
-        let spare = self.next_cell(now).saturating_add(claimed).min(all_gone.saturating_add(interval));
-        spare.max(self.pause_left(now))
+        all_served.min(all_gone.saturating_add(interval)).max(pause)
     }
 
     /// Charges a starting call to every part. All of them have agreed.
@@ -333,6 +338,14 @@ impl Policy {
         if let (Some(Stage::Running(Some(inner))), Some(breaker)) = (self.queue.get(token), &mut self.breaker)
         {
             breaker.extend_lease(inner, length);
+        }
+    }
+
+    /// [Limits the open time](Breaker::limit_open_time) to the `pause` with which the service has refused a running call.
+    pub fn limit_open_time(&mut self, token: &Token, pause: Duration) {
+        if let (Some(Stage::Running(Some(inner))), Some(breaker)) = (self.queue.get(token), &mut self.breaker)
+        {
+            breaker.limit_open_time(inner, pause);
         }
     }
 

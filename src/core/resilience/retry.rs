@@ -7,7 +7,8 @@
 //! # Promises
 //! - A call that is not idempotent takes effect at most once: it is never hedged, and repeated only after an attempt
 //!   that certainly had no effect.
-//! - No attempt begins after the deadline, or before the time that an overloaded service asked for.
+//! - No attempt begins after the deadline, or before the time that an overloaded service asked for. Over a
+//!   `driver::routing::BalanceService`, an attempt at another server need not wait for that time.
 //! - A call gives up at once if its backoff would outlast the deadline, but never while an attempt may still succeed.
 //!
 //! ```
@@ -62,7 +63,8 @@ pub struct Config {
     /// The same after [`Class::Failed`], if the call is idempotent. Default: from 100 ms.
     #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub failed: Option<Backoff>,
-    /// The same after [`Class::Overloaded`], in addition to its `retry_after`. Default: from 1 s.
+    /// The same after [`Class::Overloaded`], in addition to its `retry_after`. Default: from 1 s, or from 50 ms
+    /// if a balancer sends the retry to another server.
     #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub overloaded: Option<Backoff>,
     /// An idempotent call is hedged when its latest attempt has run for this long. Default: never.
@@ -87,7 +89,7 @@ impl Default for Config {
 }
 
 /// The class of a result. A *classifier* is a function from results to classes, such as [`Class::of`]. It decides both
-/// what is repeated and [what a breaker counts](Self::health).
+/// what is repeated and [what a breaker counts](Self::availability).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -111,6 +113,16 @@ impl Class {
     /// The simplest classifier: every error is [`Failed`](Self::Failed).
     pub const fn of<T, E>(result: &Result<T, E>) -> Self {
         if result.is_ok() { Self::Succeeded } else { Self::Failed }
+    }
+
+    /// What a breaker counts: the [`health`](Self::health), except that a declined request is ignored. That request may concern
+    /// only one user's quota.
+    #[must_use]
+    pub const fn availability(self) -> Outcome {
+        match self {
+            Self::Overloaded { .. } => Outcome::Ignored,
+            _ => self.health(),
+        }
     }
 
     /// What the result means for the health of the service. A permanent error such as "not found" is an answer, so it
@@ -202,6 +214,10 @@ pub struct Call {
     next: Option<Deadline>,
     /// The end of the pause that the service asked for.
     pause: Deadline,
+    /// Whether the next attempt would go to a server that this call has not tried.
+    has_alternative: bool,
+    /// How many attempts were declined for a quota.
+    quota_refusals: u32,
     end: Option<End>,
 }
 
@@ -214,12 +230,23 @@ impl Call {
         let over = Deadline::within(Duration::ZERO, Time::ZERO);
         // The first reading is the lowest so far.
         let deadline = Deadline::within(config.timeout, Time(u64::MAX));
-        Self { config, deadline, attempts: 0, in_flight: 0, next: Some(over), pause: over, end: None }
+        Self {
+            config,
+            deadline,
+            attempts: 0,
+            in_flight: 0,
+            next: Some(over),
+            pause: over,
+            has_alternative: false,
+            quota_refusals: 0,
+            end: None,
+        }
     }
 
     /// Decides what happens at `now`.
     pub fn poll(&mut self, now: Time) -> Next {
-        let (left, pause) = (self.left(now), self.pause.left(now));
+        let left = self.left(now);
+        let pause = self.binding_pause(now);
         if left.is_zero() {
             self.end.get_or_insert(End::Deadline);
         }
@@ -252,6 +279,32 @@ impl Call {
         self.config.max_retries = 0;
     }
 
+    /// Notes whether the next attempt would go to a server that this call has not tried.
+    #[cfg(feature = "std")]
+    pub(crate) const fn set_alternative(&mut self, has_alternative: bool) {
+        self.has_alternative = has_alternative;
+    }
+
+    /// Counts a result if it is a refusal for a quota, and no outage of a server. This precedes its report.
+    #[cfg(feature = "std")]
+    pub(crate) const fn count_refusal(&mut self, class: Class, is_outage: bool) {
+        if matches!(class, Class::Overloaded { .. }) && !is_outage {
+            self.quota_refusals = self.quota_refusals.saturating_add(1);
+        }
+    }
+
+    /// Whether the next attempt evades the servers that have declined this call.
+    fn evades_refusals(&mut self, now: Time) -> bool {
+        // A quota that two servers enforce is probably the caller's. Then waiting is the better use of a retry.
+        let should_wait = self.quota_refusals >= 2 && self.pause.left(now) < self.left(now);
+        self.has_alternative && !should_wait
+    }
+
+    /// The pause before the next attempt. An evaded pause is retained, because a later attempt may return to its server.
+    fn binding_pause(&mut self, now: Time) -> Duration {
+        if self.evades_refusals(now) { Duration::ZERO } else { self.pause.left(now) }
+    }
+
     /// Reports on an attempt in flight. Changes nothing if there is none, or if the call has ended.
     pub fn report(&mut self, report: Report, now: Time, choose: impl FnOnce(u32) -> u32) {
         if self.end.is_some() || self.in_flight == 0 {
@@ -281,7 +334,9 @@ impl Call {
             Class::Failed => self.config.failed.filter(|_| self.config.idempotent),
             Class::Overloaded { retry_after } => {
                 self.pause = Deadline::within(self.pause.left(now).max(retry_after), now);
-                self.config.overloaded
+                let default = Config::default();
+                let is_prompt = self.evades_refusals(now) && self.config.overloaded == default.overloaded;
+                if is_prompt { default.not_sent } else { self.config.overloaded }
             }
         };
         if self.in_flight > 0 {
@@ -292,7 +347,7 @@ impl Call {
             return Err(End::Exhausted);
         }
         // The sum keeps the jitter: callers that got the same pause do not return together.
-        let wait = draw(backoff.range(self.attempts - 1), choose).saturating_add(self.pause.left(now));
+        let wait = draw(backoff.range(self.attempts - 1), choose).saturating_add(self.binding_pause(now));
         if wait >= self.left(now) {
             return Err(End::Deadline);
         }

@@ -35,9 +35,11 @@
 // | `config.rs` | the strategies and their parameters |
 // | `select.rs` | the choice of an endpoint; slow start |
 // | `schedule.rs` | the smooth order of weighted turns |
+// | `evidence.rs` | what a failure or a timeout means for a policy above the balancer |
 // | `machine.rs` | requests and notices |
 
 mod config;
+pub(crate) mod evidence;
 mod machine;
 mod schedule;
 mod select;
@@ -63,6 +65,9 @@ const INITIAL_LATENCY: u64 = 1_000_000;
 
 /// After so many rejections without a success, an endpoint may be fast only because it does no work.
 const SUSPICIOUS_REJECTIONS: u8 = 8;
+
+/// After so many failures in a row, the earlier answers of an endpoint no longer show that the service works.
+const CONCLUSIVE_FAILURES: u8 = 5;
 
 /// One call to one endpoint. Must be [finished](Balancer::finish), or it counts as load for ever.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -191,6 +196,10 @@ struct Entry {
     sampled: Time,
     /// The rejections since its last success, up to [`SUSPICIOUS_REJECTIONS`].
     rejections: u8,
+    /// Whether it has answered a call since it became eligible.
+    has_answered: bool,
+    /// Its failed calls in a row, up to [`CONCLUSIVE_FAILURES`]. An ejection does not reset them.
+    failures: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -398,6 +407,8 @@ impl Balancer {
             latency,
             sampled,
             rejections: 0,
+            has_answered: false,
+            failures: 0,
         });
         self.entries.len() - 1
     }
@@ -421,6 +432,12 @@ impl Balancer {
             Outcome::Succeeded => entry.rejections = 0,
             Outcome::Rejected => entry.rejections = (entry.rejections + 1).min(SUSPICIOUS_REJECTIONS),
             Outcome::Failed | Outcome::Cancelled => {}
+        }
+        if outcome == Outcome::Failed {
+            entry.failures = (entry.failures + 1).min(CONCLUSIVE_FAILURES);
+        } else if outcome != Outcome::Cancelled {
+            entry.failures = 0;
+            entry.has_answered = true;
         }
         if outcome != Outcome::Cancelled && self.health.called_at(position, outcome != Outcome::Failed) {
             self.adopt_eligible();
@@ -449,6 +466,7 @@ impl Balancer {
         {
             if is_eligible && !entry.is_eligible {
                 (entry.warm_at, self.all_warm_at) = (warm_at, warm_at);
+                entry.has_answered = false;
             }
             entry.is_eligible = is_eligible;
             self.eligible.extend(is_eligible.then_some(position));

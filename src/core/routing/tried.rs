@@ -21,6 +21,7 @@ pub struct TriedEndpoints {
     delivery: Delivery,
     /// Whether the attempt that has just ended shows nothing about later calls.
     is_excused: bool,
+    has_alternative: bool,
 }
 
 /// Whether a request has reached its endpoint, according to the policy of that endpoint. The greatest report counts.
@@ -71,19 +72,44 @@ impl TriedEndpoints {
         }
     }
 
-    /// An attempt ends. It has no outcome after a timeout. `is_eligible` tells whether the balancer would still pick its endpoint,
-    /// after it has counted this attempt.
-    pub fn end(&mut self, outcome: Option<Outcome>, is_eligible: impl FnOnce() -> bool) {
+    /// An attempt ends. It has no outcome after a timeout. `is_isolated` tells whether a failure concerns only its endpoint,
+    /// after the balancer has counted this attempt.
+    pub fn end(&mut self, outcome: Option<Outcome>, is_isolated: impl FnOnce() -> bool) {
         self.running = self.running.saturating_sub(1);
         self.is_excused = match outcome {
             Some(Outcome::Succeeded | Outcome::Rejected) => false,
             Some(Outcome::Cancelled) => true,
-            Some(Outcome::Failed) | None => !is_eligible(),
+            // A nested balancer has ended first, and its excuse remains valid.
+            Some(Outcome::Failed) | None => self.is_excused || is_isolated(),
         };
     }
 
-    /// Whether the attempt that has just ended shows nothing about later calls: it has reached no endpoint, or the balancer now
-    /// avoids that endpoint. A breaker above the balancer ignores its failure.
+    /// Whether an attempt runs. A policy that begins meanwhile is below a balancer.
+    #[must_use]
+    pub const fn is_running(&self) -> bool {
+        self.running > 0
+    }
+
+    /// Notes whether `balancer` has a healthy endpoint besides those tried. Only the outermost balancer receives every retry, so
+    /// the others are not asked.
+    pub fn note_alternative(
+        &mut self,
+        balancer: BalancerId,
+        has_untried: impl FnOnce(&[EndpointId]) -> bool,
+    ) {
+        if self.endpoints.first().is_some_and(|(outermost, _)| *outermost == balancer) {
+            self.has_alternative = has_untried(&self.avoided(balancer));
+        }
+    }
+
+    /// Whether the next attempt would go to a new endpoint, as last noted.
+    #[must_use]
+    pub const fn has_alternative(&self) -> bool {
+        self.has_alternative
+    }
+
+    /// Whether the attempt that has just ended shows nothing about later calls: it has reached no endpoint, or its failure is
+    /// isolated. A breaker above the balancer ignores that failure.
     pub fn take_excuse(&mut self) -> bool {
         take(&mut self.is_excused)
     }

@@ -3,7 +3,7 @@
 use core::error::Error;
 use core::future::{poll_fn, ready};
 use core::ops::ControlFlow;
-use core::pin::Pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 use core::{fmt, mem};
@@ -14,6 +14,8 @@ use smallvec::SmallVec;
 use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
 use crate::driver::Runtime;
 use crate::driver::monitor::block_on;
+use crate::driver::runtime::timing_out;
+use crate::internal::resilience::{count_refusal, set_alternative};
 use crate::resilience::Outcome;
 use crate::resilience::policy::Refusal;
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
@@ -93,7 +95,7 @@ impl SharedPolicy {
 
     /// Makes a call with [retries and hedges](crate::resilience::retry), each under a permit. `attempt` receives the time
     /// that it has, to pass it on to the service. Returns the result of the last attempt, even an `Ok` that `classify`
-    /// regards as a failure. Dropping the future cancels all attempts.
+    /// regards as a failure. Dropping the future cancels all attempts. An attempt that panics counts as a failure.
     ///
     /// An attempt that exceeds [`Config::attempt_timeout`] counts as a failure of the service. An attempt that the deadline
     /// ends counts so only if there is no such timeout. Set one if deadlines come from outside: otherwise, one impatient
@@ -117,8 +119,15 @@ impl SharedPolicy {
         classify: impl Fn(&Result<T, E>) -> Class,
         mut attempt: impl FnMut(Duration) -> F,
     ) -> Result<T, CallError<E>> {
-        self.run(&Runtime::current_tokio(), config, classify, |_| true, || false, |left, _| attempt(left))
-            .await
+        self.run(
+            &Runtime::current_tokio(),
+            config,
+            classify,
+            |_| Circumstances::default(),
+            || false,
+            |left, _| attempt(left),
+        )
+        .await
     }
 
     /// Makes a call with [retries](crate::resilience::retry) on this thread, and returns the result of the last attempt.
@@ -136,7 +145,7 @@ impl SharedPolicy {
             &Runtime::Threads,
             config,
             classify,
-            |_| true,
+            |_| Circumstances::default(),
             || false,
             |left, _| ready(attempt(left)),
         ))
@@ -162,14 +171,15 @@ impl SharedPolicy {
         }
     }
 
-    /// `is_excused` is whether the attempt that has just ended shows nothing about the service, as a balancer below has found.
+    /// `explain` describes the attempt that has just ended, which has no result after a timeout. `has_alternative` is whether a
+    /// balancer below would send the next attempt to a new endpoint.
     pub(super) async fn run<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         runtime: &Runtime,
         config: Config,
         classify: impl Fn(&Result<T, E>) -> Class,
-        is_answer: impl Fn(&Result<T, E>) -> bool,
-        is_excused: impl Fn() -> bool,
+        explain: impl Fn(Option<&Result<T, E>>) -> Circumstances,
+        has_alternative: impl Fn() -> bool,
         mut attempt: impl FnMut(Duration, &mut Call) -> F,
     ) -> Result<T, CallError<E>> {
         let (mut call, mut in_flight, mut last) = (Call::new(config), InFlight::new(), None);
@@ -199,15 +209,14 @@ impl SharedPolicy {
                             last = None;
                             let running = Running { permit, began: now, given: left.min(limit), full };
                             running.permit.allow(running.given);
-                            let future = runtime.timeout(limit, attempt(running.given, &mut call));
+                            let future = within(runtime, limit, attempt(running.given, &mut call));
                             in_flight.push((Box::pin(future), running));
                             call.report(Report::Admitted, now, jitter);
                         }
                         (refused, _) => {
                             call.report(Report::Refused, now, jitter);
-                            last.get_or_insert(Err(CallError::Refused(
-                                refused.err().unwrap_or(Refusal::TimedOut),
-                            )));
+                            let refusal = refused.err().unwrap_or(Refusal::TimedOut);
+                            last.get_or_insert(Err(CallError::Refused(refusal)));
                         }
                     }
                     // A result that is already there counts, however long it took.
@@ -219,18 +228,19 @@ impl SharedPolicy {
                     runtime.timeout(wait, next).await
                 }
                 Next::End(End::Deadline) if !in_flight.is_empty() => {
-                    for (attempt, running) in in_flight.drain(..) {
-                        drop(attempt);
-                        self.finish(running, Class::Failed, None, is_excused(), &config);
-                    }
+                    self.time_out(in_flight, &config, || explain(None));
                     return Err(CallError::TimedOut);
                 }
                 Next::End(_) => return last.unwrap_or(Err(CallError::Refused(Refusal::TimedOut))),
             };
+            set_alternative(&mut call, has_alternative());
             if let Some((result, running)) = ended {
-                let class = result.as_ref().map_or(Class::Failed, &classify);
-                self.finish(running, class, result.as_ref().map(&is_answer), is_excused(), &config);
+                let class = result.as_ref().map(&classify);
+                let circumstances = explain(result.as_ref());
+                self.finish(running, class, circumstances, &config);
+                let class = class.unwrap_or(Class::Failed);
                 after = Some(class);
+                count_refusal(&mut call, class, circumstances.is_outage);
                 call.report(Report::Ended(class), self.now(), jitter);
                 // A failure is never returned while another attempt runs, so it is dropped at once.
                 if in_flight.is_empty() || class.outcome() != Outcome::Failed {
@@ -240,28 +250,36 @@ impl SharedPolicy {
         }
     }
 
-    /// Ends an attempt. `is_answer` is `None` after a timeout, and false for a result that did not come from the service.
-    fn finish(
-        &self,
-        running: Running,
-        class: Class,
-        is_answer: Option<bool>,
-        is_excused: bool,
-        config: &Config,
-    ) {
-        // The pause begins while the attempt holds its place, so no waiting call starts in between.
-        if let Class::Overloaded { retry_after } = class {
-            self.pause(retry_after);
+    /// Ends the attempts that still run at the deadline.
+    fn time_out<F>(&self, in_flight: InFlight<F>, config: &Config, explain: impl Fn() -> Circumstances) {
+        for (attempt, running) in in_flight {
+            timing_out::scope(|| drop(attempt));
+            self.finish(running, None, explain(), config);
         }
-        let outcome = match self.outcome(&running, class, config) {
+    }
+
+    /// Ends an attempt, which has no `class` after a timeout.
+    fn finish(&self, running: Running, class: Option<Class>, circumstances: Circumstances, config: &Config) {
+        let Circumstances { is_local, is_outage, is_excused } = circumstances;
+        let outcome = match self.outcome(&running, class.unwrap_or(Class::Failed), config) {
             Outcome::Failed if is_excused => Outcome::Ignored,
             outcome => outcome,
         };
         let mut permit = running.permit;
-        permit.is_overloaded = is_answer.is_none() || matches!(class, Class::Overloaded { .. });
-        permit.is_permanent = class == Class::Permanent;
-        let shows_health = permit.is_permanent && is_answer == Some(true);
-        permit.finish(if shows_health { class.health() } else { outcome });
+        permit.is_overloaded = class.is_none() && outcome == Outcome::Failed;
+        permit.is_permanent = class == Some(Class::Permanent);
+        let outcome = match class {
+            Some(class @ Class::Overloaded { retry_after }) => {
+                // The pause begins while the attempt holds its place, so no waiting call starts in between.
+                self.pause(retry_after);
+                permit.is_overloaded = !is_excused;
+                permit.outage = (is_outage && !is_excused && !retry_after.is_zero()).then_some(retry_after);
+                if permit.outage.is_some() { Outcome::Failed } else { class.availability() }
+            }
+            Some(class @ Class::Permanent) if !is_local => class.health(),
+            _ => outcome,
+        };
+        permit.finish(outcome);
     }
 
     /// What an attempt that ends now means for the health of the service.
@@ -272,7 +290,6 @@ impl SharedPolicy {
         let nearly = |time: Duration| time - time / 16;
         let is_impatient = config.attempt_timeout.is_some_and(|limit| full < nearly(limit));
         match class {
-            Class::Overloaded { .. } => class.outcome(),
             Class::Failed | Class::NotSent if is_impatient && took >= nearly(given) => Outcome::Cancelled,
             _ => outcome,
         }
@@ -292,7 +309,7 @@ impl SharedBreaker {
     ) -> Result<T, CallError<E>> {
         let permit = self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
         let result = call();
-        permit.finish(classify(&result).health());
+        permit.finish(classify(&result).availability());
         result.map_err(CallError::Failed)
     }
 
@@ -309,7 +326,7 @@ impl SharedBreaker {
     ) -> Result<T, CallError<E>> {
         let permit = self.try_acquire().map_err(|refusal| CallError::Refused(Refusal::Breaker(refusal)))?;
         let result = call.await;
-        permit.finish(classify(&result).health());
+        permit.finish(classify(&result).availability());
         result.map_err(CallError::Failed)
     }
 
@@ -335,9 +352,31 @@ impl SharedBreaker {
             permit.finish(Outcome::Failed);
             return Err(CallError::TimedOut);
         };
-        permit.finish(classify(&result).health());
+        permit.finish(classify(&result).availability());
         result.map_err(CallError::Failed)
     }
+}
+
+/// What the class of an attempt does not show.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Circumstances {
+    /// Its result did not come from the service.
+    pub(super) is_local: bool,
+    /// If it was declined, then so are the calls of all users.
+    pub(super) is_outage: bool,
+    /// Its failure shows nothing about the service, as a balancer below has found.
+    pub(super) is_excused: bool,
+}
+
+/// Awaits an attempt for at most `limit`. A balancer inside it learns of the timeout.
+async fn within<F: Future>(runtime: &Runtime, limit: Duration, attempt: F) -> Option<F::Output> {
+    let mut attempt = pin!(Some(attempt));
+    let running = attempt.as_mut().as_pin_mut()?;
+    let result = runtime.timeout(limit, running).await;
+    if result.is_none() {
+        timing_out::scope(|| attempt.set(None));
+    }
+    result
 }
 
 /// An admitted attempt.

@@ -36,7 +36,8 @@ pub use rate_limit::{RateLimitLayer, RateLimitService};
 /// | other 4xx; 501, 505 | `Permanent` |
 /// | all others | `Succeeded` |
 ///
-/// `Retry-After` has seconds or a date. A call whose deadline is earlier returns the response at once.
+/// `Retry-After` has seconds or a date. A call whose deadline is earlier returns the response at once, unless a balancer has
+/// another server. For a breaker, [`CallRules::is_outage`] distinguishes 503 from 429.
 #[must_use]
 pub fn classify(status: StatusCode, headers: &HeaderMap) -> Class {
     match (status.as_u16(), requested_pause(headers)) {
@@ -140,6 +141,10 @@ impl<B: Clone, R, E: Error + 'static> CallRules<Request<B>, Response<R>, E> for 
 
     fn is_answer(&self, result: &Result<Response<R>, E>) -> bool {
         result.is_ok()
+    }
+
+    fn is_outage(&self, result: &Result<Response<R>, E>) -> bool {
+        result.as_ref().is_ok_and(|response| response.status() == StatusCode::SERVICE_UNAVAILABLE)
     }
 
     fn config(&self, request: &Request<B>) -> Config {

@@ -9,6 +9,7 @@ use core::time::Duration;
 use tower_layer::Layer;
 use tower_service::Service;
 
+use super::call::Circumstances;
 use super::{CallError, Fallback, SharedPolicy};
 use crate::driver::Runtime;
 #[cfg(feature = "routing")]
@@ -34,7 +35,8 @@ pub trait CallRules<Request, Response, Error> {
     /// The same value as [`RouteRules::tried`](crate::driver::routing::RouteRules::tried), if this policy is above or below a
     /// balancer.
     ///
-    /// - Above, the breaker then ignores the failures of endpoints that the balancer avoids. So one dead server does not open it.
+    /// - Above, the breaker then ignores the failures of dead endpoints while another one works. A retry at another endpoint
+    ///   does not wait for the `retry_after` of the first.
     /// - Below, the balancer then learns that a call was [not sent](Class::NotSent), which the [`CallError`] may hide.
     #[cfg(feature = "routing")]
     fn tried_endpoints<'a>(&self, _request: &'a Request) -> Option<&'a Tried> {
@@ -58,6 +60,13 @@ pub trait CallRules<Request, Response, Error> {
     /// ignores any other permanent error, such as the refusal by an inner policy.
     fn is_answer(&self, _result: &Result<Response, Error>) -> bool {
         true
+    }
+
+    /// Whether an [overloaded](Class::Overloaded) result means that the server is unavailable for everybody, as HTTP 503 does.
+    /// The breaker counts such a result as a failure, but opens for at most its `retry_after`. It ignores any other overloaded
+    /// result, and one whose `retry_after` is zero.
+    fn is_outage(&self, _result: &Result<Response, Error>) -> bool {
+        false
     }
 
     /// The fallback if this request fails or is refused, as in [`SharedPolicy::call_or`]. It is created before the first
@@ -145,14 +154,20 @@ where
                 }
             };
             let runtime = Runtime::current_tokio();
-            let is_answer = |result: &_| rules.is_answer(result);
-            let is_excused = || tried.as_ref().is_some_and(Tried::take_excuse);
+            let explain = |result: Option<&_>| Circumstances {
+                is_local: result.is_some_and(|result| !rules.is_answer(result)),
+                is_outage: result.is_some_and(|result| rules.is_outage(result)),
+                is_excused: tried.as_ref().is_some_and(Tried::take_excuse),
+            };
+            // The retries of a policy below a balancer return to the same endpoint.
+            let balanced = tried.as_ref().filter(|tried| !tried.is_running());
+            let has_alternative = || balanced.is_some_and(Tried::has_alternative);
             let classify = |result: &_| {
                 let class = rules.classify(result);
                 possible_sends.fetch_sub((class == Class::NotSent).into(), Relaxed);
                 class
             };
-            let called = policy.run(&runtime, config, classify, is_answer, is_excused, attempt).await;
+            let called = policy.run(&runtime, config, classify, explain, has_alternative, attempt).await;
             if let Some(tried) = &tried {
                 // A fallback may send the request too.
                 tried.report_delivery(possible_sends.load(Relaxed) == 0 && fallback.is_none());
@@ -172,6 +187,14 @@ enum Tried {}
 #[cfg(not(feature = "routing"))]
 impl Tried {
     const fn take_excuse(&self) -> bool {
+        match *self {}
+    }
+
+    const fn is_running(&self) -> bool {
+        match *self {}
+    }
+
+    const fn has_alternative(&self) -> bool {
         match *self {}
     }
 

@@ -80,7 +80,8 @@ pub struct Status {
     pub limit: u32,
 }
 
-/// The guard of one admitted call. If it is dropped without [`finish`](Self::finish), the call is cancelled.
+/// The guard of one admitted call. If it is dropped without [`finish`](Self::finish), the call is cancelled. If a panic
+/// drops it, the call has failed.
 #[derive(Debug)]
 #[must_use = "dropping a permit cancels its call"]
 pub struct Permit {
@@ -96,6 +97,8 @@ pub struct Permit {
     pub(super) is_overloaded: bool,
     /// Whether the result is a permanent error. Such a result is often fast, so an adaptive limit must not learn its latency.
     pub(super) is_permanent: bool,
+    /// The pause with which an unavailable service has refused the call.
+    pub(super) outage: Option<Duration>,
 }
 
 impl SharedPolicy {
@@ -218,6 +221,7 @@ impl SharedPolicy {
                     began: waits_until.is_none().then_some(step.now),
                     is_overloaded: false,
                     is_permanent: false,
+                    outage: None,
                 })
             };
             let reply = step.notices.iter().find_map(|notice| match notice {
@@ -257,11 +261,11 @@ impl SharedPolicy {
         self.step_after(None, input, then)
     }
 
-    /// Adapts the limit to a call that has `ended`, steps the policy and calls `then`, under the lock. Wakes callers and
+    /// Adapts the limits to a call that has `ended`, steps the policy and calls `then`, under the lock. Wakes callers and
     /// reports events after it.
     fn step_after<R>(
         &self,
-        ended: Option<(Signal, Time)>,
+        ended: Option<&Permit>,
         input: InputOf<Policy>,
         then: impl FnOnce(&Policy, &mut Step<'_>, &mut Deadlines) -> R,
     ) -> R {
@@ -272,7 +276,10 @@ impl SharedPolicy {
         let before = [policy.running(), policy.waiting()];
         // The clock is read under the lock, so that the policy sees its readings in order.
         let mut step = Step { now: self.now(), callers, notices: &mut notices, wakers: &mut wakers };
-        if let (Some(adaptive), Some((signal, began))) = (adaptive, ended) {
+        if let Some(Permit { token, outage: Some(pause), .. }) = ended {
+            policy.limit_open_time(token, *pause);
+        }
+        if let (Some(adaptive), Some((signal, began))) = (adaptive, ended.and_then(Permit::signal)) {
             adaptive.record(signal, policy.running().try_into().unwrap_or(u32::MAX), began, step.now);
             policy.set_limit(adaptive.limit());
         }
@@ -326,6 +333,16 @@ impl Permit {
         }
     }
 
+    /// The signal for an adaptive limit, and the start of the call. `None` if the call has not run.
+    fn signal(&self) -> Option<(Signal, Time)> {
+        let signal = match self.outcome {
+            _ if self.is_overloaded => Signal::Overloaded,
+            Outcome::Succeeded if !self.is_permanent => Signal::Succeeded,
+            _ => Signal::Unsuccessful,
+        };
+        self.began.map(|began| (signal, began))
+    }
+
     /// Returns the end of the wait, or how long to sleep unless `waker` is woken.
     pub(super) fn poll_start(&mut self, waker: &Waker) -> ControlFlow<Result<(), Refusal>, Duration> {
         let Some(timeout) = self.waits_until else { return ControlFlow::Break(Ok(())) };
@@ -346,15 +363,11 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        if self.outcome == Outcome::Cancelled && self.began.is_some() && std::thread::panicking() {
+            self.outcome = Outcome::Failed;
+        }
         let finish = Request::Finish { token: self.token.clone(), outcome: self.outcome };
-        let signal = match self.outcome {
-            Outcome::Succeeded if self.is_permanent => Signal::Unsuccessful,
-            Outcome::Succeeded => Signal::Succeeded,
-            Outcome::Failed if self.is_overloaded => Signal::Overloaded,
-            Outcome::Failed | Outcome::Ignored | Outcome::Cancelled => Signal::Unsuccessful,
-        };
-        let ended = self.began.map(|began| (signal, began));
-        self.policy.step_after(ended, Input::Request(finish), |_, step, deadlines| {
+        self.policy.step_after(Some(self), Input::Request(finish), |_, step, deadlines| {
             step.callers.decided.remove(&self.token);
             deadlines.full_times.remove(&self.token);
         });

@@ -156,7 +156,7 @@ impl SharedBreaker {
 
 impl BreakerPermit<'_> {
     /// Declares that the caller ends this call after `timeout`, and then reports [`Outcome::Failed`]. So dropping the permit is no
-    /// failure, and the default lease of a probe covers the timeout.
+    /// failure, except in a panic, and the default lease of a probe covers the timeout.
     pub fn allow(&mut self, timeout: Duration) {
         self.outcome = Outcome::Cancelled;
         if let Admission::Probe(token) = &self.admission {
@@ -177,6 +177,9 @@ impl BreakerPermit<'_> {
 impl Drop for BreakerPermit<'_> {
     #[inline]
     fn drop(&mut self) {
+        if self.outcome == Outcome::Cancelled && std::thread::panicking() {
+            self.outcome = self.shared.dropped;
+        }
         match (&self.admission, self.outcome) {
             (&Admission::Closed(began), Outcome::Succeeded) => self.shared.count_success(began),
             (&Admission::Closed(began), Outcome::Failed) => self.shared.count(began, true),

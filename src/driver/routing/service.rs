@@ -131,7 +131,7 @@ where
             };
             let is_unsent = |error| running.is_unsent().unwrap_or_else(|| rules.is_unsent(error));
             let is_unsent = result.as_ref().is_err_and(is_unsent);
-            running.finish(rules.outcome(&result));
+            running.finish(rules.outcome(&result), is_unsent);
             result.map_err(if is_unsent { BalanceError::NotSent } else { BalanceError::Failed })
         })
     }

@@ -8,8 +8,10 @@ use std::sync::{Arc, Mutex};
 use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
 use crate::driver::lock;
+use crate::driver::runtime::timing_out;
 #[cfg(feature = "driver-tower")]
 use crate::internal::routing::BalancerId;
+use crate::internal::routing::outcome_of_timeout;
 use crate::routing::balancer::{Balancer, Config, EndpointStatus, Outcome, Refusal, Token};
 use crate::routing::{Endpoint, EndpointId};
 use crate::time::Time;
@@ -128,8 +130,8 @@ impl<T> SharedBalancer<T> {
     }
 
     #[cfg(feature = "driver-tower")]
-    pub(super) fn is_eligible(&self, endpoint: EndpointId) -> bool {
-        lock(&self.0.state).balancer.is_eligible(endpoint)
+    pub(super) fn inspect<R>(&self, read: impl FnOnce(&Balancer) -> R) -> R {
+        read(&lock(&self.0.state).balancer)
     }
 
     /// Reads the clock under the lock, so that the machine receives the readings in order.
@@ -151,8 +153,8 @@ impl<T> fmt::Debug for SharedBalancer<T> {
     }
 }
 
-/// The target of one call, which counts as load until this is finished. Dropping it counts as [`Outcome::Cancelled`], or
-/// in a panic as [`Outcome::Failed`].
+/// The target of one call, which counts as load until this is finished. Dropping it counts as [`Outcome::Cancelled`]. It counts
+/// as [`Outcome::Failed`] in a panic, and if a policy [times out](Config::hang_after) the attempt that holds it.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the call"]
 pub struct Picked<T> {
@@ -186,6 +188,15 @@ impl<T> Deref for Picked<T> {
 impl<T> Drop for Picked<T> {
     fn drop(&mut self) {
         let outcome = if std::thread::panicking() { Outcome::Failed } else { self.outcome };
-        self.balancer.step(|state, now| state.balancer.finish(self.token.clone(), outcome, now));
+        let has_timed_out = outcome == Outcome::Cancelled && timing_out::is_active();
+        self.balancer.step(|State { balancer, .. }, now| {
+            let outcome = if has_timed_out {
+                balancer.poll(now);
+                outcome_of_timeout(balancer, &self.token)
+            } else {
+                outcome
+            };
+            balancer.finish(self.token.clone(), outcome, now)
+        });
     }
 }

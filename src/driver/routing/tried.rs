@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{Picked, SharedBalancer};
 use crate::driver::lock;
-use crate::internal::routing::TriedEndpoints;
+use crate::internal::routing::{TriedEndpoints, has_untried, is_isolated_failure};
 use crate::routing::EndpointId;
 use crate::routing::balancer::{Outcome, Refusal};
 
@@ -20,6 +20,14 @@ impl Tried {
 
     pub(in crate::driver) fn take_excuse(&self) -> bool {
         lock(&self.0).take_excuse()
+    }
+
+    pub(in crate::driver) fn is_running(&self) -> bool {
+        lock(&self.0).is_running()
+    }
+
+    pub(in crate::driver) fn has_alternative(&self) -> bool {
+        lock(&self.0).has_alternative()
     }
 }
 
@@ -37,6 +45,7 @@ struct Note<S> {
     endpoint: EndpointId,
     /// `None` after a timeout.
     outcome: Option<Outcome>,
+    is_unsent: bool,
 }
 
 impl<S> Running<S> {
@@ -54,7 +63,17 @@ impl<S> Running<S> {
         let picked = picked.inspect_err(|_| attempts.refuse())?;
         let endpoint = picked.id();
         attempts.begin(balancer.id(), endpoint);
-        let note = Note { tried: tried.clone(), balancer: balancer.clone(), endpoint, outcome: None };
+        // This pick may have used the last alternative, which a hedge must know.
+        if attempts.has_alternative() {
+            note_alternative(&mut attempts, balancer);
+        }
+        let note = Note {
+            tried: tried.clone(),
+            balancer: balancer.clone(),
+            endpoint,
+            outcome: None,
+            is_unsent: false,
+        };
         Ok(Self { picked, note: Some(note) })
     }
 
@@ -67,16 +86,27 @@ impl<S> Running<S> {
         lock(&self.note.as_ref()?.tried.0).is_unsent()
     }
 
-    pub(super) fn finish(mut self, outcome: Outcome) {
+    pub(super) fn finish(mut self, outcome: Outcome, is_unsent: bool) {
         self.picked.finish(outcome);
         if let Some(note) = &mut self.note {
             note.outcome = Some(outcome);
+            note.is_unsent = is_unsent;
         }
     }
 }
 
 impl<S> Drop for Note<S> {
     fn drop(&mut self) {
-        lock(&self.tried.0).end(self.outcome, || self.balancer.is_eligible(self.endpoint));
+        let mut attempts = lock(&self.tried.0);
+        attempts.end(self.outcome, || {
+            self.balancer.inspect(|balancer| is_isolated_failure(balancer, self.endpoint, self.is_unsent))
+        });
+        if self.outcome != Some(Outcome::Succeeded) {
+            note_alternative(&mut attempts, &self.balancer);
+        }
     }
+}
+
+fn note_alternative<S>(attempts: &mut TriedEndpoints, shared: &SharedBalancer<S>) {
+    attempts.note_alternative(shared.id(), |tried| shared.inspect(|balancer| has_untried(balancer, tried)));
 }

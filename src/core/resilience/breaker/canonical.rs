@@ -82,6 +82,7 @@ impl Breaker {
             generation: PRESENT,
             mode: self.mode,
             doublings: self.doublings,
+            outage: self.current_outage(),
             phase: match self.phase {
                 Phase::Open { since, wait } => {
                     Phase::Open { since: canonicalize_time(since, now, wait), wait }

@@ -44,7 +44,8 @@ pub struct Config {
     /// Opens the breaker also if too many calls are slow.
     pub slow: Option<SlowCalls>,
     /// How long the breaker stays open; above zero. If this is a range, each opening draws its wait from it
-    /// (jitter), so that many breakers in front of one service do not all probe it at once.
+    /// (jitter), so that many breakers in front of one service do not all probe it at once. A service can
+    /// [announce a shorter outage](super::Breaker::limit_open_time).
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::delay"))]
     pub open_for: Delay,
     /// Exponential backoff: each failed half-open round doubles `open_for` up to this limit, until the breaker closes.
@@ -55,8 +56,8 @@ pub struct Config {
     pub probes: u32,
     /// How many probes may be in flight at once, the first one included: 1 to `max_in_flight`.
     pub probes_in_flight: u32,
-    /// A round reopens the breaker as soon as at least this share of its `probes` have failed. Otherwise the
-    /// breaker closes when all outcomes have arrived. `Ratio::new(1, probes)` reopens at any failure.
+    /// A round reopens the breaker as soon as at least this share of its `probes` have failed. The breaker
+    /// closes as soon as the remaining probes cannot reach it. `Ratio::new(1, probes)` reopens at any failure.
     pub probe_threshold: Ratio,
     /// How long a call may take; above zero. A token that has not ended by then counts as failed, so that the
     /// breaker never waits for ever for a lost caller.

@@ -41,7 +41,7 @@ pub struct UntrackedConfig {
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
     pub probe_lease: Duration,
     /// Whether a call that is dropped without an outcome has failed. Default: yes, because a timeout drops its call.
-    /// If outside callers can cancel calls, use `SharedBreaker::call_within`, which ignores this setting.
+    /// If outside callers can cancel calls, use `SharedBreaker::call_within`, which applies this setting only to a panic.
     pub dropped_is_failure: bool,
 }
 
@@ -114,11 +114,13 @@ impl Breaker {
         }
         // These successes can only lower the failure rate.
         if !failed && self.config.max_age.is_none() && self.window.len() >= self.config.min_calls {
+            self.age_outage(calls);
             self.window.record_successes(&self.config, calls);
             return None;
         }
         let at = self.config.max_age.map_or(Time::ZERO, |_| clock());
         let opens = (0..calls.min(self.config.window)).any(|_| {
+            self.age_outage(1);
             self.window.record(&self.config, Sample { failed, slow: false }, at);
             self.must_open()
         });

@@ -4,6 +4,6 @@
 use super::Breaker;
 
 crate::serial::deserialize_checked!(
-    Breaker<> { config, generation, mode, phase, doublings, window, outstanding }
+    Breaker<> { config, generation, mode, phase, doublings, window, outstanding; outage }
     |breaker| breaker.check()
 );

@@ -125,7 +125,7 @@ pub enum Refusal {
     Budget,
     /// No place is free, and the call cannot wait.
     Full,
-    /// No cell is available or the policy [pauses](super::Policy::pause), and the call cannot wait that long.
+    /// No cell is left for this call or the policy [pauses](super::Policy::pause), and the call cannot wait that long.
     Limited {
         /// The time until a cell is left over, if the calls that wait take theirs on time and no other call arrives.
         retry_after: Duration,

@@ -169,7 +169,7 @@ impl Bucket {
     }
 
     #[inline]
-    pub(super) const fn debt(self, now: Time) -> u64 {
+    pub(in crate::resilience) const fn debt(self, now: Time) -> u64 {
         self.debt.saturating_sub(now.0.saturating_sub(self.since.0))
     }
 

@@ -72,8 +72,11 @@ pub struct Config {
     /// For [`Strategy::PeakEwma`]: a failed call counts as at least this slow. Default: 1 second.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
     pub failure_latency: Duration,
-    /// A call that is cancelled after at least this long counts as failed. Set it below the timeout of your calls, so that an
-    /// endpoint that never answers is ejected. Default: 5 seconds.
+    /// A call that is cancelled after at least this long counts as failed. Default: 5 seconds.
+    ///
+    /// A timeout of a `driver::admission::SharedPolicy` counts sooner: if it exceeds the latency of the fastest working endpoint.
+    /// A value above the default, or `None`, disables that rule. Set this below any other timeout of your calls, so that an
+    /// endpoint that never answers is ejected. That includes a policy whose attempt picks in another task.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::optional"))]
     pub hang_after: Option<Duration>,
     /// Checks, ejection and failover.

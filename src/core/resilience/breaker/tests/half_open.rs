@@ -83,10 +83,10 @@ fn a_partly_failed_round_closes_when_complete() {
     (0..4).for_each(|_| s.call(Outcome::Failed));
     s.now += 100;
     s.call(Outcome::Succeeded);
-    s.call(Outcome::Succeeded);
+    s.call(Outcome::Failed);
     assert_eq!(s.breaker.state(), State::HalfOpen);
     let last = s.acquire().unwrap();
-    assert_eq!(s.finish(last, Outcome::Failed), Ok(Some(Change::Closed)), "1 of 3 is below one half");
+    assert_eq!(s.finish(last, Outcome::Succeeded), Ok(Some(Change::Closed)), "1 of 3 is below one half");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn an_expired_probe_frees_its_place_in_the_round() {
     let third = s.acquire().unwrap();
     assert_eq!((s.breaker.in_flight(), s.breaker.calls(), s.breaker.failures()), (2, 1, 1));
     assert_eq!(s.finish(hung, Outcome::Succeeded), Err(FinishError::Ended));
-    assert_eq!(s.finish(probe, Outcome::Succeeded), Ok(None));
+    assert_eq!(s.finish(probe, Outcome::Failed), Ok(None));
     assert_eq!(s.finish(third, Outcome::Succeeded), Ok(Some(Change::Closed)));
 }
 
