@@ -78,6 +78,7 @@ impl Chores {
                 {
                     is_unsaved = true;
                 }
+                Err(Trouble::Store(error)) if error.lacks_descriptor() => is_unsaved = true,
                 Err(Trouble::Store(error)) => return shared.stop(Some(NodeError::Store(error))),
             }
             self.prove_disk();
@@ -91,6 +92,9 @@ impl Chores {
     /// The next start would refuse a damaged file, so it is saved anew from memory.
     fn is_file_damaged(&self) -> bool {
         let Err(error) = self.file.read() else { return false };
+        if error.lacks_descriptor() {
+            return false;
+        }
         event!(warn, "the layout is saved anew: {error}");
         self.shared.host.count_damage();
         true
