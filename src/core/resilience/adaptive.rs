@@ -113,7 +113,7 @@ impl Mix {
             |other: u64| is_alike(other) || (is_far && latency.max(other) / 3 < latency.min(other));
         match self.busiest.filter(|(_, other)| is_comparable(*other)) {
             Some((most, other)) if load <= most / 2 && latency >= other - other / 8 => {
-                self.inherent = Some(latency)
+                self.inherent = Some(latency);
             }
             Some((most, _)) if load <= most => {}
             _ => self.busiest = Some((load, latency)),

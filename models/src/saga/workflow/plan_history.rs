@@ -42,7 +42,7 @@ fn done_before_compensation(seen: &Observation<'_, PlanSpec>) -> StepSet {
     for (_, entry) in records.flat_map(|record| record.appended()) {
         match entry {
             Entry::Event(_, Event::Done(step, _) | Event::Progress(Progress::Done(step))) => {
-                done.insert(*step)
+                done.insert(*step);
             }
             Entry::Event(_, Event::Progress(Progress::CompensationStarted(_) | Progress::Refused(_))) => {
                 break;
