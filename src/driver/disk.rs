@@ -7,6 +7,7 @@ use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use super::drain::Ticket;
 use super::error::NodeError;
 use super::gauge::{self, Gauge};
 use super::inbox::{Calls, Inbox, Loaded, Stop};
@@ -29,6 +30,8 @@ pub(super) enum Job<V, E> {
     Write(Vec<Record<V, E>>),
     /// Read a range of a log.
     Load { log: LogId, from: u64, upto: u64 },
+    /// A clean stop has begun: delay it until the machine has replaced what lost files held.
+    PrepareStop(Ticket),
 }
 
 /// The queue of the disk thread. A paused clock stands still while a job waits or runs.
@@ -73,7 +76,7 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
             match job {
                 Some(Some((job, _hold))) => self.carry_out(job, &mut scrubber)?,
                 None => self.measure(),
-                Some(None) => return Ok(()),
+                Some(None) => return scrubber.close(&mut self),
             }
             until_scrub = scrubber.run(&mut self)?;
         }
@@ -106,6 +109,7 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
                 self.counters.loads.increment();
                 self.inbox.push_loaded(Loaded { log, from, entries });
             }
+            Job::PrepareStop(ticket) => scrubber.delay_stop(None, ticket),
         }
         Ok(())
     }
@@ -122,8 +126,8 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> 
         Ok(self.store.scrub()?.map(|step| (step, None)))
     }
 
-    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
-        Ok(self.store.check_files()?.into_iter().map(|step| (step, None)).collect())
+    fn check_files(&mut self, limit: usize) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        Ok(self.store.check_files(limit)?.into_iter().map(|step| (step, None)).collect())
     }
 
     fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {

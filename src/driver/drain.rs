@@ -127,7 +127,7 @@ impl Drain {
         hooks.into_iter().for_each(|hook| hook());
     }
 
-    /// Begins a clean stop. An idle node is stopping when this returns.
+    /// Begins a clean stop. A node without tickets is stopping when this returns.
     pub(super) fn begin(self: &Arc<Self>) {
         self.refuse();
         let deadline = self.agenda.now().after(self.timeout);

@@ -221,6 +221,11 @@ impl<Mc: Driven> Application<Mc> for Queueing {
         // Backpressure bounds this queue: no notice is dropped.
         node.notices.push(notice, usize::MAX);
     }
+
+    /// Without an adapter, each stop is a crash.
+    fn repairs_before_stop(&self) -> bool {
+        false
+    }
 }
 
 /// The application's handle to a running node. Clones refer to the same node.

@@ -281,6 +281,8 @@ impl<S: Served> Service<S> {
     ///
     /// New requests fail with [`Cause::Stopped`]. The node stops once its pending requests are answered, or else after
     /// [`stop_timeout`](super::Limits::stop_timeout). [Wake-ups](Self::applied_after) do not delay it.
+    ///
+    /// Within that time, a snapshot replaces the files that another program has deleted. If one stays lost, `join` names it.
     pub fn shutdown(&self) {
         self.node().handle.drain().begin();
     }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::Driven;
 use super::disk::Job;
+use super::drain::Ticket;
 use super::event_loop::{Lane, Outlook, SLICE, Visit};
 use super::inbox::{Burst, Loaded, Patience, Remote, Stop};
 use super::node::Shared;
 use super::options::Limits;
 use super::runtime::{Stopwatch, random};
-use crate::id::NodeId;
+use crate::id::{LogId, NodeId};
 use crate::internal::node::{self, Departure};
 use crate::machine::Origin;
 use crate::node::TypedNode;
@@ -37,6 +38,11 @@ pub(super) trait Application<Mc: Driven>: Send + 'static {
     fn is_work(&self, _timer: Mc::Timer) -> bool {
         false
     }
+
+    /// Whether a clean stop lets the machine repair its store.
+    fn repairs_before_stop(&self) -> bool {
+        Mc::damage_request(LogId(0), 0).is_some()
+    }
 }
 
 /// The way from a lane to the network and the disk. Nothing here blocks.
@@ -60,6 +66,8 @@ pub(super) struct Stepper<Mc: Driven> {
     is_patient: bool,
     /// False while the application has too many notices to receive.
     intake: bool,
+    /// Goes to the disk thread when a clean stop begins. Memory may have the last copy of what a lost file held.
+    repair_ticket: Option<Ticket>,
 }
 
 impl<Mc: Driven> Lane for Stepper<Mc> {
@@ -77,6 +85,9 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
             Visit::Full => self.begin_burst()?,
         }
         self.step_due_timers(visit);
+        if let Some(ticket) = self.repair_ticket.take_if(|_| self.shared.drain.is_stopping()) {
+            self.outlet.submit(Job::PrepareStop(ticket));
+        }
         if self.burst.is_empty() {
             self.begin_batch();
             self.application.after_burst();
@@ -111,6 +122,7 @@ impl<Mc: Driven> Stepper<Mc> {
         let node = TypedNode::new(shared.peers.me(), machine, random())
             .with_wire_encoding(limits.message_bytes as usize)
             .with_batch_records(limits.batch_records);
+        let repair_ticket = shared.drain.accept().filter(|_| application.repairs_before_stop());
         let stepper = Self {
             node,
             shared,
@@ -120,6 +132,7 @@ impl<Mc: Driven> Stepper<Mc> {
             is_started: false,
             is_patient: false,
             intake: true,
+            repair_ticket,
         };
         inbox.agenda.add(inbox.lane, Box::new(stepper));
     }

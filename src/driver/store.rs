@@ -56,11 +56,14 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
     }
 
     /// Looks for files that another program has deleted, replaced or cut short, without reading the store. Returns one step for
-    /// each finding, and by default none. The driver calls it at most once a second, also if scrubs are off.
+    /// each finding, and by default none. Unless it finds a loss, a call looks at `limit` files, which take turns.
+    ///
+    /// The driver calls it about once a second, also if scrubs are off, and for all files at a stop.
     ///
     /// # Errors
     /// As [`scrub`](Self::scrub).
-    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+    fn check_files(&mut self, limit: usize) -> Result<Vec<ScrubStep>, StoreError> {
+        let _ = limit;
         Ok(Vec::new())
     }
 }

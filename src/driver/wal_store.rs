@@ -358,8 +358,8 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
         self.wal.scrub().map(|(step, _)| Some(step))
     }
 
-    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
-        Ok(self.wal.check_files()?.into_iter().map(|(step, _)| step).collect())
+    fn check_files(&mut self, limit: usize) -> Result<Vec<ScrubStep>, StoreError> {
+        Ok(self.wal.check_files(limit)?.into_iter().map(|(step, _)| step).collect())
     }
 }
 

@@ -7,6 +7,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::state::{EntryName, Finding};
+use crate::driver::drain::Ticket;
 use crate::driver::metrics::Counters;
 use crate::driver::runtime::{Stopwatch, block_thread, print_problem, reached};
 use crate::driver::wal_store::{ARCHIVE, shortage_pauses};
@@ -23,6 +24,10 @@ const FIRST_REVIEW: Duration = Duration::from_millis(250);
 const LONGEST_REVIEW: Duration = Duration::from_secs(60);
 /// The least time between two checks for lost files. An idle disk thread does not wake up for them before [`LONGEST_REVIEW`].
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two such checks while a clean stop waits for a repair.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Writes wait during a check, so the files of a large store take turns.
+const FILES_PER_CHECK: usize = 64;
 const FINDINGS_MAX: usize = 32;
 
 /// A store, and the machines that run on it.
@@ -31,7 +36,7 @@ pub(in crate::driver) trait Scrubbed {
     fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError>;
 
     /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
-    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError>;
+    fn check_files(&mut self, limit: usize) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError>;
 
     /// Reads one entry, if it exists.
     fn probe(&self, entry: EntryName) -> Result<(), StoreError>;
@@ -53,6 +58,12 @@ pub(in crate::driver) struct Scrubber {
     next_file_check: Duration,
     next_review: Duration,
     review_pause: Duration,
+    /// How many files the next check looks at.
+    file_limit: usize,
+    /// The entries whose files were lost at the last check.
+    lost: Vec<EntryName>,
+    /// The clean stops that wait for a check or a repair, with their groups.
+    stops: Vec<(Option<GroupId>, Ticket)>,
 }
 
 impl Scrubber {
@@ -67,6 +78,9 @@ impl Scrubber {
             next_file_check: FILE_CHECK_INTERVAL,
             next_review: Duration::MAX,
             review_pause: FIRST_REVIEW,
+            file_limit: FILES_PER_CHECK,
+            lost: Vec::new(),
+            stops: Vec::new(),
         }
     }
 
@@ -74,8 +88,9 @@ impl Scrubber {
     pub(in crate::driver) fn run(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
         let now = self.started.elapsed();
         if now >= self.next_file_check {
-            self.next_file_check = now.saturating_add(FILE_CHECK_INTERVAL);
             self.check_files(store)?;
+            let pause = if self.stops.is_empty() { FILE_CHECK_INTERVAL } else { STOP_CHECK_INTERVAL };
+            self.next_file_check = now.saturating_add(pause);
         }
         if now >= self.next_step {
             let pause = self.step(store)?;
@@ -84,7 +99,30 @@ impl Scrubber {
         if now >= self.next_review {
             self.review(store);
         }
-        Ok(self.next_step.min(self.next_review).saturating_sub(now).min(LONGEST_REVIEW))
+        let longest = if self.stops.is_empty() { LONGEST_REVIEW } else { STOP_CHECK_INTERVAL };
+        Ok(self.next_step.min(self.next_review).saturating_sub(now).min(longest))
+    }
+
+    /// Holds `ticket` until [`run`](Self::run) has checked all files, and `group` has repaired the losses that it can.
+    pub(in crate::driver) fn delay_stop(&mut self, group: Option<GroupId>, ticket: Ticket) {
+        self.stops.push((group, ticket));
+        self.file_limit = usize::MAX;
+        self.next_file_check = Duration::ZERO;
+    }
+
+    /// Fails if `group` still needs a file that was lost at the last check.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn close_group(
+        &self,
+        store: &dyn Scrubbed,
+        group: GroupId,
+    ) -> Result<(), StoreError> {
+        self.lost.iter().filter(|entry| entry.group == Some(group)).try_for_each(|entry| store.probe(*entry))
+    }
+
+    /// Checks all files for the last time. Fails if the store needs one that is lost.
+    pub(in crate::driver) fn close(&self, store: &mut dyn Scrubbed) -> Result<(), StoreError> {
+        self.find_lost(store, usize::MAX)?.into_iter().try_for_each(|entry| store.probe(entry))
     }
 
     /// Loads entries from `first` on with `read`. If their machine tolerates damage, the result ends before a damaged one.
@@ -130,15 +168,27 @@ impl Scrubber {
     }
 
     fn check_files(&mut self, store: &mut dyn Scrubbed) -> Result<(), StoreError> {
-        for (step, group) in store.check_files()? {
-            self.count_repairs(&step);
-            if let Some(entry) = step.unreadable.map(|(log, index)| EntryName { group, log, index })
-                && let Err(error) = store.probe(entry)
-            {
+        let limit = core::mem::replace(&mut self.file_limit, FILES_PER_CHECK);
+        self.lost.clear();
+        for entry in self.find_lost(store, limit)? {
+            if let Err(error) = store.probe(entry) {
+                self.lost.push(entry);
                 self.record(store, entry, error);
             }
         }
+        self.stops.retain(|(group, _)| {
+            self.lost.iter().any(|entry| entry.group == *group && !needs_operator(store, *entry))
+        });
         Ok(())
+    }
+
+    fn find_lost(&self, store: &mut dyn Scrubbed, limit: usize) -> Result<Vec<EntryName>, StoreError> {
+        let mut lost = Vec::new();
+        for (step, group) in store.check_files(limit)? {
+            self.count_repairs(&step);
+            lost.extend(step.unreadable.map(|(log, index)| EntryName { group, log, index }));
+        }
+        Ok(lost)
     }
 
     fn count_repairs(&self, step: &ScrubStep) {
@@ -181,7 +231,7 @@ impl Scrubber {
     }
 
     fn record(&mut self, store: &dyn Scrubbed, entry: EntryName, error: StoreError) {
-        let finding = Finding { error, needs_operator: entry.log == ARCHIVE || !store.tolerates(entry) };
+        let finding = Finding { error, needs_operator: needs_operator(store, entry) };
         let damage = finding.at(entry);
         let mut findings = lock(&self.counters.disk.findings);
         let is_new = findings.len() < FINDINGS_MAX && findings.insert(entry, finding).is_none();
@@ -212,6 +262,10 @@ impl Scrubber {
         let is_sound = lock(findings).is_empty();
         self.next_review = if is_sound { Duration::MAX } else { self.started.elapsed() + self.review_pause };
     }
+}
+
+fn needs_operator(store: &dyn Scrubbed, entry: EntryName) -> bool {
+    entry.log == ARCHIVE || !store.tolerates(entry)
 }
 
 pub(in crate::driver) fn warn(text: &str) {

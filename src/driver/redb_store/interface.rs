@@ -112,10 +112,10 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, 
         }
     }
 
-    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
+    fn check_files(&mut self, limit: usize) -> Result<Vec<ScrubStep>, StoreError> {
         match &mut self.0 {
             Backend::Tables(_) => Ok(Vec::new()),
-            Backend::Wal(wal) => wal.check_files(),
+            Backend::Wal(wal) => wal.check_files(limit),
         }
     }
 }

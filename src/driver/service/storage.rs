@@ -159,7 +159,7 @@ impl Store<Cell, Entry<Operation>> for ReplicaStore {
         self.store.scrub()
     }
 
-    fn check_files(&mut self) -> Result<Vec<ScrubStep>, StoreError> {
-        self.store.check_files()
+    fn check_files(&mut self, limit: usize) -> Result<Vec<ScrubStep>, StoreError> {
+        self.store.check_files(limit)
     }
 }

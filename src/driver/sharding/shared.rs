@@ -168,8 +168,13 @@ impl Shared {
             let finished = async {
                 shared.await_routed().await;
                 let replicas = lock(&shared.replicas).clone();
+                let map = lock(&shared.map).clone();
+                map.iter().for_each(Service::shutdown);
                 for stopped in replicas.values().map(|replica| replica.stop_cleanly()).collect::<Vec<_>>() {
                     stopped.await;
+                }
+                if let Some(map) = map {
+                    drop(map.join_async().await);
                 }
             };
             shared.executor.timeout(shared.stop_timeout, finished).await;

@@ -287,8 +287,11 @@ impl GroupStore {
     }
 
     /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
-    pub(in crate::driver) fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
-        self.wal.check_files()
+    pub(in crate::driver) fn check_files(
+        &mut self,
+        limit: usize,
+    ) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        self.wal.check_files(limit)
     }
 
     /// The values of a live group.

@@ -20,8 +20,6 @@ use crate::driver::runtime::reached;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
 
-/// Writes wait during a check, so the files of a large store take turns.
-const FILES_PER_CHECK: usize = 64;
 /// How often in a row a file may lose its name while it is written anew.
 const RENEWALS_MAX: usize = 8;
 
@@ -92,10 +90,13 @@ impl Wal {
     }
 
     /// As [`Store::check_files`](crate::driver::Store::check_files), with the group of each unreadable entry.
-    pub(super) fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+    pub(super) fn check_files(
+        &mut self,
+        limit: usize,
+    ) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
         self.refuse_after_failure()?;
         self.secure_segment()?;
-        self.find_lost_files();
+        self.find_lost_files(limit);
         let mut steps = Vec::from_iter(self.names.renewal.take().map(|step| (step, None)));
         if self.names.lost.is_empty() {
             return Ok(steps);
@@ -117,11 +118,12 @@ impl Wal {
         Ok(steps)
     }
 
-    fn find_lost_files(&mut self) {
-        let after = self.names.last_checked.map_or(Bound::Unbounded, Bound::Excluded);
+    fn find_lost_files(&mut self, limit: usize) {
+        let last_checked = self.names.last_checked.filter(|_| limit < self.files.len());
+        let after = last_checked.map_or(Bound::Unbounded, Bound::Excluded);
         let next = self.files.range((after, Bound::Unbounded)).map(|(id, _)| *id);
-        let turn: Vec<_> = next.take(FILES_PER_CHECK).collect();
-        self.names.last_checked = turn.get(FILES_PER_CHECK - 1).copied();
+        let turn: Vec<_> = next.take(limit).collect();
+        self.names.last_checked = turn.get(limit.saturating_sub(1)).copied();
 
         // A tool rarely stops at one file.
         let is_new_loss = |id: &FileId| !self.names.lost.contains_key(id) && self.is_lost(*id, None);

@@ -141,24 +141,25 @@ impl Keeper {
             let wait = if queue.is_empty() { patience.min(until_scrub) } else { Duration::ZERO };
             let has_received = self.core.post.receive(wait, queue);
             let _busy = counters.disk.busy();
-            until_scrub =
-                self.scrubber.run(&mut HostStore { store: &mut self.store, groups: &self.core.groups })?;
             if !has_received && queue.is_empty() {
                 patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };
             }
-            self.next_frame(queue)?;
+            let _hold = self.next_frame(queue)?;
+            let mut store = HostStore { store: &mut self.store, groups: &self.core.groups };
             if matches!(queue.front(), Some(Order::End)) {
-                return Ok(());
+                return self.scrubber.close(&mut store);
             }
+            until_scrub = self.scrubber.run(&mut store)?;
             if self.surveyed.elapsed() >= gauge::INTERVAL {
                 self.survey();
             }
         }
     }
 
-    fn next_frame(&mut self, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
+    /// Returns the hold of the orders, which also covers the scrubber's part in them.
+    fn next_frame(&mut self, queue: &mut VecDeque<Order>) -> Result<Option<ClockHold>, StoreError> {
         let mut bytes = 0;
-        let mut _hold = None;
+        let mut last_hold = None;
         while bytes < FRAME_BYTES
             && let Some(order) = queue.pop_front()
         {
@@ -168,11 +169,12 @@ impl Keeper {
                 Order::Job(group, Job::Load { log, from, upto }) => {
                     bytes += self.load(group, log, from, upto);
                 }
+                Order::Job(group, Job::PrepareStop(ticket)) => self.scrubber.delay_stop(Some(group), ticket),
                 Order::Change(batch, reply) => {
                     self.batches.push(batch);
                     self.authors.push(Author::Caller(reply));
                 }
-                Order::Hold(hold) => _hold = Some(hold),
+                Order::Hold(hold) => last_hold = Some(hold),
                 Order::Start(start) => {
                     self.write()?;
                     start(&self.store);
@@ -181,7 +183,7 @@ impl Keeper {
                 }
                 Order::Close(group) => {
                     self.write()?;
-                    self.core.groups.finish(group);
+                    self.close(group);
                 }
                 Order::End => {
                     queue.push_front(order);
@@ -189,7 +191,19 @@ impl Keeper {
                 }
             }
         }
-        self.write()
+        self.write()?;
+        Ok(last_hold)
+    }
+
+    /// Completes the stop of a group. A clean one reports a loss that it leaves.
+    fn close(&mut self, group: GroupId) {
+        let store = HostStore { store: &mut self.store, groups: &self.core.groups };
+        if let Some(running) = self.core.groups.get(group).filter(|it| it.port.drain.is_stopping())
+            && let Err(error) = self.scrubber.close_group(&store, group)
+        {
+            fail(&running, error);
+        }
+        self.core.groups.finish(group);
     }
 
     /// Adds the records of a group to the frame, and returns their bytes.

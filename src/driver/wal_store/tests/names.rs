@@ -21,7 +21,7 @@ fn a_lost_segment_is_written_anew_before_a_batch_counts() {
             store.write(batch).unwrap();
             assert_eq!(durable_content(&volume), *expected, "{tool:?}");
             let repaired = Some(volume.path().join(name));
-            assert_eq!(store.check_files().unwrap(), [ScrubStep { repaired, ..ScrubStep::default() }]);
+            assert_eq!(store.check_files(64).unwrap(), [ScrubStep { repaired, ..ScrubStep::default() }]);
         }
     }
 }
@@ -41,7 +41,7 @@ fn an_older_copy_in_the_same_inode_is_written_anew() {
 #[test]
 fn an_idle_store_writes_its_lost_segment_anew() {
     let ends: [fn(Disk) -> Option<Disk>; 3] = [
-        |mut store| store.check_files().is_ok().then_some(store),
+        |mut store| store.check_files(64).is_ok().then_some(store),
         |mut store| store.scrub().is_ok().then_some(store),
         |_| None,
     ];
@@ -104,9 +104,9 @@ fn a_lost_file_of_chunks_is_reported_and_not_continued() {
         volume.state().apply(tool, &store.wal.growing[&log].name());
         store.write(&[append(log.0, 3..=3, "chunk")]).unwrap();
         let lost = ScrubStep { unreadable: Some((log, 2)), ..ScrubStep::default() };
-        assert_eq!(store.check_files().unwrap(), [lost]);
+        assert_eq!(store.check_files(64).unwrap(), [lost]);
         store.write(&[Record::Discard { log, upto: 2 }]).unwrap();
-        assert_eq!(store.check_files().unwrap(), []);
+        assert_eq!(store.check_files(64).unwrap(), []);
     }
 }
 
@@ -117,6 +117,16 @@ fn each_file_of_a_large_store_gets_its_turn() {
     let large = "x".repeat(400);
     (1..=100).for_each(|index| store.write(&[append(1, index..=index, &large)]).unwrap());
     volume.state().apply(Tool::Delete, &store.wal.growing[&LogId(1)].name());
-    let findings = [(); 3].map(|()| store.check_files().unwrap().len());
+    let findings = [(); 3].map(|()| store.check_files(64).unwrap().len());
     assert_eq!(findings, [0, 1, 1]);
+}
+
+#[test]
+fn a_check_without_a_limit_covers_the_files_of_earlier_turns() {
+    let volume = create(SMALL);
+    let mut store = open(&volume).unwrap();
+    store.write(&[append(1, 1..=1, "chunk")]).unwrap();
+    assert_eq!(store.check_files(store.wal.files.len()).unwrap(), []);
+    volume.state().apply(Tool::Delete, &store.wal.growing[&LogId(1)].name());
+    assert_eq!(store.check_files(usize::MAX).unwrap().len(), 1);
 }

@@ -32,8 +32,8 @@ impl Scrubbed for HostStore<'_> {
         self.store.scrub().map(Some)
     }
 
-    fn check_files(&mut self) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
-        self.store.check_files()
+    fn check_files(&mut self, limit: usize) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        self.store.check_files(limit)
     }
 
     fn probe(&self, entry: EntryName) -> Result<(), StoreError> {
