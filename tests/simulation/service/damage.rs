@@ -18,7 +18,7 @@ use super::rot::assert_sound;
 type Node = SimNode<Service<Journal>>;
 
 /// Values are this large, so that their bytes occur nowhere by chance.
-const BASE: u64 = 0x1234_5678_9abc_0000;
+pub const BASE: u64 = 0x1234_5678_9abc_0000;
 /// These cause one snapshot, which covers a page.
 pub const WRITES: u64 = 70;
 const COMPACT_AFTER_BYTES: u64 = 2000;
@@ -52,14 +52,14 @@ async fn last_covered(node: &Node) -> u64 {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+pub enum Place {
     Log,
     Snapshot,
     Archive,
 }
 
 /// The file and the offset of the write with this number.
-fn find(node: &SimNode<impl Daemon>, place: Place, number: u64) -> (PathBuf, usize) {
+pub fn find(node: &SimNode<impl Daemon>, place: Place, number: u64) -> (PathBuf, usize) {
     let encoded = postcard::to_allocvec(&(BASE + number)).unwrap();
     let (extension, bytes) = match place {
         Place::Log => ("log", encoded),

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use quorate::testing::simulation::{Daemon, Fault, FaultKind, FaultMix, SimNode, Simulation};
+use quorate::id::GroupId;
+use quorate::testing::simulation::{Daemon, Fault, FaultKind, FaultMix, Sim, SimNode, Simulation};
 
 use super::clients::Clients;
-use super::damage::{WRITES, assert_has, compacting, restart, write};
+use super::damage::{BASE, Place, WRITES, assert_has, compacting, find, restart, write};
 use super::fixture::{SECOND, cluster, health, scripted};
 use super::journal::Journal;
-use super::{TIME_LIMIT, run_groups, start_host, start_service};
+use super::{Journals, TIME_LIMIT, run_groups, start_host, start_service};
 
 fn segments(node: &SimNode<impl Daemon>) -> Vec<PathBuf> {
     let mut files = node.files("/data").unwrap();
@@ -90,6 +91,82 @@ fn a_cluster_survives_the_deletion_of_all_its_segments() {
         sim.heal_all();
         sim.sleep(4 * SECOND).await;
         assert_has(&nodes.any(), WRITES).await;
+    });
+}
+
+/// Deletes `files`, and stops the node cleanly at once. Returns the error of the stop.
+async fn delete_and_stop(sim: Sim, node: &SimNode<impl Daemon>, files: &[PathBuf]) -> Option<String> {
+    files.iter().for_each(|path| node.remove_file(path).unwrap());
+    sim.inject(Fault::Stop(node.host()));
+    node.stopped().await;
+    node.last_error().map(|error| error.to_string())
+}
+
+#[test]
+fn a_clean_stop_repairs_deleted_segments() {
+    scripted(async |sim| {
+        let nodes = cluster::<Journal>(sim, 3, compacting);
+        write(&nodes.any(), 0..WRITES).await;
+        sim.sleep(SECOND).await;
+        for node in nodes.all() {
+            assert!(segments(&node).len() > 1);
+            assert_eq!(delete_and_stop(sim, &node, &segments(&node)).await, None);
+        }
+        sim.heal_all();
+        sim.sleep(4 * SECOND).await;
+        assert!(nodes.all().iter().all(SimNode::is_running));
+        assert_has(&nodes.any(), WRITES).await;
+    });
+}
+
+#[test]
+fn a_stop_names_a_file_that_stays_lost() {
+    scripted(async |sim| {
+        sim.tolerate_node_errors();
+        let node = cluster::<Journal>(sim, 1, compacting).any();
+        write(&node, 0..WRITES).await;
+        let (archive, _) = find(&node, Place::Archive, 0);
+        let error = delete_and_stop(sim, &node, std::slice::from_ref(&archive)).await.unwrap();
+        assert!(error.contains(archive.to_str().unwrap()), "{error}");
+    });
+}
+
+#[test]
+fn the_stop_of_a_host_repairs_a_lost_file_or_names_it() {
+    scripted(async |sim| {
+        sim.tolerate_node_errors();
+        let nodes = sim.nodes(1, |boot| {
+            let mut setup = boot.service_setup();
+            setup.config.compact_after_bytes = 1;
+            if boot.is_first() {
+                setup.create_host(boot.directory())?;
+            }
+            let host = setup.start_host(boot.directory())?;
+            if boot.is_first() {
+                host.create_group(GroupId(0), [boot.me()])?;
+            }
+            Ok(Journals { groups: vec![host.start(GroupId(0))?], host })
+        });
+        let node = nodes.any();
+        // Too little for a page of the archive, which would share a file with the snapshot.
+        node.call(async |host| host.groups[0].write(BASE).await).await.unwrap().unwrap();
+        sim.sleep(SECOND).await;
+        let mut snapshots = node.files("/data").unwrap();
+        snapshots.retain(|path| path.extension().is_some_and(|extension| extension == "snap"));
+        assert!(!snapshots.is_empty());
+        assert_eq!(delete_and_stop(sim, &node, &snapshots).await, None);
+        sim.heal_all();
+        sim.sleep(4 * SECOND).await;
+        let journal = node.call(async |host| host.groups[0].read(()).await).await.unwrap().unwrap();
+        assert_eq!(journal.values(), [BASE]);
+
+        for value in BASE + 1..BASE + WRITES {
+            node.call(async |host| host.groups[0].write(value).await).await.unwrap().unwrap();
+        }
+        sim.sleep(SECOND).await;
+        let (archive, _) = find(&node, Place::Archive, 0);
+        let error = delete_and_stop(sim, &node, std::slice::from_ref(&archive)).await.unwrap();
+        assert!(error.contains(archive.to_str().unwrap()), "{error}");
     });
 }
 
