@@ -4,7 +4,7 @@ mod scrubber;
 mod state;
 
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use super::drain::Ticket;
@@ -14,7 +14,7 @@ use super::inbox::{Calls, Inbox, Loaded, Stop};
 use super::metrics::Counters;
 use super::monitor::{Channel, block_for};
 use super::options::Limits;
-use super::runtime::{ClockHold, Stopwatch};
+use super::runtime::{ClockHold, Stopwatch, catch_unwind};
 use super::store::{ScrubStep, Store, StoreError};
 use crate::durable::Record;
 use crate::id::{GroupId, LogId};

@@ -3,10 +3,10 @@
 use core::fmt;
 use core::panic::AssertUnwindSafe;
 use std::collections::VecDeque;
-use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use super::{Mutex, lock};
+use crate::driver::runtime::catch_unwind;
 use crate::resilience::breaker::{Change, State};
 use crate::resilience::retry::{Attempt, Class};
 

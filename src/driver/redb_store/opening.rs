@@ -3,7 +3,7 @@
 
 use core::any::Any;
 use std::io::ErrorKind;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,7 @@ use super::last_batch::LastBatch;
 use super::staged::Staged;
 use super::{BATCH, CACHE_BYTES, FILE, FORMAT, META, RedbStore, Tables, io, migration, read_bounds};
 use crate::driver::directory::{Access, DirectoryHandle};
+use crate::driver::runtime::catch_unwind;
 use crate::driver::store::StoreError;
 use crate::driver::wal_store::{WalStore, open_tables};
 use crate::durable::Identity;

@@ -2,11 +2,12 @@
 
 use core::any::Any;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 
 use super::keeper::{Caller, Order};
 use super::{GroupError, Host};
 use crate::driver::peers::Peers;
+use crate::driver::runtime::catch_unwind;
 use crate::driver::service::backup::Capture;
 use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::wal_store::GroupStore;
