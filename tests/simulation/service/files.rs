@@ -99,7 +99,7 @@ async fn delete_and_stop(sim: Sim, node: &SimNode<impl Daemon>, files: &[PathBuf
     files.iter().for_each(|path| node.remove_file(path).unwrap());
     sim.inject(Fault::Stop(node.host()));
     node.stopped().await;
-    node.last_error().map(|error| error.to_string())
+    node.last_error()
 }
 
 #[test]
