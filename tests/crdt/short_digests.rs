@@ -65,6 +65,25 @@ fn a_mismatch_sends_the_digest_in_chunks() {
 }
 
 #[test]
+fn a_replica_is_out_of_sync_after_a_mismatch() {
+    let mut network = Tags::new(2, usize::MAX);
+    run(&mut network, 0..10);
+    network.settle();
+    // Node 0 misses a whole run, so it cannot complete the next short digest.
+    for element in [100, 101] {
+        network.restart(1);
+        network.queue.clear();
+        network.change(1, SetOp::Add(element));
+    }
+    network.deliver(1);
+    let (.., lost) = network.queue.pop_back().unwrap();
+    assert_eq!(lost, encoded(&Message::<AddWinsSet<u32>>::AskDigest));
+    assert!(!network.peers[0].machine.is_in_sync());
+    assert!(!network.peers[0].is_idle());
+    network.settle();
+}
+
+#[test]
 fn a_slow_digest_reaches_a_peer_that_lacks_nothing() {
     let mut network = Tags::new(2, 300);
     run(&mut network, 0..80);

@@ -73,6 +73,32 @@ fn no_write_is_acknowledged_into_a_replaced_segment() {
 }
 
 #[test]
+fn a_segment_that_is_deleted_as_it_ends_is_written_anew() {
+    scripted(async |sim| {
+        let node = cluster::<Journal>(sim, 1, |setup| {
+            compacting(setup);
+            setup.config.raft.trailing_entries = 1000;
+        })
+        .any();
+        write(&node, 0..1).await;
+        let [first] = segments(&node).try_into().unwrap();
+        // The deletion happens while the store syncs the name of the next segment.
+        sim.inject(Fault::SlowDisk(node.host(), SECOND / 50));
+        let delete = async || {
+            while segments(&node).len() == 1 {
+                sim.sleep(SECOND / 1000).await;
+            }
+            node.remove_file(&first).unwrap();
+            sim.sleep(SECOND / 2).await;
+            assert!(segments(&node).contains(&first));
+        };
+        super::both(sim, &delete, async || write(&node, 1..WRITES).await).await;
+        restart(sim, &node).await;
+        assert_has(&node, WRITES).await;
+    });
+}
+
+#[test]
 fn a_cluster_survives_the_deletion_of_all_its_segments() {
     scripted(async |sim| {
         let nodes = cluster::<Journal>(sim, 3, compacting);
