@@ -186,6 +186,20 @@ fn a_restarted_replica_is_judged_again_without_a_write() {
     }
 }
 
+/// The leader retains the digest that the replay computes, so a dispute of that digest causes no new comparison.
+#[test]
+fn a_restarted_follower_asks_for_a_comparison() {
+    let mut fixture = Fixture::new([0, 1, 0]);
+    let wrong = fixture.nodes[1];
+    fixture.backups(&[]);
+    fixture.write([0, 1, 0]);
+    fixture.backups(&[]);
+    fixture.cluster.restart(wrong);
+    assert_eq!(fixture.backups(&[wrong]), [true; 3]);
+    fixture.cluster.machine(wrong).state().0.set(1);
+    assert_eq!(fixture.backups(&[]), [true, false, true]);
+}
+
 #[test]
 fn an_earlier_agreement_excuses_no_later_difference() {
     let mut fixture = Fixture::new([0, 0, 1]);
