@@ -11,6 +11,9 @@ use super::fixture::{SECOND, cluster, health, scripted};
 use super::journal::Journal;
 use super::{Journals, TIME_LIMIT, run_groups, start_host, start_service};
 
+/// Each of three nodes takes exactly one snapshot. A second one would delete its first segment.
+const ONE_SNAPSHOT_WRITES: u64 = 60;
+
 fn segments(node: &SimNode<impl Daemon>) -> Vec<PathBuf> {
     let mut files = node.files("/data").unwrap();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -132,7 +135,7 @@ async fn delete_and_stop(sim: Sim, node: &SimNode<impl Daemon>, files: &[PathBuf
 fn a_clean_stop_repairs_deleted_segments() {
     scripted(async |sim| {
         let nodes = cluster::<Journal>(sim, 3, compacting);
-        write(&nodes.any(), 0..WRITES).await;
+        write(&nodes.any(), 0..ONE_SNAPSHOT_WRITES).await;
         sim.sleep(SECOND).await;
         for node in nodes.all() {
             assert!(segments(&node).len() > 1);
@@ -141,7 +144,7 @@ fn a_clean_stop_repairs_deleted_segments() {
         sim.heal_all();
         sim.sleep(4 * SECOND).await;
         assert!(nodes.all().iter().all(SimNode::is_running));
-        assert_has(&nodes.any(), WRITES).await;
+        assert_has(&nodes.any(), ONE_SNAPSHOT_WRITES).await;
     });
 }
 
