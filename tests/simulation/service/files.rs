@@ -105,7 +105,7 @@ fn a_segment_that_is_deleted_as_it_ends_is_written_anew() {
 fn a_cluster_survives_the_deletion_of_all_its_segments() {
     scripted(async |sim| {
         let nodes = cluster::<Journal>(sim, 3, compacting);
-        write(&nodes.any(), 0..WRITES).await;
+        write(&nodes.any(), 0..ONE_SNAPSHOT_WRITES).await;
         sim.sleep(SECOND).await;
         for node in nodes.all() {
             assert!(segments(&node).len() > 1);
@@ -119,7 +119,7 @@ fn a_cluster_survives_the_deletion_of_all_its_segments() {
         sim.inject(Fault::Blackout);
         sim.heal_all();
         sim.sleep(4 * SECOND).await;
-        assert_has(&nodes.any(), WRITES).await;
+        assert_has(&nodes.any(), ONE_SNAPSHOT_WRITES).await;
     });
 }
 
