@@ -18,6 +18,13 @@ mod shared_breaker;
 
 mod breaker_alone;
 
+/// What the shipped files need of the runtime.
+mod driver {
+    pub(crate) mod runtime {
+        pub(crate) use std::panic::catch_unwind;
+    }
+}
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::Arc;
