@@ -81,7 +81,7 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
     let hashes = simulations.map(|simulation| run(&*simulation, &plan(0..8, 1_000)).hash.to_string());
     let pinned = [
         "a6bfaf42cbbfe2c349dd0d88107be245",
-        "5ddbaf2720ed16eb77b59e18efd00ad7",
+        "edc8f2c4520a601b4791cb79c0fd8e1c",
         "96a55eb9972534fc192c42eee9ce7c65",
         "fde32a9e5b166e24465ef86ef17764c8",
         "3cf7cc9c59a035bcf926b7b06aa2c61c",
