@@ -79,6 +79,8 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component llvm-tools && rustup default stable
+      # A campaign would fuzz without these tools, but this job must measure coverage.
+      - run: source fuzz/shared.sh && require_llvm_tools
       # The inputs that earlier nights have found. This is the workflow's only cache, so no build can evict it.
       - uses: actions/cache/restore@v4
         with:
