@@ -233,7 +233,7 @@ use quorate_core::{__require, internal};
 /// Compiles and runs the code of the manual. The package in `examples/tutorial` runs that of the tutorial.
 #[cfg(doctest)]
 mod manual {
-    #[cfg(feature = "raft")]
+    #[cfg(all(feature = "raft", feature = "testing"))]
     #[doc = include_str!("../README.md")]
     mod readme {}
 
