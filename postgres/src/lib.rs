@@ -27,7 +27,7 @@ use tokio_postgres::{Client, Config, NoTls, Socket};
 use durability::barrier;
 use ending::{Branches, Evidence};
 pub use error::Error;
-use locks::{Attempt, run_prepare};
+use locks::{Attempt, run_once, run_prepare};
 pub use pool::Call;
 use pool::{Lane, Pool};
 use receipt::Receipt;
@@ -182,10 +182,11 @@ impl<W: Work> Postgres<W> {
         &self,
         statements: impl AsyncFnOnce(&Client) -> Result<T, ResourceError> + Send + 'static,
     ) -> Call<T> {
-        self.pool.call(Lane::Work, async |session| {
+        let once = async |session: &Session| {
             let (value, []) = session.in_transaction("", statements(&session.client), "", "COMMIT").await?;
             Ok(value)
-        })
+        };
+        self.pool.submit(async move |connections| run_once(connections, once).await)
     }
 
     /// Commits or rolls back the prepared transaction `name` by hand, for example by the report of a

@@ -4,8 +4,11 @@
 //! expires, it rolls back and queues without a connection. It runs again with the next turn, or after a pause, since its own row may be free by then.
 //!
 //! A queued prepare still has its place at the coordinator. So while no turn ends, the queue is bounded, and further prepares fail.
+//!
+//! An ordinary transaction cannot run again, so it always may wait. It takes a turn or a spare place, which leaves a quarter of the connections to prepares.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -29,6 +32,8 @@ pub(crate) struct LockWaits {
     last_turn: Cell<Instant>,
     /// The prepares that may queue while the turns are stalled.
     queue: Semaphore,
+    /// The ordinary transactions that may run without a turn.
+    spare: Semaphore,
 }
 
 impl LockWaits {
@@ -37,8 +42,29 @@ impl LockWaits {
             turns: Semaphore::new(connections.div_ceil(2)),
             last_turn: Cell::new(Instant::now()),
             queue: Semaphore::new(connections),
+            spare: Semaphore::new(connections / 2 - connections / 4),
         }
     }
+}
+
+/// Runs an ordinary transaction.
+pub(crate) async fn run_once<T>(
+    connections: &Rc<Connections>,
+    transaction: impl AsyncFnOnce(&Session) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let waits = &connections.lock_waits;
+    let begun = Instant::now();
+    let either = async {
+        let mut spare = pin!(waits.spare.acquire());
+        let mut turn = pin!(waits.turns.acquire());
+        poll_fn(|cx| {
+            let place = spare.as_mut().poll(cx);
+            if place.is_ready() { place } else { turn.as_mut().poll(cx) }
+        })
+        .await
+    };
+    let _place = connections.in_time(begun, either).await?;
+    connections.run(Lane::Work, begun, transaction).await
 }
 
 /// Runs `prepare` until it ends otherwise than by the short `lock_timeout`. After an error it must have rolled back.

@@ -43,11 +43,23 @@ pub(crate) fn a_second_promoted_standby_reports_the_loss(fixture: &mut Fixture) 
     let shared: BranchId = "quorate-00000000000000a7-s1-100-1".parse().unwrap();
     let work = "INSERT INTO entry VALUES (1)".to_owned();
     block_on(database.prepare(&shared, &work)).unwrap();
+    let long: BranchId = "quorate-00000000000000a7-s1-100-2".parse().unwrap();
+    let long_work = "INSERT INTO entry SELECT generate_series(2, 50000)".to_owned();
+    block_on(database.prepare(&long, &long_work)).unwrap();
     first.stop();
     let overtake = "INSERT INTO entry SELECT generate_series(1, 10000)";
     second.connect().unwrap().batch_execute(overtake).unwrap();
     wait("the report", || {
         block_on(database.commit(&shared, &work)).unwrap_err().to_string().contains("is gone")
+    });
+
+    // The id of the long branch commits, and the recovery is forgotten. Only the length of the log still shows the loss.
+    for _ in 0..10 {
+        second.connect().unwrap().batch_execute("SELECT txid_current()").unwrap();
+    }
+    second.restart();
+    wait("the report", || {
+        block_on(database.commit(&long, &long_work)).unwrap_err().to_string().contains("is gone")
     });
 }
 

@@ -168,6 +168,12 @@ impl Standby {
         self.control(&["stop", "--mode=immediate"]);
     }
 
+    /// A clean stop and a start, after which the server shows no recovery.
+    pub(crate) fn restart(&self) {
+        self.control(&["stop", "--mode=fast"]);
+        self.start();
+    }
+
     pub(crate) fn promote(&self) {
         let done = self.control(&["promote"]);
         assert!(done.status.success(), "{done:?}");

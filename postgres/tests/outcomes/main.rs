@@ -47,6 +47,7 @@ fn outcomes_are_durable_or_reported() {
         receipts::a_new_store_reports_the_branch_of_a_lost_one,
         silence::an_idle_pool_closes_its_connections,
         waits::a_lock_stops_only_the_branches_that_need_it,
+        waits::ordinary_transactions_leave_room_for_branches,
         waits::a_call_that_times_out_leaves_no_session,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,

@@ -9,6 +9,8 @@ use quorate_postgres::{Error, Postgres};
 use crate::fixture::{Fixture, commit, entries, execute, prepare, text, wait};
 use crate::silence::impatient;
 
+const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
+
 pub(crate) fn a_call_that_times_out_leaves_no_session(fixture: &mut Fixture) {
     let ignores_cancels = "DO $$ BEGIN LOOP BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$";
     let waits_for_standby = "INSERT INTO entry VALUES (1)";
@@ -28,8 +30,6 @@ pub(crate) fn a_call_that_times_out_leaves_no_session(fixture: &mut Fixture) {
 
 /// Of two connections, one may wait for a lock. Two further prepares may queue.
 pub(crate) fn a_lock_stops_only_the_branches_that_need_it(fixture: &mut Fixture) {
-    const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
-
     for hides_errors in [false, true] {
         fixture.reset();
         let apply = async move |client: &Client, id: &BranchId, work: &String| {
@@ -49,5 +49,20 @@ pub(crate) fn a_lock_stops_only_the_branches_that_need_it(fixture: &mut Fixture)
             commit(database, 1).unwrap();
         });
         assert_eq!(entries(&mut fixture.admin()).len(), 5, "all but one have committed, each once");
+    }
+}
+
+pub(crate) fn ordinary_transactions_leave_room_for_branches(fixture: &mut Fixture) {
+    let mut options = fixture.options("");
+    options.connections = 4;
+    let database = &Postgres::connect_with(options, NoTls, execute).unwrap();
+    prepare(database, 1, LOCK).unwrap();
+    let waiting =
+        [(); 8].map(|()| database.transaction(async |client| Ok(client.batch_execute(LOCK).await?)));
+    prepare(database, 2, "").unwrap();
+    commit(database, 2).unwrap();
+    commit(database, 1).unwrap();
+    for call in waiting {
+        call.wait().unwrap();
     }
 }
