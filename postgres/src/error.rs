@@ -133,7 +133,8 @@ impl fmt::Display for Error {
             Self::OtherServer { branch, expected, found } => write!(
                 f,
                 "{branch} is due at the server {expected}, but the address leads to {found}: correct the address, \
-                 or set accepted_server to {found:?} if the first one is lost for good"
+                 or set accepted_server to {found:?} if the first one is lost for good. \
+                 A resource that wraps several databases must commit only where it has prepared"
             ),
             Self::ZeroLimit(field) => write!(f, "{field} is 0: nothing could ever run"),
             Self::Interrupted => {
