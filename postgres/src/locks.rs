@@ -3,7 +3,7 @@
 //! Half of the work connections may wait for a lock: a prepare needs a *turn* for that. Without a turn, it has a short `lock_timeout`. When that
 //! expires, it rolls back and queues without a connection. It runs again with the next turn, or after a pause, since its own row may be free by then.
 //!
-//! A queued prepare still has its place at the coordinator. So while no turn ends, the queue is bounded, and further prepares fail.
+//! A queued prepare still has its place at the coordinator. So while no turn ends, the queue is bounded, and further prepares fail soon.
 //!
 //! An ordinary transaction cannot run again, so it always may wait. It takes a turn or a spare place, which leaves a quarter of the connections to prepares.
 
@@ -98,6 +98,10 @@ pub(crate) async fn run_prepare<T>(
         }
         place_in_queue = place_in_queue.or_else(|| waits.queue.try_acquire().ok());
         if place_in_queue.is_none() && waits.last_turn.get().elapsed() > PAUSE {
+            // Its own row may only be busy, while the queue waits for another one.
+            if begun.elapsed() < PAUSE {
+                continue;
+            }
             return result;
         }
         if let Ok(given) = connections.in_time(begun, timeout(PAUSE, &mut next_turn)).await? {

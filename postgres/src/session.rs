@@ -204,6 +204,11 @@ pub(crate) struct Closing {
 }
 
 impl Closing {
+    /// Closes the socket. The session then counts as ended, although its process may still run.
+    pub(crate) fn disconnect(&self) {
+        self.task.0.abort();
+    }
+
     pub(crate) async fn ended(&mut self) {
         let _ = (&mut self.task.0).await;
     }

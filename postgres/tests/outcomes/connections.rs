@@ -17,6 +17,7 @@ use quorate_postgres::{Error, Postgres, tokio_postgres};
 use crate::fixture::{
     Fixture, TIMEOUT, assert_fails, block_on, commit, entries, execute, prepare, text, wait,
 };
+use crate::silence::impatient;
 
 pub(crate) fn the_primary_is_used_once_it_is_back(fixture: &mut Fixture) {
     let address = fixture.primary.database();
@@ -94,6 +95,27 @@ pub(crate) fn a_refusal_of_pgbouncer_is_no_outage(fixture: &mut Fixture) {
     }
     let outage = Postgres::connect(&bouncer.address("down"), execute).unwrap_err();
     assert!(outage.is_unavailable(), "{outage}");
+}
+
+pub(crate) fn timeouts_leave_no_session_behind_pgbouncer(fixture: &mut Fixture) {
+    let round_robin = 0;
+    let Some(mut bouncer) = Bouncer::start(fixture, round_robin) else { return };
+    let mut options = fixture.options("");
+    options.config = bouncer.address("session").parse().unwrap();
+    let database = impatient(options);
+    let mut admin = fixture.admin();
+    let sleep = "SET LOCAL statement_timeout = '1h'; SELECT pg_sleep(600)";
+    let sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    for _ in 0..3 {
+        let call = |()| database.transaction(async move |client| Ok(client.batch_execute(sleep).await?));
+        for call in [(); 8].map(call) {
+            assert!(matches!(call.wait(), Err(Error::Timeout(_))));
+        }
+        wait("the end of the sessions", || {
+            assert_eq!(bouncer.process.try_wait().unwrap(), None, "pgbouncer has crashed");
+            text(&mut admin, sleeping) == "0"
+        });
+    }
 }
 
 pub(crate) fn the_relay_works_in_transaction_mode(fixture: &mut Fixture) {

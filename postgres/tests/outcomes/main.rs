@@ -41,6 +41,7 @@ fn outcomes_are_durable_or_reported() {
         connections::another_replica_may_commit_a_shared_branch,
         connections::pgbouncer_works_only_in_session_mode,
         connections::a_refusal_of_pgbouncer_is_no_outage,
+        connections::timeouts_leave_no_session_behind_pgbouncer,
         connections::the_relay_works_in_transaction_mode,
         silence::a_frozen_coordinator_loses_its_locks,
         silence::a_silent_host_does_not_hide_the_primary,

@@ -6,7 +6,7 @@ use quorate::driver::transactions::BranchId;
 use quorate_postgres::tokio_postgres::{Client, NoTls};
 use quorate_postgres::{Error, Postgres};
 
-use crate::fixture::{Fixture, commit, entries, execute, prepare, text, wait};
+use crate::fixture::{Fixture, TIMEOUT, commit, entries, execute, prepare, text, wait};
 use crate::silence::impatient;
 
 const LOCK: &str = "SELECT pg_advisory_xact_lock(7)";
@@ -55,6 +55,7 @@ pub(crate) fn a_lock_stops_only_the_branches_that_need_it(fixture: &mut Fixture)
 pub(crate) fn ordinary_transactions_leave_room_for_branches(fixture: &mut Fixture) {
     let mut options = fixture.options("");
     options.connections = 4;
+    options.timeout = TIMEOUT / 4;
     let database = &Postgres::connect_with(options, NoTls, execute).unwrap();
     prepare(database, 1, LOCK).unwrap();
     let waiting =
