@@ -80,6 +80,14 @@ fn servers_that_die_later_are_excused_too() {
 }
 
 #[test]
+fn a_server_that_answers_429_excuses_the_dead_ones() {
+    block_on(async {
+        let dead = &[Err(ConnectionRefused)];
+        assert!(!opens(in_turn(&[dead, dead, &[Ok(429)]])).await);
+    });
+}
+
+#[test]
 fn errors_on_all_servers_open_the_breaker() {
     block_on(async {
         let script = [Ok(200), Ok(500), Ok(500)].repeat(100);

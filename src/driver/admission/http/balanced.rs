@@ -4,7 +4,7 @@ use core::error::Error;
 use core::iter::successors;
 use std::io;
 
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 
 use super::{HttpRules, classify, classify_error};
 use crate::driver::routing::{BalanceError, RouteRules, Tried, Unsent};
@@ -18,6 +18,10 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
     }
 
     fn outcome(&self, result: &Result<Response<R>, E>) -> Outcome {
+        // As a failure, one user's quota would eject healthy endpoints. As a fast success, it would attract calls to an overloaded one.
+        if result.as_ref().is_ok_and(|response| response.status() == StatusCode::TOO_MANY_REQUESTS) {
+            return Outcome::Rejected;
+        }
         match result.as_ref().map(|response| classify(response.status(), response.headers())) {
             Ok(Class::Succeeded) => Outcome::Succeeded,
             Ok(Class::Permanent) => Outcome::Rejected,
@@ -25,7 +29,6 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
             Err(error) if classify_error(error) == Class::Permanent && !is_from_breaker(error) => {
                 Outcome::Cancelled
             }
-            // This includes 429. As a fast success, it would attract more calls to the overloaded endpoint.
             Ok(_) | Err(_) => Outcome::Failed,
         }
     }
