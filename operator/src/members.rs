@@ -1,4 +1,4 @@
-//! The command `members`: membership changes, followed to their end.
+//! The command `members`: membership changes, followed to their end, and the transfer of the leadership.
 
 use std::path::PathBuf;
 use std::thread;
@@ -19,7 +19,7 @@ use crate::status::{PAUSE, ask};
 /// A new node repeats the report of its room once in each interval of its clock, by default a second.
 const ROOM_REPORT_DELAY: Duration = Duration::from_millis(1500);
 
-/// Lists the members, or changes them.
+/// Lists the members, changes them, or hands over the leadership.
 ///
 /// A change runs at the leader, which every other node names. Create a new node with `init --join`, and start it first.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -35,7 +35,19 @@ pub struct Members {
     #[arg(long, global = true)]
     force: bool,
     #[command(subcommand)]
-    change: Option<Change>,
+    action: Option<Action>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
+enum Action {
+    #[command(flatten)]
+    Change(Change),
+    /// Hands the leadership over to another voter. Writes pause meanwhile.
+    Lead {
+        /// The number of the new leader.
+        #[arg(value_name = "ID", value_parser = node_id)]
+        to: NodeId,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
@@ -97,10 +109,21 @@ impl Members {
     /// # Errors
     /// The node is not the leader, the leader refuses the change, or the change makes no progress.
     pub fn run(&self) -> Result<(), Error> {
-        let Some(change) = &self.change else {
-            list(&self.report()?);
-            return Ok(());
-        };
+        match &self.action {
+            None => list(&self.report()?),
+            Some(Action::Change(change)) => self.change(change)?,
+            Some(Action::Lead { to }) => {
+                // A repetition of the command succeeds at the former leader too.
+                if self.report()?.leader != Some(*to) {
+                    self.ask_leader(|_| Request::Lead(*to))?;
+                }
+                print(format_args!("node {} leads", to.0));
+            }
+        }
+        Ok(())
+    }
+
+    fn change(&self, change: &Change) -> Result<(), Error> {
         if let Some(new) = self.untried_node(change)? {
             self.submit(|report| change.steps(report).into_iter().take(1).collect())?;
             self.await_fitness(new)?;
@@ -171,6 +194,15 @@ impl Members {
 
     /// Sends a change to the leader, and returns once its first entry is committed.
     fn submit(&self, steps: impl Fn(&Report) -> Vec<MemberChange>) -> Result<(), Error> {
+        self.ask_leader(|report| {
+            let mut changes = steps(report);
+            changes.extend(self.force.then_some(MemberChange::Force));
+            Request::Change(changes)
+        })
+    }
+
+    /// Sends a request once this node leads, and repeats it while the node is busy.
+    fn ask_leader(&self, request: impl Fn(&Report) -> Request) -> Result<(), Error> {
         let (begun, mut ticker) = (Instant::now(), Ticker::default());
         loop {
             let report = self.report()?;
@@ -178,11 +210,7 @@ impl Members {
                 None => report.detail,
                 Some(leader) if leader != report.node => return Err(not_leader(&report, leader)),
                 Some(_) => {
-                    let mut changes = steps(&report);
-                    changes.extend(self.force.then_some(MemberChange::Force));
-                    match Call::start(self.directory()?, &Request::Change(changes), SILENCE_TIMEOUT)?
-                        .response()?
-                    {
+                    match Call::start(self.directory()?, &request(&report), SILENCE_TIMEOUT)?.response()? {
                         Response::Done => return Ok(()),
                         Response::Busy(reason) => reason,
                         _ => return Err(unexpected()),

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use quorate::driver::NodeError;
 use quorate::driver::service::{Event, Health, Member, Served, Service};
+use quorate::id::NodeId;
 use quorate::raft::{MemberChange, StoreId};
 use quorate::replicated;
 use serde::Serialize;
@@ -42,6 +43,15 @@ pub trait Operated: Clone + Send + Sync + 'static {
     /// # Errors
     /// The command repeats a change that was not applied for a transient cause. It prints any other error.
     fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error>;
+
+    /// As [`Service::transfer_leadership`], and waits for the reply. By default the node refuses.
+    ///
+    /// # Errors
+    /// The command prints the error.
+    fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
+        let _ = to;
+        Err(Error::Refused("this kind of node chooses its leaders itself".to_owned()))
+    }
 
     /// Writes a backup. By default the node refuses.
     ///
@@ -99,6 +109,10 @@ impl<S: Served> Operated for Service<S> {
 
     fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error> {
         self.change_members(changes).wait()
+    }
+
+    fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
+        self.transfer_leadership(to).wait().map_err(|error| Error::Refused(error.to_string()))
     }
 
     fn backup(&self, sink: &mut dyn Write) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::id::NodeId;
 use quorate::raft::MemberChange;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,7 @@ pub(crate) enum Request {
     Backup,
     /// An [`Operated::Request`](crate::Operated::Request).
     Own(serde_json::Value),
+    Lead(NodeId),
 }
 
 #[derive(Serialize, Deserialize)]

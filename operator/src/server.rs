@@ -4,7 +4,8 @@ use std::fmt;
 use std::io::{self, BufReader, BufWriter, Write};
 use std::path::Path;
 
-use quorate::driver::service::{Event, Served, Service};
+use quorate::driver::service::{Event, Obstacle, Served, Service};
+use quorate::id::NodeId;
 use quorate::raft::Notice;
 use quorate::replicated::{self, Cause};
 
@@ -157,6 +158,10 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
             }
             Err(error) => Response::Failed(error.to_string()),
         },
+        Ok(Request::Lead(to)) => match hand_over(node, to) {
+            Ok(()) => Response::Done,
+            Err(error) => Response::Failed(format!("the handover to node {} has failed: {error}", to.0)),
+        },
         Ok(Request::Backup) => {
             let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces(stream));
             let result = node.backup(&mut pieces);
@@ -173,6 +178,18 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
         Err(error) => Response::Failed(format!("the node cannot read the request: {error}")),
     };
     send(stream, &response)
+}
+
+/// Writes pause during a transfer, so none begins if the leader knows that `to` cannot take over.
+fn hand_over(node: &impl Operated, to: NodeId) -> Result<(), Error> {
+    let health = node.health();
+    let target = health.members.iter().find(|member| member.node == to && to != health.node);
+    match target.and_then(|target| target.waits_for) {
+        None | Some(Obstacle::Entries(_) | Obstacle::Promotion) => node.transfer_leadership(to),
+        Some(obstacle) => {
+            Err(Error::Refused(format!("{obstacle}. Choose another voter, or try again later")))
+        }
+    }
 }
 
 /// Announces each write, so that a failure can follow the bytes of a backup.

@@ -117,3 +117,23 @@ fn a_store_that_cannot_be_used_gets_a_remedy_that_fits() {
     cluster.fails(&format!("run {}", cluster.node(1)), "Replace the node by one with a new id");
     cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "use the disk of another node");
 }
+
+#[test]
+fn the_leadership_is_handed_over_only_to_a_live_voter() {
+    let cluster = Cluster::of(3);
+    let all = [1, 2, 3];
+    wait("a handover that no election disturbs", || {
+        let old = cluster.leader(&all);
+        let new = old % 3 + 1;
+        let command = format!("members lead {new} --dir @{old}");
+        assert_eq!(cluster.run(&command).ok()?, format!("node {new} leads\n"));
+        cluster.status(new).filter(|status| status["leader"] == new)?;
+        cluster.run(&command).ok()
+    });
+    assert_contains(&cluster.change(&all, "lead 9").unwrap_err(), "the handover to node 9 has failed");
+
+    cluster.processes.kill([3]);
+    wait("a refusal without an attempt", || {
+        cluster.change(&[1, 2], "lead 3").err().filter(|error| error.contains("Choose another voter"))
+    });
+}
