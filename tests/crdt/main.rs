@@ -15,6 +15,8 @@ mod driver;
 #[cfg(feature = "serde")]
 mod encoding;
 #[cfg(feature = "wire")]
+mod epoch_ends;
+#[cfg(feature = "wire")]
 mod fan_out;
 mod garbage;
 mod history;

@@ -36,6 +36,10 @@ pub struct Peer<S: DotStore> {
     pub notices: Vec<Notice<S>>,
     /// An old peer neither sends nor receives chunks or short digests.
     pub is_old: bool,
+    /// What it reads, unless it is old.
+    pub capabilities: Capabilities,
+    /// Whether its messages, and those to it, are lost.
+    pub is_cut_off: bool,
 }
 
 impl<S: DotStore> Peer<S> {
@@ -73,6 +77,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
             disk: Image::default(),
             notices: Vec::new(),
             is_old: false,
+            capabilities: AntiEntropy::<S>::CAPABILITIES,
+            is_cut_off: false,
         };
         let peers = (0..nodes).map(|me| peer(run(me))).collect();
         let mut network =
@@ -123,8 +129,12 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message<S>) {
-        let is_old = self.peers[to].is_old || self.peers[from].is_old && matches!(message, Message::Short(_));
-        let peer = if is_old { Capabilities::NONE } else { AntiEntropy::<S>::CAPABILITIES };
+        if self.peers[from].is_cut_off || self.peers[to].is_cut_off {
+            return;
+        }
+        let is_old = self.peers[to].is_old
+            || self.peers[from].is_old && matches!(message, Message::Short(_) | Message::State { .. });
+        let peer = if is_old { Capabilities::NONE } else { self.peers[to].capabilities };
         let Some(message) = AntiEntropy::for_peer(message, peer) else { return };
         assert!(!is_old || matches!(message, Message::Exchange { .. }));
         let bytes = encoded(&message);

@@ -27,6 +27,9 @@ fn crdt_messages_and_records() {
     let digest: Digest = from_value(digest).unwrap();
     let snapshot: Snapshot<Store> = from_value(json!({ "state": state, "prunings": prunings })).unwrap();
     let exchange = |purpose, changes| Message::Exchange { digest: digest.clone(), purpose, changes };
+    let ends = json!({ "nodes": { "300": { "generation": generation, "ends": [[70_002, 300], [5, 1]] } } });
+    let whole =
+        json!({ "State": { "digest": digest, "purpose": "Ask", "snapshot": snapshot, "ends": ends } });
     let patch = Changes::Patch(state.patch(&base));
     same_values(
         "crdt-message",
@@ -38,6 +41,7 @@ fn crdt_messages_and_records() {
             ("ask-collector", Message::AskCollector),
             ("ask-bridges", Message::AskBridges),
             ("bridges", Message::Bridges),
+            ("state", from_value(whole).unwrap()),
             ("collector", Message::Collector { digest: digest.clone() }),
         ],
     );
@@ -53,6 +57,7 @@ fn crdt_messages_and_records() {
             ("state", Cell::State(snapshot)),
             ("members", Cell::Members(digest.decisions)),
             ("collector", Cell::Collector(NodeId(300))),
+            ("ends", Cell::Ends(from_value(ends).unwrap())),
         ],
     );
 }

@@ -100,7 +100,7 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Changes<S> {
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Message<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         if u.ratio(1, 16)? {
-            return Ok(match u.int_in_range(0..=7)? {
+            return Ok(match u.int_in_range(0..=8)? {
                 0 => Self::Written { upto: u.arbitrary()? },
                 1 => Self::Transfer(u.arbitrary()?),
                 2 => Self::AskCollector,
@@ -108,6 +108,12 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Message<S> {
                 5 => Self::Bridges,
                 6 => Self::Short(u.arbitrary()?),
                 7 => Self::AskDigest,
+                8 => Self::State {
+                    digest: u.arbitrary()?,
+                    purpose: u.arbitrary()?,
+                    snapshot: u.arbitrary()?,
+                    ends: u.arbitrary()?,
+                },
                 _ => Self::Collector { digest: u.arbitrary()? },
             });
         }
@@ -120,10 +126,10 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Cell<S> {
         Ok(if u.ratio(1, 4)? {
             Self::Identity { owner: u.arbitrary()?, epoch: u.arbitrary()? }
         } else if u.ratio(1, 8)? {
-            if u.arbitrary()? {
-                Self::Deferred(u.arbitrary()?, u.arbitrary()?)
-            } else {
-                Self::Members(u.arbitrary()?)
+            match u.int_in_range(0..=2)? {
+                0 => Self::Members(u.arbitrary()?),
+                1 => Self::Deferred(u.arbitrary()?, u.arbitrary()?),
+                _ => Self::Ends(u.arbitrary()?),
             }
         } else {
             Self::State(u.arbitrary()?)

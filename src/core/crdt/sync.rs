@@ -63,7 +63,7 @@
 //! | garbage | is removed | what remains |
 //! |---|---|---|
 //! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map; [some of lists](super::List#tombstones) |
-//! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists |
+//! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists; the [ends](#backups) of the latest others |
 //! | the entries of these epochs in counters | at the same time | one for each node |
 //!
 //! The member with the lowest id collects for all. A replica with lists asks it once whether its release
@@ -94,18 +94,22 @@
 //! A node that starts from a backup or an empty disk returns in the same way, and gets back what it has lost. Replicas always
 //! converge, and the changes of the node's present run are retained. Bounded memory has a price in four cases:
 //! - The disk is older than the node's last pruning, which has closed one of its epochs without the unsent changes at its end. These may be
-//!   dropped, and [`Notice::Outdated`] then has the state before. The node cannot distinguish them from changes that were sent, and
-//!   later overwritten or summed, so those cause the notice too.
-//! - The disk is older than the node's last two prunings. Nobody can distinguish its unsent changes of *earlier* runs from pruned
-//!   ones. What they wrote is dropped, what they removed remains removed, and [`Notice::Outdated`] has the state before. So let a
-//!   restored node reach an up-to-date member before you restart it again. Another node that is just as old drops what it has
-//!   received from the restored one, without a notice. It gets these changes again from there, but its removals of them are undone.
+//!   dropped.
+//! - The disk is older than the node's last two prunings. What its unsent changes of *earlier* runs wrote is dropped, and what they
+//!   removed remains removed. So let a restored node reach an up-to-date member before you restart it again. Another node that is just as
+//!   old drops what it has received from the restored one. It gets these changes again from there, but its removals of them are undone.
 //! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning, from
-//!   a retired replica for example. It may be
-//!   dropped without a notice, and removals of the node's entries that are concurrent with this pruning may be undone.
+//!   a retired replica for example. It may be dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
 //! - The restored node prunes before it reaches a replica that was admitted after the backup: twice as a sole member, which takes
 //!   [`Config::prune_after_epochs`] runs, or once with members that are as old. Its changes since the backup may then be dropped on
-//!   all nodes, not always with a notice. So after a restore, admit such replicas again: the node rejects those that it does not know.
+//!   all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
+//!
+//! **A replica that drops such a change reports it**: [`Notice::Outdated`] has the state before. A change that was sent, and later
+//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has two limits:
+//! - It has the epochs of a node's latest pruning, and earlier ones up to the default of [`Config::prune_after_epochs`] in all. A replica
+//!   that drops an entry of a still older epoch reports it, although the change may have been sent.
+//! - A peer that lacks this [capability](Machine::CAPABILITIES) neither writes the record nor passes it on. Each dropped entry is then reported,
+//!   except one of another node that is just one pruning ahead.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),
@@ -122,6 +126,7 @@
 // | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
 // | `members.rs` | admitting and retiring replicas |
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
+// | `ends.rs` | what a pruning has forgotten, for the report of lost changes |
 // | `collector.rs` | lists during a rolling upgrade |
 // | `packing.rs` | lists as runs, for the disk and for peers that read them |
 // | `recovery.rs`, `log_size.rs` | durable records, log compaction and crash recovery |
@@ -131,6 +136,7 @@ mod collector;
 mod config;
 mod copies;
 mod digest;
+mod ends;
 mod exchange;
 mod flight;
 mod log_size;
@@ -157,6 +163,7 @@ use crate::time::Delay;
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
 pub use digest::Digest;
+pub use ends::EpochEnds;
 pub use members::Membership;
 pub use prune::{Generation, Snapshot};
 pub use recovery::{Cell, STATE};
@@ -175,6 +182,8 @@ pub struct AntiEntropy<S> {
     /// Whether the identity and the epoch of this run are on their way to the disk. They come before all other records.
     identity_persisted: bool,
     data: Snapshot<S>,
+    /// The ends of the epochs that the prunings of `data` have forgotten.
+    ends: EpochEnds,
     /// The nodes that were admitted or retired.
     decisions: BTreeMap<NodeId, Membership>,
     round: Option<stability::Round>,
@@ -312,16 +321,17 @@ impl<S: DotStore> AntiEntropy<S> {
             // The report claims nothing about the disk.
             cx.notify_immediate(Notice::Duplicate { node: from });
         }
-        if let Message::Exchange { digest, purpose, .. } = &message {
+        if let Message::Exchange { digest, purpose, .. } | Message::State { digest, purpose, .. } = &message {
             self.note_whole(from, digest, *purpose);
         }
         self.dispatch(from, message, cx);
     }
 
     fn dispatch(&mut self, from: NodeId, message: Message<S>, cx: &mut impl Context<Self>) {
+        let (message, ends) = message.split_ends();
         match message {
             Message::Exchange { digest, purpose, changes } if self.has_room_for(digest.decisions.keys()) => {
-                self.on_exchange(from, digest, purpose, changes, cx);
+                self.on_exchange(from, digest, purpose, changes, ends, cx);
             }
             Message::Holders { digest, holders } if self.has_room_for(digest.decisions.keys()) => {
                 self.on_holders(from, digest, holders, cx);
@@ -338,7 +348,10 @@ impl<S: DotStore> AntiEntropy<S> {
             // The reply claims nothing about the disk.
             Message::AskBridges => cx.send_immediate(from, Message::Bridges),
             Message::Bridges => self.on_bridges(from, cx),
-            Message::Exchange { .. } | Message::Holders { .. } | Message::Written { .. } => {
+            Message::Exchange { .. }
+            | Message::State { .. }
+            | Message::Holders { .. }
+            | Message::Written { .. } => {
                 cx.notify_immediate(Notice::Rejected { from });
             }
         }
@@ -369,19 +382,23 @@ where
         .union(relay::HOLDERS)
         .union(collector::SEALS)
         .union(packing::RUNS)
-        .union(short::SHORT_DIGESTS);
+        .union(short::SHORT_DIGESTS)
+        .union(ends::EPOCH_ENDS);
 
     fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
         let reads_short = peer.contains(short::SHORT_DIGESTS);
         match message {
             Message::Short(short) if !reads_short => Self::for_peer(short.into_whole()?, peer),
+            Message::State { .. } if !peer.contains(ends::EPOCH_ENDS) => {
+                Self::for_peer(message.split_ends().0, peer)
+            }
             Message::AskDigest if !reads_short => None,
             Message::Transfer(part) if part.offers_digest() && !reads_short => None,
             Message::Transfer(part) if !peer.contains(transfer::CHUNKS) => part.into_exchange(),
             Message::Holders { .. } if !peer.contains(relay::HOLDERS) => None,
             Message::AskCollector | Message::Collector { .. } if !peer.contains(collector::SEALS) => None,
             Message::AskBridges | Message::Bridges if !peer.contains(packing::RUNS) => None,
-            message if peer.contains(packing::RUNS) => Some(message.packed()),
+            message if peer.contains(packing::RUNS) => Some(message.packed(peer)),
             message => Some(message),
         }
     }

@@ -158,9 +158,7 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
             Notice::Refused { id, reason } => self.hub.callers.answer(id, Err(Error::Refused(reason))),
             Notice::Members { members } => *lock(&self.hub.members) = members,
             Notice::Outdated { state } => {
-                warn(
-                    "a replica has started from an old backup, and changes may be lost: see `SyncedCrdt::take_lost`",
-                );
+                warn("changes from before a pruning may be lost: see `SyncedCrdt::take_lost`");
                 self.outdated = Some(state);
             }
             Notice::Rejected { from } => {

@@ -24,7 +24,7 @@ pub enum Update<K> {
     },
     /// The state was replaced after a [pruning](crate::crdt::sync#garbage-collection), and any key may differ. Read everything again.
     Replaced,
-    /// A replica has started from an [old backup](crate::crdt::sync#backups), and changes may have been dropped.
+    /// A node has [lost a disk](crate::crdt::sync#backups), and its pruning may have dropped changes that this replica had.
     /// [`take_lost`](super::SyncedCrdt::take_lost) returns the state that had them. Tell the user.
     Lost,
 }

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::{Digest, ShortMessage, Snapshot, TransferMessage};
+use super::{Digest, EpochEnds, ShortMessage, Snapshot, TransferMessage};
 use crate::crdt::{Crdt, Delta, DotStore, Patch, Refusal};
 use crate::id::{NodeId, RequestId};
 
@@ -96,9 +96,8 @@ pub enum Notice<S> {
         /// All members.
         members: BTreeSet<NodeId>,
     },
-    /// The disk is from before a pruning of this node, and entries of its earlier runs are about to be dropped. The others may never
-    /// have had them: see [backups](super#backups). The notice is not repeated after a crash, so retain the backup until
-    /// the node is in sync. Also sent if a restored node has pruned without changes that this node has, and these are dropped.
+    /// A pruning is about to drop entries that its node may never have had, because that node has lost a disk: see
+    /// [backups](super#backups). The notice is not repeated after a crash, so retain a backup until its node is in sync.
     Outdated {
         /// The state with these changes, from which the application can make them again.
         state: Crdt<S>,
@@ -163,6 +162,18 @@ pub enum Message<S> {
     Short(#[cfg_attr(feature = "check", permute(skip))] ShortMessage<S>),
     /// Asks for the whole digest, because a short one has matched none that the sender has.
     AskDigest,
+    /// An [exchange](Self::Exchange) of [`Changes::State`], with the ends of the epochs that are pruned from it.
+    #[non_exhaustive]
+    State {
+        /// What the sender has.
+        digest: Digest,
+        /// Whether the sender expects an answer.
+        purpose: Purpose,
+        /// The whole state.
+        snapshot: Snapshot<S>,
+        /// The ends.
+        ends: EpochEnds,
+    },
 }
 
 /// Why a message is sent.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::digest::has_newer;
-use super::{AntiEntropy, Changes, Digest, Message, Purpose, Timer};
+use super::{AntiEntropy, Changes, Digest, EpochEnds, Message, Purpose, Timer};
 use crate::crdt::{Crdt, Delta, DotStore, Scope};
 use crate::id::NodeId;
 use crate::machine::Context;
@@ -16,13 +16,14 @@ impl<S: DotStore> AntiEntropy<S> {
         digest: Digest,
         purpose: Purpose,
         changes: Changes<S>,
+        ends: EpochEnds,
         cx: &mut impl Context<Self>,
     ) {
         // While the disk hangs, changes are dropped, and requested again later.
         if !self.is_full() {
             let before = self.log_end;
             self.join_decisions(&digest.decisions, cx);
-            self.join(from, &digest, changes.unpacked(), cx);
+            self.join(from, &digest, changes.unpacked(), ends, cx);
             if self.log_end != before {
                 self.note_news(from, None);
             }
@@ -54,9 +55,16 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Joins the changes of a replica that has `digest`.
-    fn join(&mut self, from: NodeId, digest: &Digest, mut changes: Changes<S>, cx: &mut impl Context<Self>) {
+    fn join(
+        &mut self,
+        from: NodeId,
+        digest: &Digest,
+        mut changes: Changes<S>,
+        ends: EpochEnds,
+        cx: &mut impl Context<Self>,
+    ) {
         let is_early = match changes {
-            Changes::State(snapshot) => return self.join_snapshot(snapshot, cx),
+            Changes::State(snapshot) => return self.join_snapshot(snapshot, ends, cx),
             // Causal delivery: the delta will arrive again, together with the changes before it.
             Changes::Delta(ref delta) => {
                 !self.state().seen().is_superset(&digest.seen.difference(delta.events()))
@@ -185,7 +193,7 @@ impl<S: DotStore> AntiEntropy<S> {
         // An answer with a long, whole digest would show an older release. A push needs no reply either.
         let purpose =
             if purpose == Purpose::Answer && self.has_long_digest() { Purpose::Push } else { purpose };
-        let whole = self.offer_if_long(to, Message::Exchange { digest: self.digest(), purpose, changes }, cx);
+        let whole = self.offer_if_long(to, self.whole_exchange(self.digest(), purpose, changes), cx);
         cx.send(to, whole);
     }
 

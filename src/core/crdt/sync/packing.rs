@@ -13,11 +13,16 @@ pub(super) const RUNS: Capabilities = Capabilities::bit(19);
 
 impl<S: DotStore> Message<S> {
     /// The form for a peer with [`RUNS`].
-    pub(super) fn packed(mut self) -> Self {
+    pub(super) fn packed(mut self, peer: Capabilities) -> Self {
         match &mut self {
             Self::Exchange { changes, .. } => changes.pack(),
-            Self::Short(short) => short.pack(),
-            Self::Transfer(part) => part.prefer_packed(),
+            Self::Short(short) => short.pack(peer),
+            Self::Transfer(part) => part.prefer_form(peer),
+            Self::State { snapshot, .. } => {
+                if let Some(packed) = snapshot.packed() {
+                    *snapshot = packed;
+                }
+            }
             _ => {}
         }
         self

@@ -21,7 +21,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::config::DEFAULT_EPOCHS;
 use super::recovery::DEFERRED;
-use super::{AntiEntropy, Cell, Changes, Notice};
+use super::{AntiEntropy, Cell, Changes, EpochEnds, Notice};
 use crate::clock::{Actor, CausalContext, Epoch};
 use crate::crdt::kernel::Part;
 use crate::crdt::{Change, Crdt, Delta, DotStore, Scope};
@@ -79,7 +79,7 @@ impl<S: DotStore> Snapshot<S> {
         self.prunings.iter().map(|(node, pruning)| (*node, pruning.generation))
     }
 
-    fn generation(&self, node: NodeId) -> Option<Generation> {
+    pub(super) fn generation(&self, node: NodeId) -> Option<Generation> {
         self.prunings.get(&node).map(|pruning| pruning.generation)
     }
 
@@ -128,12 +128,14 @@ impl<S: DotStore> Snapshot<S> {
 
     /// Whether the later prunings of `other` drop a change that their authors may never have had.
     ///
-    /// A pruning does not record where a forgotten epoch ended. Its author has had all of that epoch, unless the node has had two
-    /// disks. That is evident if a node learns of its own pruning from others, or has used the number of a pruning twice.
-    fn may_lose_changes(&self, other: &Self, me: Actor, has_counters: bool) -> bool {
-        let had_two_disks = |node| node == me.node || self.next_number(node) == other.next_number(node);
+    /// Its `ends` show what they had. An older release passes none on. The very next pruning of another node is then trusted,
+    /// since every member adopts that, and has confirmed it.
+    fn may_lose_changes(&self, other: &Self, ends: &EpochEnds, me: Actor, has_counters: bool) -> bool {
+        let is_next = |node| other.generation(node).is_some_and(|it| it.number == self.next_number(node));
+        let is_trusted = |node| !ends.has_node(node) && node != me.node && is_next(node);
         let obsolete = self.obsolete_epochs(other, me, has_counters);
-        let doubtful = obsolete.of_actors(|actor| had_two_disks(actor.node)).difference(other.state.seen());
+        let unknown = obsolete.difference(other.state.seen()).difference(&ends.events());
+        let doubtful = unknown.of_actors(|actor| !is_trusted(actor.node));
         obsolete.runs().iter().any(|run| self.was_cut_short(other, run.actor))
             || !self.state.live().intersection(&doubtful).is_empty()
     }
@@ -176,11 +178,14 @@ impl<S: DotStore> AntiEntropy<S> {
     fn epochs_between_prunings(&self) -> usize {
         match self.config.prune_after_epochs {
             DEFAULT_EPOCHS if self.has_older_member() => MIN_EPOCHS,
-            DEFAULT_EPOCHS => {
-                (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, DEFAULT_EPOCHS)
-            }
+            DEFAULT_EPOCHS => self.epochs_of_a_member(),
             configured => configured,
         }
+    }
+
+    /// One member's share of the epochs that a group retains.
+    pub(super) fn epochs_of_a_member(&self) -> usize {
+        (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, DEFAULT_EPOCHS)
     }
 
     /// Closes earlier epochs of this node. Returns false, and changes nothing, if they are not stable.
@@ -191,7 +196,7 @@ impl<S: DotStore> AntiEntropy<S> {
         if stable.last(me) == 0 || !stable.is_superset(&ended) {
             return false;
         }
-        if self.is_alone() {
+        let generation = if self.is_alone() {
             let old = ended.of_actors(|actor| self.is_before_pruning(actor));
             // With fewer stable events, it loses against a confirmed pruning of the same number.
             let generation = self.data.close(me, &old, old.len());
@@ -199,15 +204,22 @@ impl<S: DotStore> AntiEntropy<S> {
             // If a crash loses the state that follows, the cell names no present generation, and is ignored.
             cx.persist(Record::Put { cell: DEFERRED, value: Cell::Deferred(generation, deferred.clone()) });
             self.deferred = Some((generation, deferred));
+            generation
         } else {
-            self.data.close(me, &ended, stable.of_actors(|actor| actor.node == me.node).len());
-        }
+            self.data.close(me, &ended, stable.of_actors(|actor| actor.node == me.node).len())
+        };
+        self.add_ends(generation, &ended.difference(self.state().seen()));
         self.enter_generation(cx);
         true
     }
 
     /// Merges the state of another replica, if it has a later generation of some node.
-    pub(super) fn join_snapshot(&mut self, mut theirs: Snapshot<S>, cx: &mut impl Context<Self>) {
+    pub(super) fn join_snapshot(
+        &mut self,
+        mut theirs: Snapshot<S>,
+        ends: EpochEnds,
+        cx: &mut impl Context<Self>,
+    ) {
         let is_newer = theirs.generations().any(|(node, theirs)| self.data.generation(node) < Some(theirs));
         let new_nodes = theirs.prunings.keys().filter(|node| self.data.generation(**node).is_none());
         if !is_newer || new_nodes.count() + self.data.prunings.len() > self.config.max_replicas {
@@ -215,12 +227,13 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let has_counters = self.state().has(Part::Counter) || theirs.state.has(Part::Counter);
         let me = self.actor();
-        if self.data.may_lose_changes(&theirs, me, has_counters) {
+        if self.data.may_lose_changes(&theirs, &ends, me, has_counters) {
             cx.notify(Notice::Outdated { state: self.state().clone() });
         }
         let before = self.has_lists.then(|| self.state().clone());
         theirs.adopt_prunings(&self.data, me, has_counters);
         self.data.adopt_prunings(&theirs, me, has_counters);
+        self.adopt_ends(ends);
         self.data.state.join_all(&theirs.state.store, &theirs.state.history, Scope::States);
         if let Some(before) = before {
             // The state that is persisted next contains the moves.
@@ -238,5 +251,6 @@ impl<S: DotStore> AntiEntropy<S> {
         self.round = None;
         self.collected_at = 0;
         self.record(Changes::State(self.data.clone()), cx);
+        self.persist_ends(cx);
     }
 }

@@ -5,7 +5,9 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::log_size::LogSize;
 use super::relay::{Echo, Relay};
 use super::short::Shortening;
-use super::{AntiEntropy, Changes, Generation, Incarnation, Membership, Message, Notice, Snapshot};
+use super::{
+    AntiEntropy, Changes, EpochEnds, Generation, Incarnation, Membership, Message, Notice, Snapshot,
+};
 use crate::clock::Epoch;
 use crate::crdt::kernel::Part;
 use crate::crdt::replica::OwnReplica;
@@ -22,6 +24,7 @@ pub const STATE: CellId = CellId(1);
 pub(super) const MEMBERS: CellId = CellId(2);
 pub(super) const DEFERRED: CellId = CellId(3);
 pub(super) const COLLECTOR: CellId = CellId(4);
+pub(super) const ENDS: CellId = CellId(5);
 const LOG: LogId = LogId(0);
 
 /// The value of a durable cell.
@@ -46,6 +49,8 @@ pub enum Cell<S> {
     Deferred(Generation, BTreeSet<Epoch>),
     /// The collecting member that has [shown](Message::Collector) that it seals the tombstones of lists.
     Collector(NodeId),
+    /// The ends of the pruned epochs.
+    Ends(EpochEnds),
 }
 
 impl<S: DotStore> AntiEntropy<S> {
@@ -62,6 +67,7 @@ impl<S: DotStore> AntiEntropy<S> {
             own: OwnReplica(Replica::new(me, epoch)),
             identity_persisted: false,
             data: Snapshot::default(),
+            ends: EpochEnds::default(),
             decisions: BTreeMap::new(),
             round: None,
             collected_at: 0,
@@ -181,7 +187,7 @@ where
         let mut replica = Self::new(incarnation)?;
         let (owner, last) =
             read_cell!(stored, IDENTITY, Cell::Identity { owner, epoch } => (owner, epoch)).unzip();
-        replica.identity().recover(owner, stored, &[STATE, MEMBERS, DEFERRED, COLLECTOR])?;
+        replica.identity().recover(owner, stored, &[STATE, MEMBERS, DEFERRED, COLLECTOR, ENDS])?;
         if last == Some(epoch) {
             return Err(RecoverError::Inconsistent(
                 "the epoch was used in the last run: draw a new one at random at each start",
@@ -205,6 +211,8 @@ where
             replica.log_entries = replica.log_entries.saturating_add(1);
             Ok(())
         })?;
+        replica.ends =
+            read_cell!(stored, ENDS, Cell::Ends(ends) => ends).unwrap_or_default().matching(&replica.data);
         replica.has_lists = replica.state().has(Part::Place);
         Ok(replica)
     }
@@ -224,6 +232,7 @@ where
             || self.data.ne(&self.data) && stored.state().live() == self.state().live();
         if is_same
             && stored.digest() == self.digest()
+            && stored.ends == self.ends
             && stored.deferred == self.deferred
             && stored.sealing_collector == self.sealing_collector
             && stored.log_end == self.log_end

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::short::Body;
-use super::{AntiEntropy, Digest, Purpose};
+use super::{AntiEntropy, Digest, EpochEnds, Purpose};
 use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
@@ -108,7 +108,7 @@ impl<S: DotStore> AntiEntropy<S> {
         mut holders: BTreeSet<NodeId>,
         cx: &mut impl Context<Self>,
     ) {
-        self.on_exchange(from, digest, Purpose::Push, super::Changes::None, cx);
+        self.on_exchange(from, digest, Purpose::Push, super::Changes::None, EpochEnds::default(), cx);
         if self.is_relaying() && self.is_equal(from) {
             holders.retain(|node| *node != self.me && self.is_replica(*node));
             self.relay.echo.holders.extend(holders);

@@ -73,10 +73,10 @@ impl<S: DotStore> ShortMessage<S> {
         Some(self.body.with(*self.whole.0?))
     }
 
-    pub(super) fn pack(&mut self) {
+    pub(super) fn pack(&mut self, peer: Capabilities) {
         match &mut self.body {
             Body::Exchange(_, changes) => changes.pack(),
-            Body::Offer(offer) => offer.prefer_packed(),
+            Body::Offer(offer) => offer.prefer_form(peer),
             Body::Holders(_) | Body::Collector(_) => {}
         }
     }

@@ -6,13 +6,16 @@
 //! The sender repeats only the offer, once per sync interval. Each chunk flips a bit that the receiver echoes, and a request with
 //! the old bit is ignored (alternating bit). So a slow connection carries no chunk twice. Correctness rests on ids and offsets alone.
 //!
-//! Only the driver knows whether a peer reads [packed](super::packing) changes. So the sender encodes both forms, under two ids.
+//! Only the driver knows whether a peer reads [packed](super::packing) changes, or the [ends](super::ends) of epochs. So the sender
+//! encodes each form, under an id of its own.
 //! The offer is adapted to the peer, and the id in the reply selects the form.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
 
+use super::ends::EPOCH_ENDS;
+use super::packing::RUNS;
 use super::short;
 use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose};
 use crate::clock::Epoch;
@@ -39,9 +42,26 @@ pub struct TransferMessage<S> {
     /// The changes of a first offer, for a peer that cannot fetch chunks. Never encoded.
     #[cfg_attr(feature = "serde", serde(skip, default = "Option::default"))]
     whole: Option<Box<Changes<S>>>,
-    /// The header and the length of an offer, for a peer that reads packed changes. Never encoded.
+    /// The header and the length of an offer in each newer form, the newest last. Never encoded.
     #[cfg_attr(feature = "serde", serde(skip))]
-    packed: Option<(Header, u64)>,
+    newer: Vec<(Form, Header, u64)>,
+}
+
+/// A form of a message that not every release reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Form {
+    Packed,
+    /// A packed [`Message::State`].
+    WithEnds,
+}
+
+impl Form {
+    const fn needs(self) -> Capabilities {
+        match self {
+            Self::Packed => RUNS,
+            Self::WithEnds => RUNS.union(EPOCH_ENDS),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,16 +116,17 @@ enum Reply {
 
 impl Header {
     const fn with<S>(self, body: Body) -> Message<S> {
-        Message::Transfer(TransferMessage { header: self, body, whole: None, packed: None })
+        Message::Transfer(TransferMessage { header: self, body, whole: None, newer: Vec::new() })
     }
 }
 
 impl<S> TransferMessage<S> {
-    /// The form for a peer that reads packed changes.
-    pub(super) const fn prefer_packed(&mut self) {
-        if let (Some((header, packed_length)), Body::Offer { length, .. }) = (self.packed, &mut self.body) {
+    /// Offers the newest form that the peer reads.
+    pub(super) fn prefer_form(&mut self, peer: Capabilities) {
+        let newest = self.newer.iter().rfind(|(form, ..)| peer.contains(form.needs()));
+        if let (Some(&(_, header, its_length)), Body::Offer { length, .. }) = (newest, &mut self.body) {
             self.header = header;
-            *length = packed_length;
+            *length = its_length;
         }
     }
 
@@ -131,7 +152,7 @@ impl<S> TransferMessage<S> {
 #[cfg(feature = "arbitrary")]
 impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
     fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
-        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, whole: None, packed: None })
+        Ok(Self { header: u.arbitrary()?, body: u.arbitrary()?, whole: None, newer: Vec::new() })
     }
 }
 
@@ -140,8 +161,8 @@ impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
 pub(super) struct Outgoing {
     header: Header,
     bytes: Vec<u8>,
-    /// The same message with packed changes, until the peer asks for it.
-    packed: Option<(Header, Vec<u8>)>,
+    /// The same message in the forms that are newer than the one which the peer has asked for.
+    newer: Vec<(Form, Header, Vec<u8>)>,
     /// Whether the peer has replied. The first offer waits for the disk, so the content is durable then.
     is_answered: bool,
     pub(super) has_changes: bool,
@@ -151,9 +172,11 @@ impl Outgoing {
     /// The sync intervals for which the sender waits for the first reply.
     pub(super) const UNANSWERED_INTERVALS: u32 = 8;
 
-    /// Changes to the packed form, if a reply names it.
+    /// Changes to a newer form, if a reply names it.
     fn select_form(&mut self, replied: Header) {
-        if let Some((header, bytes)) = self.packed.take_if(|(header, _)| *header == replied) {
+        if let Some(at) = self.newer.iter().position(|(_, header, _)| *header == replied)
+            && let Some((_, header, bytes)) = self.newer.drain(..=at).next_back()
+        {
             self.header = header;
             self.bytes = bytes;
         }
@@ -198,25 +221,35 @@ impl<S: DotStore> AntiEntropy<S> {
         cx: &impl Context<Self>,
     ) -> Message<S> {
         let encode = |message: &Message<S>| cx.codec().and_then(|codec| (codec.encode)(message));
-        let bytes = encode(&message).unwrap_or_default();
-        match message {
-            Message::Exchange { digest, purpose, changes } if bytes.len() > Self::chunk_bytes(cx) => {
-                let header = self.next_header();
-                let packed = changes.packed().map(|changes| Message::Exchange {
-                    digest: digest.clone(),
-                    purpose,
-                    changes,
-                });
-                // Its id is greater, so a receiver that gets both offers ends with this one.
-                let packed = packed.as_ref().and_then(encode).map(|bytes| (self.next_header(), bytes));
-                let has_changes = !matches!(changes, Changes::None);
-                let outgoing = Outgoing { header, bytes, packed, is_answered: false, has_changes };
-                let offer = self.offer(&outgoing, digest, Some(Box::new(changes)), cx);
-                self.begin_flight(to, Some(outgoing));
-                offer
-            }
-            short => short,
+        let mut bytes = encode(&message).unwrap_or_default();
+        if bytes.len() <= Self::chunk_bytes(cx) {
+            return message;
         }
+        let mut with_ends = None;
+        let is_state = matches!(message, Message::State { .. });
+        let (message, _) = message.split_ends();
+        if is_state {
+            with_ends = Some(bytes);
+            bytes = encode(&message).unwrap_or_default();
+        }
+        let Message::Exchange { digest, purpose, changes } = message else { return message };
+        let mut packed = None;
+        if let Some(changes) = changes.packed() {
+            let message = self.whole_exchange(digest.clone(), purpose, changes);
+            with_ends = with_ends.and_then(|_| encode(&message));
+            packed = encode(&message.split_ends().0);
+        }
+        let header = self.next_header();
+        // A newer form has a greater id, so a receiver that gets several offers ends with the newest.
+        let newer = [(Form::Packed, packed), (Form::WithEnds, with_ends)]
+            .into_iter()
+            .filter_map(|(form, bytes)| bytes.map(|bytes| (form, self.next_header(), bytes)))
+            .collect();
+        let has_changes = !matches!(changes, Changes::None);
+        let outgoing = Outgoing { header, bytes, newer, is_answered: false, has_changes };
+        let offer = self.offer(&outgoing, digest, Some(Box::new(changes)), cx);
+        self.begin_flight(to, Some(outgoing));
+        offer
     }
 
     fn offer(
@@ -231,8 +264,8 @@ impl<S: DotStore> AntiEntropy<S> {
             return outgoing.header.with(Body::DigestOffer { length });
         }
         let body = Body::Offer { length, digest: Digest::default() };
-        let packed = outgoing.packed.as_ref().map(|(header, bytes)| (*header, bytes.len() as u64));
-        let offer = TransferMessage { header: outgoing.header, body, whole, packed };
+        let newer = outgoing.newer.iter().map(|(form, header, bytes)| (*form, *header, bytes.len() as u64));
+        let offer = TransferMessage { header: outgoing.header, body, whole, newer: newer.collect() };
         self.shortened(short::Body::Offer(offer), digest, cx)
     }
 
@@ -321,10 +354,12 @@ impl<S: DotStore> AntiEntropy<S> {
                 .filter(|other| other.reply == Reply::Wait)
                 .for_each(|other| drop(other.close()));
         }
-        match cx.codec().and_then(move |codec| (codec.decode)(&complete)) {
+        match cx.codec().and_then(move |codec| (codec.decode)(&complete)).map(Message::split_ends) {
             // The sender waits for a digest, so each transfer is answered.
-            Some(Message::Exchange { digest, changes, .. }) if self.has_room_for(digest.decisions.keys()) => {
-                self.on_exchange(from, digest, Purpose::Ask, changes, cx);
+            Some((Message::Exchange { digest, changes, .. }, ends))
+                if self.has_room_for(digest.decisions.keys()) =>
+            {
+                self.on_exchange(from, digest, Purpose::Ask, changes, ends, cx);
             }
             _ => cx.notify_immediate(Notice::Rejected { from }),
         }

@@ -1,0 +1,191 @@
+//! A replica that adopts a pruning reports the changes that are lost, and no others.
+
+use quorate::crdt::sync::{Cell, EpochEnds, Notice, Request};
+use quorate::crdt::{DotStore, GCounter, List, ListOp};
+use quorate::durable::{Image, Record};
+use quorate::id::{CellId, NodeId};
+use quorate::machine::{Capabilities, Input};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{from_value, json};
+
+use crate::network::{ID, Network};
+
+const ENDS: CellId = CellId(5);
+/// With the first limit, states travel in chunks.
+const MAX_BYTES: [usize; 2] = [300, usize::MAX];
+const AUTHOR: usize = 1;
+const ABSENT: usize = 2;
+
+trait Store: DotStore + Serialize + DeserializeOwned {}
+impl<S: DotStore + Serialize + DeserializeOwned> Store for S {}
+
+fn group<S: Store>(max_bytes: usize) -> Network<S> {
+    Network::configured(3, max_bytes, |config| config.prune_after_epochs = 2)
+}
+
+/// The capabilities of release 0423ce6b.
+fn without_ends() -> Capabilities {
+    (16..=19).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union)
+}
+
+fn pass_time<S: Store>(network: &mut Network<S>) {
+    for _ in 0..12 {
+        network.deliver(usize::MAX);
+        network.tick();
+    }
+}
+
+fn retire<S: Store>(network: &mut Network<S>) {
+    network.peers[ABSENT].is_cut_off = true;
+    network.step(0, Input::Request(Request::Retire { id: ID, node: NodeId(ABSENT as u64) }));
+}
+
+/// Restarts the author until it has pruned so often. Returns the number of its changes.
+fn prune<S: Store>(network: &mut Network<S>, prunings: u64, op: impl Fn() -> S::Op) -> u128 {
+    let mut runs = (1..40).filter(|_| {
+        network.run(AUTHOR, op());
+        pass_time(network);
+        let generations = network.peers[0].machine.digest().generations;
+        generations.values().any(|generation| generation.number() == prunings)
+    });
+    runs.next().unwrap()
+}
+
+/// The absent replica returns. It meets node 0 first, which has the ends only from the author and from its disk.
+fn reunite<S: Store>(network: &mut Network<S>) {
+    network.restart(0);
+    network.peers[AUTHOR].is_cut_off = true;
+    network.peers[ABSENT].is_cut_off = false;
+    network.restart(ABSENT);
+    pass_time(network);
+    network.peers[AUTHOR].is_cut_off = false;
+    network.step(0, Input::Request(Request::Admit { id: ID, node: NodeId(ABSENT as u64) }));
+    network.settle();
+}
+
+fn reporters<S: Store>(network: &Network<S>) -> Vec<usize> {
+    let is_report = |notice: &Notice<S>| matches!(notice, Notice::Outdated { .. });
+    (0..3).filter(|node| network.peers[*node].notices.iter().any(is_report)).collect()
+}
+
+/// The author's addition of 100 reaches only the replica that is then retired, and the author's store is replaced.
+fn with_a_stranded_change(max_bytes: usize, is_epoch_known: bool) -> Network<GCounter> {
+    let mut network = group(max_bytes);
+    if is_epoch_known {
+        network.change(AUTHOR, 1);
+    }
+    network.settle();
+    network.peers[0].is_cut_off = true;
+    network.change(AUTHOR, 100);
+    network.deliver(usize::MAX);
+    network.peers[0].is_cut_off = false;
+    network.peers[AUTHOR].disk = Image::default();
+    retire(&mut network);
+    network.restart(AUTHOR);
+    network
+}
+
+#[test]
+fn a_change_that_only_a_retired_replica_has_is_kept_or_reported() {
+    for max_bytes in MAX_BYTES {
+        for (is_epoch_known, prunings, is_kept) in
+            [(false, 1, true), (false, 3, false), (true, 1, false), (true, 3, false)]
+        {
+            let mut network = with_a_stranded_change(max_bytes, is_epoch_known);
+            prune(&mut network, prunings, || 1);
+            reunite(&mut network);
+            assert_eq!(network.peers[0].machine.state().value() >= 100, is_kept);
+            assert_eq!(reporters(&network), Vec::from_iter((!is_kept).then_some(ABSENT)));
+        }
+    }
+}
+
+#[test]
+fn an_ordinary_return_reports_nothing() {
+    for max_bytes in MAX_BYTES {
+        let mut network = group::<GCounter>(max_bytes);
+        let before = prune(&mut network, 1, || 1);
+        retire(&mut network);
+        let after = prune(&mut network, 5, || 1);
+        reunite(&mut network);
+        assert_eq!(network.peers[ABSENT].machine.state().value(), before + after);
+        assert!(reporters(&network).is_empty());
+    }
+}
+
+#[test]
+fn a_backup_that_was_in_sync_reports_nothing() {
+    for prunings in 1..=3 {
+        let mut network = group::<GCounter>(usize::MAX);
+        network.change(AUTHOR, 1);
+        network.settle();
+        let backup = network.peers[AUTHOR].disk.clone();
+        // The second time, the author has extended the ends that it has adopted.
+        for prunings in [prunings, prunings + 1] {
+            prune(&mut network, prunings, || 1);
+            network.peers[AUTHOR].disk = backup.clone();
+            network.restart(AUTHOR);
+            network.settle();
+            assert!(reporters(&network).is_empty());
+        }
+    }
+}
+
+#[test]
+fn without_ends_only_the_next_pruning_is_trusted() {
+    for max_bytes in MAX_BYTES {
+        let mut network = with_a_stranded_change(max_bytes, true);
+        network.peers[0].capabilities = without_ends();
+        prune(&mut network, 3, || 1);
+        assert_eq!(network.peers[0].disk.get(ENDS), Some(&Cell::Ends(EpochEnds::default())));
+        reunite(&mut network);
+        assert_eq!(reporters(&network), [ABSENT]);
+    }
+}
+
+#[test]
+fn a_long_list_is_packed_with_and_without_ends() {
+    for max_bytes in [1200, usize::MAX] {
+        let mut network = group::<List<u8>>(max_bytes);
+        network.peers[0].capabilities = without_ends();
+        let ops = vec![ListOp::Push(1); 1000];
+        network.step(0, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops }));
+        network.settle();
+        network.delivered_bytes = 0;
+        prune(&mut network, 1, || ListOp::Push(2));
+        assert!(network.delivered_bytes < 15_000, "{} bytes", network.delivered_bytes);
+        let ends = |node: usize| network.peers[node].disk.get(ENDS);
+        assert!(ends(ABSENT) == ends(AUTHOR) && ends(0) != ends(AUTHOR));
+    }
+}
+
+/// Replaces a field in the author's ends, on the disk of `node`.
+fn edit_ends(network: &mut Network<GCounter>, node: usize, field: &str, value: serde_json::Value) {
+    let disk = &mut network.peers[node].disk;
+    let mut cell = json!(disk.get(ENDS));
+    *cell["Ends"]["nodes"]["1"].pointer_mut(field).unwrap() = value;
+    disk.apply(Record::Put { cell: ENDS, value: from_value(cell).unwrap() }).unwrap();
+}
+
+/// An older release can adopt a pruning, and leaves the cell as it is.
+#[test]
+fn the_ends_of_another_pruning_prove_nothing() {
+    let mut network = with_a_stranded_change(usize::MAX, false);
+    prune(&mut network, 3, || 1);
+    edit_ends(&mut network, 0, "/ends", json!([[1, 1]]));
+    edit_ends(&mut network, 0, "/generation/author", json!(1));
+    reunite(&mut network);
+    assert_eq!(reporters(&network), [ABSENT]);
+}
+
+#[test]
+fn new_ends_displace_the_oldest() {
+    let mut network = group::<GCounter>(usize::MAX);
+    prune(&mut network, 1, || 1);
+    edit_ends(&mut network, AUTHOR, "/ends", (0..1021).map(|epoch| json!([epoch, 1])).collect());
+    prune(&mut network, 2, || 1);
+    let cell = json!(network.peers[0].disk.get(ENDS));
+    let ends = cell["Ends"]["nodes"]["1"]["ends"].as_array().unwrap();
+    assert_eq!((ends.len(), &ends[0]), (1021, &json!([2, 1])));
+}
