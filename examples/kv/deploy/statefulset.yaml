@@ -1,4 +1,4 @@
-# Three nodes of kv. README.md has the first start, and the replacement of a node.
+# Three nodes of kv. README.md has the first start, updates, the replacement of a node, and the recovery.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -10,25 +10,36 @@ data:
   kv-2: 3 found
   start: |
     set -eu
-    set -- $(cat "/etc/kv/$POD")
-    id=$1
-    creation=$2
+    line=$(cat "/etc/kv/$POD")
+    id=${line%% *}
+    creation=${line##* }
+    dir=/var/lib/kv/data
     domain="kv-nodes.$NAMESPACE.svc"
-    set -- --id "$id" --dir /var/lib/kv/data --listen 0.0.0.0:7000 --client 0.0.0.0:6379 \
-      --advertise "$POD.$domain:7000" --advertise-client "$POD.$domain:6379"
+    node="--id $id --dir $dir --listen 0.0.0.0:7000 --client 0.0.0.0:6379"
+    node="$node --advertise $POD.$domain:7000 --advertise-client $POD.$domain:6379"
+    # The pod of recovery.yaml passes `recover` or `restore`.
+    if [ $# -gt 0 ]; then
+      exec kv "$@" $node
+    fi
     # These are the founders. Once the members have changed, the log overrides this list.
+    peers=
     for ordinal in 0 1 2; do
       if [ "kv-$ordinal" != "$POD" ]; then
-        set -- "$@" --peer "$((ordinal + 1))=kv-$ordinal.$domain:7000=kv-$ordinal.$domain:6379"
+        peers="$peers --peer $((ordinal + 1))=kv-$ordinal.$domain:7000=kv-$ordinal.$domain:6379"
       fi
     done
-    if [ ! -e /var/lib/kv/data/quorate.redb ]; then
+    if [ ! -e $dir/quorate.redb ]; then
       case $creation in
-        found) kv init "$@" ;;
-        join) kv init --join "$@" ;;
+        found) kv init $node $peers ;;
+        join) kv init --join $node $peers ;;
       esac
     fi
-    exec kv node --metrics 0.0.0.0:9100 "$@"
+    # They have founded only cluster 1. A recovery founds another one, with one node.
+    case $(kv verify $dir 2>&1) in
+      *" of cluster-1:"*) ;;
+      *" of cluster-"*) peers= ;;
+    esac
+    exec kv node --metrics 0.0.0.0:9100 $node $peers
 ---
 # The names of the nodes. They must resolve before a node is ready, because readiness needs a leader.
 apiVersion: v1
@@ -86,7 +97,8 @@ spec:
   replicas: 3
   # The first start needs all nodes. In order, the first pod would wait for the others for ever.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # With that policy, a rolling update may delete a pod while another one is not ready, and so stop the cluster.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app: kv }
   template:

@@ -1,14 +1,15 @@
 //! Commands of an operator for a running cluster. They speak the Redis protocol, like every client.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::driver::Endpoint;
-use quorate::id::NodeId;
+use quorate::id::{ClusterId, NodeId};
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::args::{Addresses, ChangeArgs};
+use crate::args::{AccessArgs, Addresses, ChangeArgs, NodeArgs};
 use crate::remote::{Access, call};
 use crate::{print_line, shards};
 
@@ -72,6 +73,28 @@ fn check_cluster(access: &Access, id: u64, client: &Endpoint, at: &Endpoint) -> 
     }
 }
 
+/// The cluster of the peers that know a leader. With TLS for clients none is asked, since a node lacks their authority.
+pub(crate) fn cluster_of_peers(args: &NodeArgs) -> Result<Option<ClusterId>, String> {
+    if args.clients.client_cert.is_some() {
+        return Ok(None);
+    }
+    let password_file = args.clients.password_file.clone();
+    // The file need not exist before the first start.
+    let Ok(access) = Access::load(&AccessArgs { password_file, client_ca: None }) else { return Ok(None) };
+    let answers = args.peers.iter().filter_map(|(_, peer)| {
+        let info = info(&access, &peer.client, &["raft"]).ok()?;
+        field(&info, "leader").filter(|leader| !leader.is_empty())?;
+        field(&info, "cluster_id")?.parse().ok()
+    });
+    let clusters: BTreeSet<u64> = answers.collect();
+    if clusters.len() > 1 {
+        return Err(format!(
+            "the peers belong to the clusters {clusters:?}: name the right one with --cluster"
+        ));
+    }
+    Ok(clusters.first().copied().map(ClusterId))
+}
+
 /// The store of a new node, which waits to join.
 fn store_of(access: &Access, id: u64, client: &Endpoint) -> Result<String, String> {
     let deadline = Instant::now() + START_TIMEOUT;
@@ -115,7 +138,11 @@ pub(crate) fn ask_leader(access: &Access, first: &Endpoint, words: &[String]) ->
         let parts: Vec<&str> = error.split(' ').collect();
         match parts.as_slice() {
             ["MOVED", _, leader] => at = leader.parse().map_err(|_| error.clone())?,
-            ["TRYAGAIN" | "CLUSTERDOWN", ..] if Instant::now() < deadline => thread::sleep(PAUSE),
+            ["TRYAGAIN" | "CLUSTERDOWN", ..] if Instant::now() < deadline => {
+                // The address of a dead leader may now belong to its replacement, which knows no leader.
+                at.clone_from(first);
+                thread::sleep(PAUSE);
+            }
             _ => return Err(format!("the cluster refuses: {error}")),
         }
     }

@@ -206,7 +206,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_parser = node_id)]
     pub(crate) id: NodeId,
     /// The number of the cluster. By default it is 1 for `init`, a new one for `restore` and `recover`, and that in the store for
-    /// `node`.
+    /// `node`. `init --join` first asks its peers, unless clients need TLS.
     #[arg(long, value_parser = |text: &str| text.parse().map(ClusterId))]
     pub(crate) cluster: Option<ClusterId>,
     /// The directory with the data of this node.

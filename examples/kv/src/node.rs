@@ -18,7 +18,7 @@ use crate::backend::Node;
 use crate::client::Admission;
 use crate::setup::setup;
 use crate::state::State;
-use crate::{client, members, migration, print_error, print_line, reports, shards};
+use crate::{admin, client, members, migration, print_error, print_line, reports, shards};
 
 /// The time in which clients get their last replies, after the service has stopped.
 const FAREWELL: Duration = Duration::from_millis(50);
@@ -26,7 +26,8 @@ const FAREWELL: Duration = Duration::from_millis(50);
 /// Creates the store of a node. Fails if there is one: a store is created once, when the cluster is new.
 pub(crate) fn init(run: &RunArgs, joins: bool) -> Result<(), String> {
     let args = &run.node;
-    let (dir, setup) = (args.dir.display(), setup(args, args.cluster)?);
+    let cluster = if joins && args.cluster.is_none() { admin::cluster_of_peers(args)? } else { args.cluster };
+    let (dir, setup) = (args.dir.display(), setup(args, cluster)?);
     let setup = if joins { setup.joining() } else { setup };
     let created =
         if run.sharded { sharding::Setup::from(setup).create(&args.dir) } else { setup.create(&args.dir) };

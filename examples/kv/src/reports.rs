@@ -49,8 +49,9 @@ pub(crate) async fn watch_health(service: Service<State>) {
         };
         report(Subject::Condition, "ready".to_owned(), condition.to_string());
         let room = || "all disks have room".to_owned();
-        let full =
-            |NodeId(node)| format!("the disk of node {node} is nearly full: only reads and deletions go on");
+        let full = |NodeId(node)| {
+            format!("the disk of node {node} is nearly full: writes need room on a majority of the nodes")
+        };
         report(Subject::Disks, room(), full_disk.map_or_else(room, full));
         for (node, is_live) in members.iter().filter_map(|member| Some((member.node, member.is_live?))) {
             let text =

@@ -170,7 +170,8 @@ fn a_backup_or_one_disk_founds_a_new_cluster() {
         await_replies(&new, 0, "MGET saved later", expected);
         let id = fields(new.clients()[0]).unwrap().remove("cluster_id").unwrap();
         assert_ne!(id, "1");
-        new.options.push(format!("--cluster={id}"));
+        // Without the option, the new node asks its peer.
+        new.options.extend((command == "restore").then(|| format!("--cluster={id}")));
         let second = new.start_joining();
         output("add", &[new.peer(second), format!("--at={}", new.clients()[0])]);
         await_replies(&new, second, "MGET saved later", expected);
