@@ -14,6 +14,8 @@ use crate::machine::Machine;
 
 /// The text of the health names a call of the disk that lasts longer.
 const SLOW_DISK: Duration = Duration::from_secs(1);
+/// A node no longer counts as running once a call of its disk has lasted so long. The liveness of a service has the same limit.
+const HUNG_DISK: Duration = Duration::from_secs(60);
 
 /// Whether a node runs, and which peers it reaches: for probes and operators. `Display` gives lines for people.
 #[derive(Clone, Debug)]
@@ -84,10 +86,10 @@ impl NodeHealth {
         }
     }
 
-    /// Whether the node accepts requests: the answer for a liveness probe.
+    /// Whether the node accepts requests, and its disk has not hung for a minute: the answer for a liveness probe.
     #[must_use]
     pub const fn is_running(&self) -> bool {
-        matches!(self.condition, NodeCondition::Running)
+        matches!(self.condition, NodeCondition::Running) && self.disk_busy_for.as_secs() < HUNG_DISK.as_secs()
     }
 }
 

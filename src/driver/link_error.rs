@@ -51,6 +51,8 @@ pub enum LinkErrorKind {
     Connect,
     /// This node's own name resolves to a loopback address, at which its peers on other hosts cannot reach it.
     Loopback,
+    /// The sender runs a release that is too old for this sharded cluster.
+    Outdated,
 }
 
 impl LinkError {
@@ -72,7 +74,8 @@ impl core::error::Error for LinkError {}
 pub struct OnLinkError(Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>);
 
 impl OnLinkError {
-    /// Calls `report` in a task of the node, so it must not block. Any host that reaches the node's port can cause calls.
+    /// Calls `report` in a task of the node, so it must not block: print with a [`LogQueue`](super::LogQueue).
+    /// Any host that reaches the node's port can cause calls.
     pub fn new(report: impl FnMut(LinkError) + Send + 'static) -> Self {
         let report = Mutex::new(report);
         Self(Arc::new(move |error| lock(&report)(error)))

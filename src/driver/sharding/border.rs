@@ -32,9 +32,8 @@ impl Border {
 
     pub(super) fn report_outdated(&self, from: NodeId) {
         if lock(&self.reported).admits(from) {
-            let text =
-                format!("{from} runs a release that cannot read the layout of this cluster: upgrade it");
-            self.on_link_error.report(LinkError::new(LinkErrorKind::OtherCluster, None, text));
+            let text = format!("{from} runs a release that is too old for this cluster: upgrade it");
+            self.on_link_error.report(LinkError::new(LinkErrorKind::Outdated, None, text));
         }
     }
 
@@ -43,9 +42,7 @@ impl Border {
         if !lock(&self.reported).admits(from) {
             return;
         }
-        let text = format!(
-            "{from} belongs to another cluster with the same id, or runs an earlier release than all nodes of this one: correct the address, or upgrade it"
-        );
+        let text = format!("{from} belongs to another cluster with the same id: correct the address");
         self.on_link_error.report(LinkError::new(LinkErrorKind::OtherCluster, None, text));
     }
 }
@@ -60,10 +57,36 @@ impl Guard for Border {
         match standing {
             Standing::Member => Admitted::All,
             Standing::Unproven => Admitted::NotesAnd(MAP),
+            // Only an earlier release shows no origin.
+            Standing::Stranger if origin.is_none() => {
+                self.report_outdated(from);
+                Admitted::Nothing
+            }
             Standing::Stranger => {
                 self.report(from);
                 Admitted::Nothing
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::internal::sharding::Affiliation;
+
+    #[test]
+    fn an_outdated_peer_is_not_reported_as_another_cluster() {
+        let mut affiliation = Affiliation::default();
+        affiliation.identity = Some(7);
+        affiliation.is_sealed = true;
+        let (report, reports) = std::sync::mpsc::channel();
+        let on_link_error = OnLinkError::new(move |error| _ = report.send(error.kind));
+        let border = Border::new(Gate::new(NodeId(1), 1, true, affiliation), on_link_error);
+
+        assert!(matches!(border.admit(NodeId(2), None), Admitted::Nothing));
+        assert_eq!(reports.try_recv(), Ok(LinkErrorKind::Outdated));
+        assert!(matches!(border.admit(NodeId(3), Some(Origin::new(3, Some(8)))), Admitted::Nothing));
+        assert_eq!(reports.try_recv(), Ok(LinkErrorKind::OtherCluster));
     }
 }

@@ -50,3 +50,23 @@ async fn assert_accepted(count: usize, replies: Vec<Reply>) {
         assert_eq!(reply.await, expected, "change {place}, with room for {count}");
     }
 }
+
+#[test]
+fn a_node_whose_disk_hangs_for_a_minute_is_not_running() {
+    crate::scenario(0..1).run(async |sim| {
+        let node = sim.nodes(1, |boot| Ok(setup_of(boot).open::<Stock>(boot.directory())?)).any();
+        let script = node.call(async |replica| {
+            sim.inject(Fault::HungDisk(node.host()));
+            let change = replica.change(MapOp::Update(1, 1));
+            sim.sleep(Duration::from_secs(50)).await;
+            assert!(replica.health().is_running());
+            sim.sleep(Duration::from_secs(20)).await;
+            assert!(!replica.health().is_running());
+            sim.heal_all();
+            let _ = change.await;
+            sim.sleep(Duration::from_secs(1)).await;
+            assert!(replica.health().is_running());
+        });
+        script.await.unwrap();
+    });
+}
