@@ -48,19 +48,37 @@
 //! # Observability
 //! [`Handle::metrics`] returns counters; the feature `metrics` exports them. With the feature `tracing`, each task has a span
 //! `quorate`, with events for starts, stops, connections and batches. No event contains data of the application.
+//!
+//! No thread of a node waits for a log. Its lines for standard error, and its events for the subscriber, pass through a [`LogQueue`].
 #![allow(clippy::disallowed_types, reason = "the driver shares state between tasks")]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests use real files, sockets and threads"))]
 
 /// Emits a `tracing` event of this level, if that feature is enabled. A simulation has the warnings and errors in its timeline.
+///
+/// The event is queued, so that a node never waits for the subscriber. `direct` is for code on the application's threads.
 macro_rules! event {
-    ($level:ident, $($message:tt)+) => {{
+    (direct $level:ident, $($message:tt)+) => {{
         #[cfg(feature = "driver-tracing")]
         tracing::$level!($($message)+);
+        event!(@timeline $level, $($message)+);
+    }};
+    ($level:ident, $($message:tt)+) => {{
+        #[cfg(feature = "driver-tracing")]
+        if event!(@is_wanted $level) {
+            $crate::driver::runtime::log::trace_later(format!($($message)+), |text| tracing::$level!("{text}"));
+        }
+        event!(@timeline $level, $($message)+);
+    }};
+    (@is_wanted trace) => { tracing::event_enabled!(tracing::Level::TRACE) };
+    (@is_wanted debug) => { tracing::event_enabled!(tracing::Level::DEBUG) };
+    // These are rare. Without a subscriber, `tracing` may forward them to the crate `log`.
+    (@is_wanted $level:ident) => { true };
+    (@timeline $level:ident, $($message:tt)+) => {
         #[cfg(not(feature = "driver-tracing"))]
         let _ = || format!($($message)+);
         #[cfg(feature = "testing")]
         $crate::driver::runtime::log_event(stringify!($level), &|| format!($($message)+));
-    }};
+    };
 }
 
 #[cfg(feature = "resilience")]
@@ -161,6 +179,7 @@ pub use redb_store::RedbStore;
 ))]
 pub use reply::Reply;
 pub use runtime::Runtime;
+pub use runtime::log::LogQueue;
 pub use store::{ScrubStep, Store, StoreError};
 pub use stored_node::{LoopAction, poll_with_store};
 #[cfg(feature = "driver-tls")]

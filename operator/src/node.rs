@@ -6,13 +6,13 @@ use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 
 use quorate::driver::service::{Served, Setup};
-use quorate::driver::{Endpoint, StartError, StoreError};
+use quorate::driver::{Endpoint, LogQueue, StartError, StoreError};
 #[cfg(feature = "tls")]
 use quorate::driver::{Tls, TlsMode};
 use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
-use crate::output::{log, print};
+use crate::output::{log_event, print};
 use crate::{Error, Monitoring, Server, stop_on_signals};
 
 /// The command-line options that describe a node. To add options or change timeouts, flatten [`NodeArgs`] into a type of your own.
@@ -188,7 +188,9 @@ impl<N: NodeOptions> Run<N> {
 }
 
 pub(crate) fn log_opening(NodeId(me): NodeId, directory: &Path) {
-    log(format_args!("node {me}: opens its store in {}", directory.display()));
+    log_event(format_args!("node {me}: opens its store in {}", directory.display()));
+    // A failed start ends the process.
+    LogQueue::flush_all();
 }
 
 /// Names the commands that correct a failed start.

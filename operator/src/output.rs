@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
+use quorate::driver::LogQueue;
+
 /// The shortest time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -12,7 +14,12 @@ pub(crate) fn print(text: impl Display) {
     let _ = writeln!(io::stdout(), "{}", text.to_string().trim_end());
 }
 
-/// Prints progress or an event.
+/// Prints an event of a node, which must not wait for the reader.
+pub(crate) fn log_event(text: impl Display) {
+    LogQueue::stderr().print(text);
+}
+
+/// Prints the progress of a command.
 pub(crate) fn log(text: impl Display) {
     let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, BufReader, BufWriter, Write};
 use std::path::Path;
 
+use quorate::driver::LogQueue;
 use quorate::driver::service::{Event, Obstacle, Served, Service};
 use quorate::id::NodeId;
 use quorate::raft::Notice;
@@ -11,7 +12,7 @@ use quorate::replicated::{self, Cause};
 
 use crate::acceptor::Acceptor;
 use crate::error::cannot;
-use crate::output::log;
+use crate::output::log_event;
 use crate::protocol::{Request, Response, SILENCE_TIMEOUT, receive, send};
 use crate::report::Report;
 use crate::socket::{self, Stream};
@@ -98,13 +99,13 @@ impl<N: Operated> Mounted<N> {
             // A rejected peer repeats its messages.
             let line = describe(&event);
             if line != last {
-                log(format_args!("node {me}: {line}"));
+                log_event(format_args!("node {me}: {line}"));
                 last = line;
             }
         }
-        self.node.join().map_err(Error::Node)?;
-        log(format_args!("node {me}: stopped"));
-        Ok(())
+        let outcome = self.node.join().inspect(|()| log_event(format_args!("node {me}: stopped")));
+        LogQueue::flush_all();
+        outcome.map_err(Error::Node)
     }
 }
 

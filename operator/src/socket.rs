@@ -30,7 +30,7 @@ mod system {
     ) -> io::Result<Option<Acceptor>> {
         match bind(node_directory, serve) {
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                crate::output::log(format_args!(
+                crate::output::log_event(format_args!(
                     "cannot listen for operators in {}: {error}. Free space or inodes, and restart the node",
                     node_directory.display()
                 ));

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::disk::DiskState;
 use super::lock;
+use super::runtime::log::dropped_lines;
 use crate::durable::Identity;
 
 /// The upper bounds of the buckets for the duration of batches, in microseconds.
@@ -23,13 +24,16 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct Metrics {
             $($(#[doc = $doc])* pub $name: u64,)*
+            /// Lines and events that a [`LogQueue`](super::LogQueue) has dropped. This counter belongs to the whole process, so the
+            /// feature `metrics` reports it without labels.
+            pub log_lines_dropped: u64,
             pub(super) batch_times: BatchTimes,
         }
 
         impl Metrics {
             /// The name and the value of each counter.
             pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-                [$((stringify!($name), self.$name),)*].into_iter()
+                [$((stringify!($name), self.$name),)* ("log_lines_dropped", self.log_lines_dropped)].into_iter()
             }
         }
 
@@ -63,7 +67,8 @@ macro_rules! counters {
 
             pub(super) fn snapshot(&self) -> Metrics {
                 let batch_times = *lock(&self.batch_times);
-                Metrics { $($name: self.$name.count.load(Ordering::Relaxed),)* batch_times }
+                let log_lines_dropped = dropped_lines();
+                Metrics { $($name: self.$name.count.load(Ordering::Relaxed),)* log_lines_dropped, batch_times }
             }
         }
     };

@@ -103,7 +103,10 @@ pub(super) fn launch_gauged<Mc: Driven>(
             // After a failure of the store, the lane may not have stopped yet.
             while block_on(jobs.pop()).is_some() {}
             network.close();
-            node.finish();
+            let outcome = node.conclude();
+            // The process may exit as soon as `join` returns.
+            super::LogQueue::flush_all();
+            node.publish_outcome(outcome);
             network.agenda.finish();
         }
     })?;
@@ -193,8 +196,14 @@ impl<Mc: Driven> Shared<Mc> {
         self.inbox.agenda.now()
     }
 
-    /// Publishes the outcome of a node that has stopped.
+    /// Publishes the outcome of a group that has stopped.
+    #[cfg(feature = "raft")]
     pub(super) fn finish(&self) {
+        self.publish_outcome(self.conclude());
+    }
+
+    /// Logs and returns the outcome of a node that has stopped.
+    fn conclude(&self) -> Result<(), NodeError> {
         let count = self.drain.finish();
         let failure = match self.inbox.failure() {
             // The end of the runtime only shortens a stop that was requested.
@@ -206,7 +215,11 @@ impl<Mc: Driven> Shared<Mc> {
             Some(error) => event!(error, "stopped: {error}"),
             None => event!(info, "stopped"),
         }
-        self.outcome.change(|outcome| *outcome = Some(failure.map_or(Ok(()), Err)));
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn publish_outcome(&self, outcome: Result<(), NodeError>) {
+        self.outcome.change(|published| *published = Some(outcome));
         // Close the queue last: when the application sees its end, `join` already returns the reason.
         self.notices.close();
     }

@@ -39,6 +39,7 @@ pub(super) mod directory;
 mod executor;
 pub(crate) mod files;
 mod futures;
+pub(super) mod log;
 pub(super) mod monitor;
 #[cfg(feature = "driver-tokio")]
 pub(crate) mod on_tokio;
@@ -64,9 +65,10 @@ pub(crate) use self::callers::{Callers, NoRoom};
 pub(crate) use self::clock::{ClockHold, Moment, Stopwatch, wall_clock};
 pub(crate) use self::executor::{Executor, Sleep};
 pub(crate) use self::futures::{Boxed, OnDrop, as_each_ends, catching, either};
+pub(crate) use self::log::print_problem;
 pub(crate) use self::pool::Pool;
 pub(crate) use self::random::{Rng, random, secret_hash};
-pub(crate) use self::throttle::{Throttle, print_problem};
+pub(crate) use self::throttle::Throttle;
 
 /// Where the tasks of a node run. Nodes on different runtimes can form one cluster.
 #[derive(Clone, Debug, Default)]

@@ -22,6 +22,7 @@ mod watch;
 
 use clap::Parser;
 use quorate::coordination::keyspace::Keyspace;
+use quorate::driver::LogQueue;
 use quorate_operator::{Command, Error};
 
 /// A replicated keyspace that serves etcd's v3 API.
@@ -36,16 +37,18 @@ enum Cli {
 }
 
 fn main() -> Result<(), Error> {
-    match Cli::parse() {
+    let outcome = match Cli::parse() {
         Cli::Cluster(cluster) => cluster.run(),
         Cli::Run(node) => node.run(),
         Cli::Operate(command) => command.run::<Keyspace>(),
-    }
+    };
+    LogQueue::flush_all();
+    outcome
 }
 
-/// Prints a line for the operator. Unlike `eprintln`, it does not panic if the reader is gone.
+/// Prints a line for the operator. Unlike `eprintln`, it neither waits for the reader, nor panics if that is gone.
 fn log(line: std::fmt::Arguments<'_>) {
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{line}\n").as_bytes());
+    LogQueue::stderr().print(line);
 }
 
 /// For `map_err`: names the action that failed.

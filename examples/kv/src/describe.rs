@@ -132,7 +132,7 @@ fn driver_section(metrics: &Metrics) -> String {
     counters! {
         steps requests requests_busy notices batches records loads frames_sent bytes_sent writes messages_dropped
         messages_too_long frames_received rejected_identity rejected_too_long rejected_damaged connects reconnects
-        connects_failed rejected_tls
+        connects_failed rejected_tls log_lines_dropped
     }
 }
 

@@ -92,19 +92,27 @@ mod topology;
 
 use std::io::Write;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use args::{InitArgs, Invocation};
+use quorate::driver::LogQueue;
 use state::State;
+
+/// Whether this process runs a node. A node must not wait for the reader of its output, while a command must not drop any.
+static IS_NODE: AtomicBool = AtomicBool::new(false);
 
 fn main() -> ExitCode {
     let invocation = args::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    match refuse_for_shards().and_then(|()| run(invocation)) {
+    IS_NODE.store(matches!(invocation, Invocation::Node(_) | Invocation::Join(_)), Ordering::Relaxed);
+    let code = match refuse_for_shards().and_then(|()| run(invocation)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             print_error(&format!("error: {error}"));
             ExitCode::FAILURE
         }
-    }
+    };
+    LogQueue::flush_all();
+    code
 }
 
 /// These commands work on one Raft group.
@@ -147,10 +155,18 @@ fn run(invocation: Invocation) -> Result<(), String> {
 
 /// Prints a line to stderr, for the operator.
 fn print_error(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    if IS_NODE.load(Ordering::Relaxed) {
+        LogQueue::stderr().print(line);
+    } else {
+        let _ = writeln!(std::io::stderr(), "{line}");
+    }
 }
 
 /// Prints a line. Ignores errors: stdout may be closed.
 fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{line}");
+    if IS_NODE.load(Ordering::Relaxed) {
+        LogQueue::stdout().print(line);
+    } else {
+        let _ = writeln!(std::io::stdout(), "{line}");
+    }
 }

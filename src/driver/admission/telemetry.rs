@@ -46,13 +46,17 @@ impl Telemetry {
             self.counters.count(notice);
             match notice {
                 Notice::Changed(Change::Opened { wait }) => {
-                    event!(warn, "the breaker of {name} opened for {wait:?}");
+                    event!(direct warn, "the breaker of {name} opened for {wait:?}");
                 }
-                Notice::Changed(Change::HalfOpened) => event!(info, "the breaker of {name} half-opened"),
-                Notice::Changed(Change::Closed) => event!(info, "the breaker of {name} closed"),
-                Notice::ModeSet(Some(mode)) => event!(info, "the breaker of {name} has the mode {mode:?}"),
+                Notice::Changed(Change::HalfOpened) => {
+                    event!(direct info, "the breaker of {name} half-opened")
+                }
+                Notice::Changed(Change::Closed) => event!(direct info, "the breaker of {name} closed"),
+                Notice::ModeSet(Some(mode)) => {
+                    event!(direct info, "the breaker of {name} has the mode {mode:?}")
+                }
                 Notice::Refused { reason, .. } | Notice::Dismissed { reason, .. } => {
-                    event!(debug, "{name} refused a call: {reason}");
+                    event!(direct debug, "{name} refused a call: {reason}");
                 }
                 _ => {}
             }

@@ -1,9 +1,7 @@
 //! Limits how often a problem is reported.
 
-use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::io::Write;
 
 use super::Stopwatch;
 
@@ -26,10 +24,4 @@ impl<K: Ord> Throttle<K> {
         self.reported.entry(kind).or_insert_with(Stopwatch::start);
         is_due
     }
-}
-
-/// Prints a line to standard error. A closed standard error must not stop the node, so a failure is ignored.
-pub(crate) fn print_problem(problem: &dyn fmt::Display) {
-    if_simulated!(|process| process.log(super::simulated::Topic::Activity, problem.to_string()));
-    let _ = writeln!(std::io::stderr(), "quorate: {problem}");
 }

@@ -142,6 +142,8 @@ impl Drop for Wal {
         }
         if let Err(error) = self.secure_segment() {
             warn(&format!("the store is closed without its newest segment: {error}"));
+            // Outside a node, nothing else delays the exit of the process.
+            crate::driver::LogQueue::flush_all();
         }
     }
 }

@@ -33,6 +33,8 @@ mod state;
 mod access;
 mod bytes;
 mod client;
+#[cfg(unix)]
+mod deployment;
 mod faults;
 mod handshakes;
 mod mistakes;

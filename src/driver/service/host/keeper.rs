@@ -126,6 +126,8 @@ impl Keeper {
             core.groups.get(group).inspect(|running| running.port.inbox.stop(stop.clone()));
             core.groups.finish(group);
         }
+        // The process may exit as soon as `join` returns.
+        crate::driver::LogQueue::flush_all();
         core.outcome.change(|outcome| {
             *outcome = Some(if let Stop::Failed(error) = stop { Err(error) } else { Ok(()) });
         });

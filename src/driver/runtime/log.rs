@@ -1,0 +1,176 @@
+//! Logging that never blocks: a bounded queue, and a thread that writes, for each sink of the process.
+
+use core::fmt;
+use core::panic::AssertUnwindSafe;
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Condvar, Mutex};
+use std::thread;
+use std::time::Instant;
+
+use crate::driver::lock;
+
+const MAX_LINES: usize = 1024;
+/// The longest wait for one sink.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+static STDERR: LogQueue = LogQueue::new(|line| drop(io::stderr().write_all(format!("{line}\n").as_bytes())));
+static STDOUT: LogQueue = LogQueue::new(|line| drop(writeln!(io::stdout(), "{line}")));
+#[cfg(feature = "driver-tracing")]
+static TRACING: LogQueue = LogQueue::new(|line| tracing::warn!("{line}"));
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+
+/// Prints lines without blocking. The driver reports its problems in this way.
+///
+/// `eprintln!` blocks for as long as nobody reads the output, for example while a log shipper hangs. In a callback or on the runtime of a
+/// node, it would freeze that node. Here a thread of its own writes instead. Once 1,024 lines wait, further ones are dropped, and
+/// counted in [`Metrics::log_lines_dropped`](crate::driver::Metrics::log_lines_dropped). A closed output is ignored.
+///
+/// ```
+/// use quorate::driver::LogQueue;
+///
+/// LogQueue::stderr().print("node 2 does not reply");
+/// LogQueue::flush_all();
+/// ```
+pub struct LogQueue {
+    write: fn(&str),
+    backlog: Mutex<Backlog>,
+    emptied: Condvar,
+}
+
+/// Writes one line or event.
+type Job = Box<dyn FnOnce() + Send>;
+
+struct Backlog {
+    jobs: VecDeque<Job>,
+    /// When the thread began its present job. `None` without a thread.
+    busy_since: Option<Instant>,
+    /// The dropped lines that the sink has not been notified of.
+    dropped: u64,
+}
+
+impl LogQueue {
+    const fn new(write: fn(&str)) -> Self {
+        let backlog = Backlog { jobs: VecDeque::new(), busy_since: None, dropped: 0 };
+        Self { write, backlog: Mutex::new(backlog), emptied: Condvar::new() }
+    }
+
+    /// The queue of standard error.
+    #[must_use]
+    pub fn stderr() -> &'static Self {
+        &STDERR
+    }
+
+    /// The queue of standard output.
+    #[must_use]
+    pub fn stdout() -> &'static Self {
+        &STDOUT
+    }
+
+    /// Queues a line. A simulation has it in its timeline instead.
+    pub fn print(&'static self, line: impl fmt::Display) {
+        let line = line.to_string();
+        if_simulated!(|process| process.log(super::simulated::Topic::Activity, line));
+        self.push(Box::new(move || (self.write)(&line)));
+    }
+
+    /// Waits until the queued lines are written, at most 2 s for each output. Call it before the process exits. A node does so once it has
+    /// stopped, before its `join` returns.
+    pub fn flush_all() {
+        if_simulated!(|_| {});
+        STDERR.flush();
+        STDOUT.flush();
+        #[cfg(feature = "driver-tracing")]
+        TRACING.flush();
+    }
+
+    fn flush(&'static self) {
+        let mut backlog = lock(&self.backlog);
+        self.start_thread(&mut backlog);
+        // A sink that has long hung delays nobody.
+        let patience =
+            backlog.busy_since.map_or(Duration::ZERO, |since| FLUSH_TIMEOUT.saturating_sub(since.elapsed()));
+        drop(self.emptied.wait_timeout_while(backlog, patience, |backlog| backlog.busy_since.is_some()));
+    }
+
+    fn push(&'static self, job: Job) {
+        let mut backlog = lock(&self.backlog);
+        let is_full = backlog.jobs.len() >= MAX_LINES;
+        if is_full {
+            backlog.dropped += 1;
+        } else {
+            backlog.jobs.push_back(job);
+        }
+        self.start_thread(&mut backlog);
+        drop(backlog);
+        if is_full {
+            DROPPED.fetch_add(1, Ordering::Relaxed);
+            #[cfg(feature = "driver-metrics")]
+            metrics::counter!("quorate_log_lines_dropped_total").increment(1);
+        }
+    }
+
+    /// The thread ends once the queue is empty. If none can be started, the next line tries again.
+    fn start_thread(&'static self, backlog: &mut Backlog) {
+        if backlog.busy_since.is_some() || backlog.jobs.is_empty() {
+            return;
+        }
+        let started = thread::Builder::new().name("quorate-log".to_owned()).spawn(|| {
+            while let Some(job) = self.next_job() {
+                // A subscriber is the application's code.
+                let _ = super::catch_unwind(AssertUnwindSafe(job));
+            }
+            self.emptied.notify_all();
+        });
+        backlog.busy_since = started.is_ok().then(Instant::now);
+    }
+
+    fn next_job(&'static self) -> Option<Job> {
+        let mut backlog = lock(&self.backlog);
+        let mut job = backlog.jobs.pop_front();
+        if job.is_none() && backlog.dropped > 0 {
+            let dropped = core::mem::take(&mut backlog.dropped);
+            let line =
+                format!("quorate: {dropped} lines were dropped, because this log was not read in time");
+            job = Some(Box::new(move || (self.write)(&line)));
+        }
+        backlog.busy_since = job.is_some().then(Instant::now);
+        job
+    }
+}
+
+impl fmt::Debug for LogQueue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogQueue").finish_non_exhaustive()
+    }
+}
+
+/// Prints a line to standard error, without blocking.
+pub(crate) fn print_problem(problem: &dyn fmt::Display) {
+    if_simulated!(|_| STDERR.print(problem));
+    STDERR.print(format_args!("quorate: {problem}"));
+}
+
+/// Calls `emit` with the subscriber and the span of the caller, but on another thread: most subscribers write to a pipe.
+#[cfg(feature = "driver-tracing")]
+pub(crate) fn trace_later(message: String, emit: fn(&str)) {
+    if_simulated!(|_| emit(&message));
+    let span = tracing::Span::current();
+    let subscriber = tracing::dispatcher::get_default(Clone::clone);
+    TRACING.push(Box::new(move || {
+        if subscriber.is::<tracing::subscriber::NoSubscriber>() {
+            // Setting any subscriber would end the forwarding to the crate `log`.
+            emit(&message);
+        } else {
+            tracing::dispatcher::with_default(&subscriber, move || span.in_scope(|| emit(&message)));
+        }
+    }));
+}
+
+/// The lines that all queues have dropped.
+pub(crate) fn dropped_lines() -> u64 {
+    if_simulated!(|_| 0);
+    DROPPED.load(Ordering::Relaxed)
+}
