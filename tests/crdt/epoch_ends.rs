@@ -136,12 +136,30 @@ fn a_backup_that_was_in_sync_reports_nothing() {
 fn without_ends_only_the_next_pruning_is_trusted() {
     for max_bytes in MAX_BYTES {
         let mut network = with_a_stranded_change(max_bytes, true);
+        prune(&mut network, 1, || 1);
         network.peers[0].capabilities = without_ends();
         prune(&mut network, 3, || 1);
         assert_eq!(network.peers[0].disk.get(ENDS), Some(&Cell::Ends(EpochEnds::default())));
         reunite(&mut network);
         assert_eq!(reporters(&network), [ABSENT]);
     }
+}
+
+#[test]
+fn without_ends_a_backup_distrusts_its_own_pruning() {
+    let mut network = group::<GCounter>(usize::MAX);
+    network.peers[AUTHOR].capabilities = without_ends();
+    network.change(AUTHOR, 1);
+    let mut backup = network.peers[AUTHOR].disk.clone();
+    network.settle();
+    network.change(AUTHOR, 100);
+    network.queue.clear();
+    std::mem::swap(&mut backup, &mut network.peers[AUTHOR].disk);
+    prune(&mut network, 1, || 1);
+    network.peers[AUTHOR].disk = backup;
+    network.restart(AUTHOR);
+    network.settle();
+    assert_eq!(reporters(&network), [AUTHOR]);
 }
 
 #[test]
