@@ -20,10 +20,12 @@ mod node;
 mod tls;
 mod watch;
 
+use std::process::ExitCode;
+
 use clap::Parser;
 use quorate::coordination::keyspace::Keyspace;
 use quorate::driver::LogQueue;
-use quorate_operator::{Command, Error};
+use quorate_operator::Command;
 
 /// A replicated keyspace that serves etcd's v3 API.
 #[derive(Parser)]
@@ -36,14 +38,18 @@ enum Cli {
     Operate(Command<node::Options>),
 }
 
-fn main() -> Result<(), Error> {
+fn main() -> ExitCode {
     let outcome = match Cli::parse() {
         Cli::Cluster(cluster) => cluster.run(),
         Cli::Run(node) => node.run(),
         Cli::Operate(command) => command.run::<Keyspace>(),
     };
+    // A failed node must exit even if nobody reads its output.
+    if let Err(error) = &outcome {
+        log(format_args!("Error: {error}"));
+    }
     LogQueue::flush_all();
-    outcome
+    outcome.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Prints a line for the operator. Unlike `eprintln`, it neither waits for the reader, nor panics if that is gone.

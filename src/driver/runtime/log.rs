@@ -28,6 +28,9 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 /// node, it would freeze that node. Here a thread of its own writes instead. Once 1,024 lines wait, further ones are dropped, and
 /// counted in [`Metrics::log_lines_dropped`](crate::driver::Metrics::log_lines_dropped). A closed output is ignored.
 ///
+/// Rust itself prints a panic, and an error that `main` returns, without a queue. To avoid those waits too, set a
+/// [panic hook](std::panic::set_hook), and return an `ExitCode`.
+///
 /// ```
 /// use quorate::driver::LogQueue;
 ///
