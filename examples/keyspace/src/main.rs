@@ -20,9 +20,12 @@ mod node;
 mod tls;
 mod watch;
 
+use std::process::ExitCode;
+
 use clap::Parser;
 use quorate::coordination::keyspace::Keyspace;
-use quorate_operator::{Command, Error};
+use quorate::driver::LogQueue;
+use quorate_operator::Command;
 
 /// A replicated keyspace that serves etcd's v3 API.
 #[derive(Parser)]
@@ -35,17 +38,23 @@ enum Cli {
     Operate(Command<node::Options>),
 }
 
-fn main() -> Result<(), Error> {
-    match Cli::parse() {
+fn main() -> ExitCode {
+    let outcome = match Cli::parse() {
         Cli::Cluster(cluster) => cluster.run(),
         Cli::Run(node) => node.run(),
         Cli::Operate(command) => command.run::<Keyspace>(),
+    };
+    // A failed node must exit even if nobody reads its output.
+    if let Err(error) = &outcome {
+        log(format_args!("Error: {error}"));
     }
+    LogQueue::flush_all();
+    outcome.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Prints a line for the operator. Unlike `eprintln`, it does not panic if the reader is gone.
+/// Prints a line for the operator. Unlike `eprintln`, it neither waits for the reader, nor panics if that is gone.
 fn log(line: std::fmt::Arguments<'_>) {
-    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("{line}\n").as_bytes());
+    LogQueue::stderr().print(line);
 }
 
 /// For `map_err`: names the action that failed.
