@@ -38,6 +38,7 @@
 #[allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
 pub(crate) mod hosted;
 
+use alloc::sync::Arc;
 use core::mem::size_of;
 
 use crate::Payload;
@@ -61,6 +62,10 @@ pub type MessageOnRaft<W> = crate::on_raft::Message<Change<Cell, Entry>, Message
 const RECORD_BYTES: usize = size_of::<TxId>() + 16;
 
 impl<W: Payload> Replicated for Coordinator<W> {
+    fn fit_to_records(member: &mut Self::Config, max_bytes: usize) {
+        Arc::make_mut(&mut member.config).max_record_bytes = Some(max_bytes);
+    }
+
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let named = |nodes: &Nodes| nodes.len().saturating_mul(size_of::<NodeId>());
         let entries = record.appended().map(|(_, entry)| match entry {

@@ -129,6 +129,13 @@ where
         B::for_peer(A::for_peer(message, peer)?, peer)
     }
 
+    fn configured_node(config: &Self::Config) -> Option<NodeId> {
+        match config {
+            Either::Left(config) => A::configured_node(config),
+            Either::Right(config) => B::configured_node(config),
+        }
+    }
+
     fn fit_to_messages(
         config: &mut Self::Config,
         max_bytes: usize,

@@ -48,6 +48,7 @@
 // | `message.rs` | messages and records |
 // | `request.rs` | requests, notices, errors |
 // | `operations.rs` | the two phases of reads and writes; read repair |
+// | `room.rs` | keys, values and chunks must fit into messages |
 // | `stores.rs` | founding, emptied disks, rebuilds |
 // | `table.rs` | this member's copies, and their compacted log |
 
@@ -56,6 +57,7 @@ mod config;
 mod message;
 mod operations;
 mod request;
+mod room;
 mod stores;
 mod table;
 
@@ -110,6 +112,10 @@ impl<K: Payload + Ord, V: Payload> Machine for Registers<K, V> {
     type Cell = Cell;
     type Entry = Entry<K, V>;
     type Notice = Notice<V>;
+
+    fn configured_node(launch: &Self::Config) -> Option<NodeId> {
+        Some(launch.me)
+    }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let mut bytes = 0_u64;
@@ -232,8 +238,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             }
             _ if !self.counts() => {}
             Body::Copy { after } => {
-                let (entries, is_last) = self.table.chunk(after.as_ref(), self.config.max_entry_bytes);
-                self.send(slot, Body::Chunk { asker: store, after, entries, is_last }, cx);
+                let chunk = self.chunk(store, after.as_ref(), cx);
+                self.send(slot, chunk, cx);
             }
             Body::ReadTag { id, key } => self.send(slot, Body::Tag { id, tag: self.table.tag(&key) }, cx),
             Body::Read { id, key } => {

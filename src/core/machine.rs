@@ -10,6 +10,7 @@
 mod capabilities;
 mod codec;
 pub(crate) mod inner;
+pub(crate) mod room;
 
 use alloc::vec::Vec;
 
@@ -292,6 +293,18 @@ pub trait Context<Mc: Machine> {
     /// The encoding of the driver. Without one, as by default, a machine sends each message as a whole.
     fn codec(&self) -> Option<Codec<Mc::Message>> {
         None
+    }
+
+    /// The longest message that the driver delivers, in bytes. A machine refuses a request that would need a longer one.
+    ///
+    /// A machine inside another one has no [`codec`](Self::codec). Its context forwards this method and the next one.
+    fn max_message_bytes(&self) -> usize {
+        self.codec().map_or(usize::MAX, |codec| codec.max_bytes)
+    }
+
+    /// The length of `message` in the driver's encoding. `None` if the driver encodes nothing, or cannot encode it.
+    fn encoded_bytes(&self, message: &dyn Fn() -> Mc::Message) -> Option<usize> {
+        (self.codec()?.encode)(&message()).map(|bytes| bytes.len())
     }
 
     /// Emits [`Effect::Persist`].

@@ -25,7 +25,8 @@
 //!
 //! # What is durable
 //! The records of one step form one command, or several if they exceed Raft's `max_command_bytes`. As on a disk, a crash
-//! may keep only the first of them. No single record may exceed that limit. Every replica applies committed commands to
+//! may keep only the first of them. No single record may exceed that limit: see [`Replicated::fit_to_records`].
+//! Every replica applies committed commands to
 //! an [`Image`] in memory. A new leader recovers the machine from it once an entry of its own term is committed and
 //! everything before that entry is applied. Snapshots of the image replace the log. For a large image, set
 //! [`Replicated::PARTS_LEVEL`].
@@ -120,6 +121,12 @@ pub trait Replicated:
 {
     /// The size of a record in bytes, as counted against the limits of [`raft::Config`](crate::raft::Config).
     fn size_bytes(record: &RecordOf<Self>) -> usize;
+
+    /// Adapts the limits in `config` to records of at most `max_bytes`, which is Raft's `max_command_bytes`. A longer record
+    /// restarts the machine, so refuse the request that would cause it. By default, nothing changes.
+    fn fit_to_records(config: &mut Self::Config, max_bytes: usize) {
+        let _ = (config, max_bytes);
+    }
 
     /// Whether `request` is refused while too many bytes are uncommitted. Return `false` only for requests whose number the
     /// machine bounds itself, such as the results of its own calls.

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 /// (`Arc<[u8]>`, or a wrapper of `bytes::Bytes`), or `()` if there is nothing to pass.
 pub trait Payload: Clone + PartialEq {
     /// The size in bytes, as counted against the limits of a configuration. A payload that is a small part of a shared
-    /// buffer keeps all of the buffer in memory, which this size should then include. On a transport with short messages, it must
-    /// also cover the encoded payload: the limits of a message rest on it, and a `u64` can take 10 bytes there.
+    /// buffer keeps all of the buffer in memory, which this size should then include. It should also cover the encoded payload,
+    /// since flow control rests on it. A node refuses a payload whose encoding fits no message, whatever this size is.
     fn size_bytes(&self) -> usize;
 }
 

@@ -67,6 +67,7 @@
 // | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
 // | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
 // | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
+// | `oversize.rs` | commands that are longer than they declare | |
 // | `read.rs` | linearizable reads (ReadIndex), also through followers | thesis, 6.4 |
 // | `lease.rs` | lease reads | thesis, 6.4.1 |
 // | `transfer.rs` | leadership transfer, priorities | thesis, 3.10 |
@@ -90,6 +91,7 @@ mod lease;
 pub(crate) mod log;
 mod membership;
 mod message;
+mod oversize;
 #[cfg(feature = "check")]
 mod permute;
 mod progress;

@@ -243,6 +243,10 @@ impl<D: Payload> Machine for Orchestrator<D> {
     type Entry = Entry<D>;
     type Notice = Notice<D>;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         if let Some(epoch) = self.superseded {
             return refuse_superseded(&input, epoch, cx);

@@ -34,6 +34,7 @@
 
 pub(crate) mod gateway;
 
+use alloc::sync::Arc;
 use core::mem::{size_of, size_of_val};
 
 use crate::Payload;
@@ -41,7 +42,7 @@ use crate::machine::RecordOf;
 use crate::on_raft::{OnRaft, Replicated};
 use crate::replicated::Data;
 use crate::saga::workflow::{self, Command, Engine, Event, MAX_NAME_BYTES};
-use crate::saga::{Entry, Orchestrator};
+use crate::saga::{Entry, MAX_STEPS, Orchestrator, SagaState};
 
 /// A replica of an orchestrator.
 pub type OrchestratorOnRaft<D> = OnRaft<Orchestrator<D>>;
@@ -53,6 +54,14 @@ pub type EngineOnRaft = OnRaft<Engine>;
 const RECORD_BYTES: usize = 32;
 
 impl<D: Payload + Data> Replicated for Orchestrator<D> {
+    fn fit_to_records(member: &mut Self::Config, max_bytes: usize) {
+        let own = size_of::<SagaState<D>>().saturating_sub(size_of::<D>());
+        let room = max_bytes.saturating_sub(RECORD_BYTES + own + MAX_STEPS * size_of::<u16>());
+        if member.config.max_input_bytes > room {
+            Arc::make_mut(&mut member.config).max_input_bytes = room;
+        }
+    }
+
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
             Entry::Saga { state, .. } => {
@@ -86,6 +95,10 @@ impl Replicated for Engine {
         self.change_level(level);
     }
 
+    fn fit_to_records(member: &mut Self::Config, max_bytes: usize) {
+        Arc::make_mut(&mut member.config).max_entry_bytes = max_bytes.saturating_sub(RECORD_BYTES);
+    }
+
     /// The other commands bring no value, or answer one of at most `max_calls` calls.
     fn adds_work(request: &workflow::Request) -> bool {
         matches!(
@@ -99,15 +112,8 @@ impl Replicated for Engine {
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
-            workflow::Entry::Saga(saga) => {
-                let errors = saga.steps.iter().filter_map(|step| step.error.as_ref());
-                let texts = errors.chain(&saga.outline.steps).chain([&saga.key, &saga.outline.name]);
-                let own = size_of_val(&**saga).saturating_add(size_of_val(&*saga.steps));
-                texts
-                    .map(|text| text.len())
-                    .fold(own.saturating_add(saga.size_bytes()), usize::saturating_add)
-            }
-            workflow::Entry::Block(block) => block.size_bytes(),
+            workflow::Entry::Saga(saga) => saga.entry_bytes(),
+            workflow::Entry::Block(block) => block.entry_bytes(),
             workflow::Entry::Event(_, Event::Done(_, value) | Event::Signalled(_, value)) => value.len(),
             workflow::Entry::Event(_, Event::Refused(..) | Event::Failed(..)) => MAX_NAME_BYTES,
             _ => 0,

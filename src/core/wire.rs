@@ -121,7 +121,7 @@ impl fmt::Display for DecodeError {
 impl core::error::Error for DecodeError {}
 
 /// The size of `value` inside a message or record. `usize::MAX` if it cannot be encoded.
-#[cfg(all(feature = "raft", any(feature = "commit", feature = "saga", feature = "sharding")))]
+#[cfg(feature = "raft")]
 pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
 }

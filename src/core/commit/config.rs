@@ -10,6 +10,8 @@ pub use crate::config::ConfigError;
 use crate::config::require;
 use crate::durable::{Journal, Limits};
 use crate::id::{ClusterId, NodeId};
+use crate::machine::room::{NUMBER_BYTES, payload_bytes, payload_room};
+use crate::machine::{Context, Machine};
 use crate::time::Delay;
 
 /// A node and its configuration.
@@ -38,7 +40,7 @@ pub struct Config {
     pub max_transactions: usize,
     /// The most participants of one transaction.
     pub max_participants: usize,
-    /// The most bytes of one participant's work.
+    /// The most bytes of one participant's work. A coordinator also refuses work that fits no message.
     pub max_work_bytes: usize,
     /// The most bytes of work in memory. A single transaction always fits.
     pub max_bytes: usize,
@@ -59,6 +61,10 @@ pub struct Config {
     /// always does this.
     #[cfg_attr(feature = "serde", serde(default))]
     pub record_prepares: bool,
+    /// The largest record, for a coordinator on Raft.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(crate) max_record_bytes: Option<usize>,
 }
 
 impl Config {
@@ -84,6 +90,7 @@ impl Config {
             numbers_reserved: 1024,
             journal_slack: 256,
             record_prepares: false,
+            max_record_bytes: None,
         }
     }
 
@@ -117,12 +124,14 @@ impl Config {
     }
 
     /// Checks the branches of a new transaction, and returns the bytes of their work. Open transactions have
-    /// `held_bytes` of work.
-    pub(super) fn check_branches<W: Payload>(
+    /// `held_bytes` of work. `prepare` makes a trial message that lists no participants.
+    pub(super) fn check_branches<W: Payload, Mc: Machine>(
         &self,
         branches: &[(NodeId, W)],
         held_bytes: usize,
         may_participate: impl Fn(NodeId) -> bool,
+        prepare: impl Fn(&W) -> Mc::Message,
+        cx: &impl Context<Mc>,
     ) -> Result<usize, Refusal> {
         if branches.is_empty() {
             return Err(Refusal::NoParticipants);
@@ -131,7 +140,8 @@ impl Config {
         if branches.len() > limit {
             return Err(Refusal::TooManyParticipants { limit });
         }
-        let limit = self.max_work_bytes;
+        let room = payload_room(branches.len().saturating_mul(NUMBER_BYTES), cx);
+        let limit = self.max_work_bytes.min(room);
         let mut bytes = 0_usize;
         for (at, (node, work)) in branches.iter().enumerate() {
             if !may_participate(*node) {
@@ -141,7 +151,7 @@ impl Config {
                 return Err(Refusal::DuplicateParticipant(*node));
             }
             let size = work.size_bytes();
-            if size > limit {
+            if size > self.max_work_bytes || payload_bytes(size, &|| prepare(work), cx) > room {
                 return Err(Refusal::TooLarge { limit });
             }
             bytes = bytes.saturating_add(size);

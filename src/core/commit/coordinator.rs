@@ -193,6 +193,10 @@ impl<W: Payload> Machine for Coordinator<W> {
         peer.contains(needed).then_some(message)
     }
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(
             &mut self.identified,

@@ -149,6 +149,10 @@ impl<W: Payload> Machine for Participant<W> {
 
     const CAPABILITIES: Capabilities = WRITE_OFFS.union(ANNOUNCEMENTS);
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(
             &mut self.identified,

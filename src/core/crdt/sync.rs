@@ -398,6 +398,10 @@ where
         true
     }
 
+    fn configured_node(incarnation: &Self::Config) -> Option<NodeId> {
+        Some(incarnation.member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {

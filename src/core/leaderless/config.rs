@@ -60,6 +60,8 @@ pub struct Config {
     /// The most operations that this node coordinates at once; then [`Error::Busy`](super::Error::Busy). Default: 1,024.
     pub max_operations: usize,
     /// The largest key plus value; then [`Error::TooLarge`](super::Error::TooLarge). Default: 256 KiB.
+    ///
+    /// Short messages lower it to about seven eighths of a message. A new key must fit into the rest.
     pub max_entry_bytes: usize,
     /// With this many keys, deleted ones included, this node refuses to create another: [`Error::Full`](super::Error::Full).
     /// It still stores the keys that other members have admitted, so that reads and rebuilds never fail for lack of room.

@@ -117,10 +117,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
 
     fn admit(&self, operation: &Operation<K, V>, cx: &impl Context<Self>) -> Result<(), Error> {
         let Operation { key, version, .. } = operation;
-        let (bytes, limit) = (size_bytes(key, version.value.as_ref()), self.config.max_entry_bytes);
-        if bytes > limit {
-            return Err(Error::TooLarge { bytes, limit });
-        }
+        self.check_size(key, version, operation.is_read, cx)?;
         if self.operations.len() >= self.config.max_operations {
             return Err(Error::Busy { limit: self.config.max_operations });
         }

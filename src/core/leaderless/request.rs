@@ -173,7 +173,7 @@ impl fmt::Display for Error {
                 f.write_str("max_backlog_bytes wait for the disk: retry later, or use another member")
             }
             Self::TooLarge { bytes, limit } => {
-                write!(f, "key and value have {bytes} bytes, but max_entry_bytes is {limit}: raise it")
+                write!(f, "the entry or its key has {bytes} bytes, but the limit is {limit}: raise max_entry_bytes, or allow longer messages")
             }
             Self::Full { keys, bytes } => write!(
                 f,

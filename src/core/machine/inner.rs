@@ -9,6 +9,7 @@ pub struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,
     emit: F,
     wrap: Option<fn(M) -> Outer::Message>,
+    has_message_limit: bool,
 }
 
 impl<'a, Outer: Machine, Cx: Context<Outer>, F, M> InnerContext<'a, Outer, Cx, F, M> {
@@ -17,13 +18,21 @@ impl<'a, Outer: Machine, Cx: Context<Outer>, F, M> InnerContext<'a, Outer, Cx, F
     where
         F: FnMut(E, &mut Cx),
     {
-        Self { cx, emit, wrap: None }
+        Self { cx, emit, wrap: None, has_message_limit: false }
     }
 
-    /// Forwards [`Context::can_encode`], with `wrap` around the inner machine's message.
+    /// Forwards [`Context::can_encode`] and the limit of messages, with `wrap` around the inner machine's message.
     #[must_use]
     pub const fn with_encoding(mut self, wrap: fn(M) -> Outer::Message) -> Self {
         self.wrap = Some(wrap);
+        self.has_message_limit = true;
+        self
+    }
+
+    /// Hides the limit of messages, for a machine whose receivers may be inside the outer one.
+    #[must_use]
+    pub const fn without_message_limit(mut self) -> Self {
+        self.has_message_limit = false;
         self
     }
 }
@@ -49,5 +58,14 @@ where
 
     fn can_encode(&self, message: &dyn Fn() -> Inner::Message) -> bool {
         self.wrap.is_none_or(|wrap| self.cx.can_encode(&|| wrap(message())))
+    }
+
+    fn max_message_bytes(&self) -> usize {
+        if self.has_message_limit { self.cx.max_message_bytes() } else { usize::MAX }
+    }
+
+    fn encoded_bytes(&self, message: &dyn Fn() -> Inner::Message) -> Option<usize> {
+        let wrap = self.wrap.filter(|_| self.has_message_limit)?;
+        self.cx.encoded_bytes(&|| wrap(message()))
     }
 }

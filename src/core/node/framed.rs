@@ -49,8 +49,8 @@ pub enum WireAction<Mc: Machine> {
     Measure,
     /// Notify the application.
     Notify(Mc::Notice),
-    /// Report this to an operator: a message was dropped, and so will be its repetitions. Usually it is too long, because the
-    /// machine has no limit for it, or it was stored under higher limits.
+    /// Report this to an operator: a message was dropped, and so will be its repetitions. Usually it is too long, because it was
+    /// stored under higher limits, or your own machine ignores [the limit](crate::machine::Context::max_message_bytes).
     Unsendable {
         /// The receiver.
         to: NodeId,

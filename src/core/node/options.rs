@@ -92,7 +92,7 @@ impl WireOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WireStartError {
-    /// An option is invalid, or a limit of the machine needs longer messages.
+    /// An option is invalid, the machine has another node's id, or one of its limits needs longer messages.
     Limits(ConfigError),
     /// The machine did not recover from the store.
     Recover(RecoverError),

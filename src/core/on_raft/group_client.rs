@@ -67,6 +67,10 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for GroupClient<M, C> {
         }
     }
 
+    fn configured_node((config, _): &Self::Config) -> Option<NodeId> {
+        M::configured_node(config)
+    }
+
     fn fit_to_messages(
         (config, _): &mut Self::Config,
         max_bytes: usize,

@@ -8,9 +8,15 @@ use super::{Change, ChangeOf, Replicated, Timer};
 use crate::durable::Record;
 use crate::id::NodeId;
 use crate::ledger::{Output, OutputOf};
-use crate::machine::{Context, Effect, EffectOf, Machine};
+use crate::machine::{Context, Effect, EffectOf, Machine, RecordOf};
 use crate::raft::{Commands, Index, Term};
 use crate::time::Time;
+use crate::wire;
+
+/// An upper bound for an append with one record, without that record.
+const APPEND_BYTES: usize = 128;
+/// A machine may store the payload of a message. This covers the rest of such a record, and its append.
+const STORED_PAYLOAD_MARGIN_BYTES: usize = 512;
 
 /// One leadership: from when a new leader has applied everything committed until it no longer leads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -121,6 +127,24 @@ impl<'a, M: Machine, C: ?Sized> MachineContext<'a, M, C> {
     }
 }
 
+impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> MachineContext<'_, M, C> {
+    /// The size of `record` for the limits of Raft. If messages have a limit, its encoding decides whether it fits, since the
+    /// declared size is an estimate.
+    fn counted_bytes(&self, record: &RecordOf<M>) -> usize {
+        let declared = M::size_bytes(record);
+        let max_bytes = self.cx.max_message_bytes();
+        if max_bytes == usize::MAX {
+            return declared;
+        }
+        let encoded = wire::encoded_bytes(record);
+        if encoded > max_bytes.saturating_sub(APPEND_BYTES) {
+            // Raft must refuse it: in the log, it would block all later entries.
+            return usize::MAX;
+        }
+        declared.max(encoded).min(self.max_command_bytes)
+    }
+}
+
 impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> Context<M> for MachineContext<'_, M, C> {
     fn now(&self) -> Time {
         self.cx.now()
@@ -134,10 +158,18 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> Context<M> for Machin
         self.cx.can_encode(&|| super::Message::Inner(message()))
     }
 
+    fn max_message_bytes(&self) -> usize {
+        self.cx.max_message_bytes().saturating_sub(STORED_PAYLOAD_MARGIN_BYTES)
+    }
+
+    fn encoded_bytes(&self, message: &dyn Fn() -> M::Message) -> Option<usize> {
+        self.cx.encoded_bytes(&|| super::Message::Inner(message()))
+    }
+
     fn emit(&mut self, effect: EffectOf<M>) {
         match effect {
             Effect::Persist(record) => {
-                let size = M::size_bytes(&record);
+                let size = self.counted_bytes(&record);
                 if self.bytes.saturating_add(size) > self.max_command_bytes && !self.records.is_empty() {
                     self.finish_command();
                 }

@@ -123,6 +123,10 @@ macro_rules! like {
             <$node>::for_peer(message, peer)
         }
 
+        fn configured_node(config: &Self::Config) -> Option<NodeId> {
+            <$node>::configured_node(config)
+        }
+
         fn fit_to_messages(
             config: &mut Self::Config,
             max_bytes: usize,

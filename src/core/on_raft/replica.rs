@@ -120,7 +120,8 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     fn from_parts(raft: Raft<ChangeOf<M>>, member: Member<M::Config>) -> Self {
-        let Member { machine_id, machine, max_pending_steps, compact_after_bytes, .. } = member;
+        let Member { machine_id, mut machine, max_pending_steps, compact_after_bytes, .. } = member;
+        M::fit_to_records(&mut machine, member.raft.config.max_command_bytes);
         let config = ReplicaConfig {
             machine_id,
             machine,

@@ -395,7 +395,7 @@ impl<C: Payload> Raft<C> {
             progress.commit_sent = progress.commit_sent.max(commit.min(last));
         }
         let session = progress.session | self.address_of(slot);
-        cx.send_immediate(to, Message::AppendEntries { term, session, prev, entries, commit });
+        super::oversize::send_append(to, Message::AppendEntries { term, session, prev, entries, commit }, cx);
     }
 
     /// Reads evicted entries from disk for the peer at `slot`. Only one such read is in progress at a time.

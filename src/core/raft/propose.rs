@@ -11,12 +11,14 @@
 
 use alloc::vec::Vec;
 
+use super::oversize::is_sendable;
 use super::{
     Commands, Entry, EntryPayload, Index, Message, Notice, Payload, Position, Progress, Raft, Refusal, Role,
     Term,
 };
 use crate::id::RequestId;
 use crate::machine::Context;
+use crate::machine::room::payload_room;
 
 /// Proposals that are not refused, and not in the log yet. Empty unless the node leads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -60,6 +62,10 @@ impl<C: Payload> Gathered<C> {
 impl<C: Payload> Raft<C> {
     pub(super) fn propose(&mut self, id: RequestId, commands: Commands<C>, cx: &mut impl Context<Self>) {
         let bytes = match self.check_proposal(&commands) {
+            Ok(_) if !commands.iter().all(|command| is_sendable(command, cx)) => {
+                let limit = self.config.max_command_bytes.min(payload_room(0, cx));
+                return cx.notify_immediate(Notice::Refused { id, reason: Refusal::TooLarge { limit } });
+            }
             Ok(bytes) if cx.can_encode(&|| trial_append(&commands)) => bytes,
             Ok(_) => return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Unreadable }),
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
@@ -172,7 +178,7 @@ impl<C: Payload> Raft<C> {
 }
 
 /// A message that carries `commands`, for a trial of their encoding.
-fn trial_append<C: Payload>(commands: &[C]) -> Message<C> {
+pub(super) fn trial_append<C: Payload>(commands: &[C]) -> Message<C> {
     let term = Term(1);
     let entries = commands
         .iter()

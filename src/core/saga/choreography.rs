@@ -201,6 +201,10 @@ impl<D: Payload> Machine for Participant<D> {
     type Entry = Entry<D>;
     type Notice = Notice<D>;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         // Before any input: a participant resumes its sagas before it sends anything else.
         if !self.begun {

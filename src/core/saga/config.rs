@@ -24,7 +24,7 @@ pub struct Config {
     pub min_epoch: Epoch,
     /// The most sagas at once, including ended ones that are not forgotten.
     pub max_sagas: usize,
-    /// The largest input, in bytes.
+    /// The largest input, in bytes. It must also fit into a message to a service, and on Raft into a command.
     pub max_input_bytes: usize,
     /// The most entries in the log; at least twice [`Self::max_sagas`].
     pub max_log_entries: u64,

@@ -13,7 +13,8 @@ use super::{
 };
 use crate::durable::Record;
 use crate::id::{NodeId, RequestId};
-use crate::machine::Context;
+use crate::machine::room::{payload_bytes, payload_room};
+use crate::machine::{Context, Machine};
 use crate::time::Delay;
 
 impl<D: Payload> Orchestrator<D> {
@@ -55,17 +56,15 @@ impl<D: Payload> Orchestrator<D> {
         if self.highest_forgotten.is_some_and(|upto| saga <= upto) {
             return Err(Refusal::IdTooLow);
         }
-        let limit = self.config.max_input_bytes;
-        if input.size_bytes() > limit {
-            return Err(Refusal::TooLarge { limit });
-        }
+        let known = find(&self.config.definitions, definition, version);
+        let is_sent = known.is_some_and(|(_, plan)| plan.steps().iter().any(|step| step.service != self.me));
+        check_input(&input, self.config.max_input_bytes, is_sent.then_some(trial_message), cx)?;
         if !cx.can_encode(&|| trial_message(input.clone())) {
             return Err(Refusal::Unreadable);
         }
         if self.sagas.len() >= self.config.max_sagas {
             return Err(Refusal::Full);
         }
-        let known = find(&self.config.definitions, definition, version);
         let (place, plan) = known.ok_or(Refusal::UnknownDefinition)?;
         let (state, deadline) = (SagaState::new(plan, input), plan.deadline());
         let entry = Entry::Saga { saga, state: Box::new(state.clone()) };
@@ -146,6 +145,24 @@ impl<D: Payload> Orchestrator<D> {
         cx.notify(Notice::Accepted { id });
         Ok(())
     }
+}
+
+/// Checks the size of a new saga's input. `trial` makes a message with it, unless all steps run at this node.
+pub(super) fn check_input<D: Payload, Mc: Machine>(
+    input: &D,
+    max_input_bytes: usize,
+    trial: Option<impl Fn(D) -> Mc::Message>,
+    cx: &impl Context<Mc>,
+) -> Result<(), Refusal> {
+    let room = if trial.is_some() { payload_room(0, cx) } else { usize::MAX };
+    let limit = max_input_bytes.min(room);
+    let size = input.size_bytes();
+    if size > max_input_bytes
+        || trial.is_some_and(|trial| payload_bytes(size, &|| trial(input.clone()), cx) > room)
+    {
+        return Err(Refusal::TooLarge { limit });
+    }
+    Ok(())
 }
 
 /// A message with `input`, for [`Context::can_encode`]. It is never sent.

@@ -212,6 +212,10 @@ impl<D: Payload> Machine for Service<D> {
     type Entry = Entry;
     type Notice = Notice<D>;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(
             &mut self.identified,

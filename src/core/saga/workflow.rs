@@ -45,6 +45,7 @@
 // | file | concern |
 // |---|---|
 // | `config.rs` | all limits |
+// | `room.rs` | on Raft, a saga must fit into one command |
 // | `plan.rs`, `items.rs` | plans, and the plan of one run |
 // | `api.rs` | requests, calls and notices |
 // | `state.rs` | the durable state of a saga, and its events |
@@ -71,6 +72,7 @@ pub(crate) mod lanes;
 mod plan;
 mod recovery;
 mod request;
+mod room;
 #[cfg(feature = "serde")]
 mod serial;
 mod state;
@@ -300,6 +302,10 @@ impl Machine for Engine {
     type Cell = Cell;
     type Entry = Entry;
     type Notice = Notice;
+
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {

@@ -197,7 +197,7 @@ pub enum Refusal {
     NotAParticipant(NodeId),
     /// The node is listed twice.
     DuplicateParticipant(NodeId),
-    /// The work of one participant exceeds [`Config::max_work_bytes`](crate::commit::Config::max_work_bytes).
+    /// The work of one participant exceeds [`Config::max_work_bytes`](crate::commit::Config::max_work_bytes), or fits no message.
     TooLarge {
         /// The limit, in bytes.
         limit: usize,
@@ -215,6 +215,13 @@ pub enum Refusal {
     Unreadable,
     /// The participant is [written off](Request::WriteOff).
     WrittenOff(NodeId),
+    /// On Raft: the reports of all [write-offs](Request::WriteOff), which share one record, would exceed a command.
+    ReportTooLarge {
+        /// The size of that record.
+        bytes: usize,
+        /// Raft's `max_command_bytes`.
+        limit: usize,
+    },
 }
 
 impl fmt::Display for Refusal {
@@ -232,6 +239,10 @@ impl fmt::Display for Refusal {
             Self::NotPending => f.write_str("no such transaction is pending here"),
             Self::NotAwaited => f.write_str("no such participant of a decided transaction is awaited"),
             Self::WrittenOff(node) => write!(f, "{node} is written off: its replacement needs a new id"),
+            Self::ReportTooLarge { bytes, limit } => write!(
+                f,
+                "the write-off needs {bytes} bytes, but max_command_bytes is {limit}: allow longer messages and commands"
+            ),
             Self::Unreadable => f.write_str(
                 "the work does not read back as written: check its serde attributes, or use SelfDescribing",
             ),

@@ -69,9 +69,9 @@ impl<W: Payload> Coordinator<W> {
             return Err(Refusal::WrittenOff(*lost));
         }
         let may_participate = |node| node != self.me && self.config.is_member(node);
-        let bytes = self.config.check_branches(branches, self.bytes, may_participate)?;
         let (tx, mode) = (self.tx(0), Mode::PresumedNothing);
         let prepare = |work: &W| Message::Prepare { tx, mode, peers: SmallVec::new(), work: work.clone() };
+        let bytes = self.config.check_branches(branches, self.bytes, may_participate, prepare, cx)?;
         if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
             return Err(Refusal::Unreadable);
         }

@@ -14,6 +14,11 @@ use crate::commit::ids::{Outcome, TxId};
 use crate::durable::{IDENTITY, Identity, Record};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
+use crate::machine::room::number_bytes;
+
+/// An upper bound for the encoding of a report without its transactions, and for that of the record without its reports.
+const HEADER_BYTES: usize = 32;
+const OUTCOME_BYTES: usize = 2;
 
 /// A participant that is [written off](super::Request::WriteOff), and the transactions that waited for it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,6 +35,13 @@ pub struct WriteOff {
     /// A transaction that the coordinator had already forgotten is not listed: the participant had acknowledged it, or
     /// its outcome is the [presumption](crate::commit::Mode::presumption).
     pub transactions: Vec<(TxId, Option<Outcome>)>,
+}
+
+impl WriteOff {
+    fn encoded_bytes(&self) -> usize {
+        let size = |tx: &TxId| number_bytes(tx.coordinator.0) + number_bytes(tx.number) + OUTCOME_BYTES;
+        self.transactions.iter().map(|(tx, _)| size(tx)).fold(HEADER_BYTES, usize::saturating_add)
+    }
 }
 
 impl<W: Payload> Coordinator<W> {
@@ -50,7 +62,11 @@ impl<W: Payload> Coordinator<W> {
                     let reason = Refusal::NotAParticipant(participant);
                     return cx.notify_immediate(Notice::Refused { id, reason });
                 }
-                self.written_off.insert(at, WriteOff { participant, transactions });
+                let report = WriteOff { participant, transactions };
+                if let Err(reason) = self.check_report(&report) {
+                    return cx.notify_immediate(Notice::Refused { id, reason });
+                }
+                self.written_off.insert(at, report);
                 self.persist_write_offs(cx);
                 self.release_written_off(cx);
                 at
@@ -59,6 +75,14 @@ impl<W: Payload> Coordinator<W> {
         if let Some(report) = self.written_off.get(at).cloned() {
             cx.notify(Notice::WrittenOff { id, report });
         }
+    }
+
+    /// Checks that one record can hold `report` and the earlier ones.
+    fn check_report(&self, report: &WriteOff) -> Result<(), Refusal> {
+        let Some(limit) = self.config.max_record_bytes else { return Ok(()) };
+        let reports = self.written_off.iter().chain([report]);
+        let bytes = reports.map(WriteOff::encoded_bytes).fold(HEADER_BYTES, usize::saturating_add);
+        if bytes <= limit { Ok(()) } else { Err(Refusal::ReportTooLarge { bytes, limit }) }
     }
 
     /// Replaces the identity, which every release reads: one that does not know write-offs then refuses the store.

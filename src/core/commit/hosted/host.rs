@@ -456,7 +456,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::Load { .. } => {}
         };
         let cx = InnerContext::<Self, _, _, Message<W>>::new(cx, emit);
-        self.main.step(input, &mut cx.with_encoding(|message| message));
+        // Local work needs no message. For remote work, the driver has checked `max_work_bytes` at the start.
+        self.main.step(input, &mut cx.with_encoding(|message| message).without_message_limit());
     }
 
     /// Steps a local participant. An input for one that does not run is lost, as for a node that is down.

@@ -158,6 +158,10 @@ impl<W: Payload> Machine for Acceptor<W> {
     type Entry = Entry;
     type Notice = Notice;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.commit.cluster, node: self.me }.persist(
             &mut self.identified,

@@ -256,6 +256,10 @@ impl<W: Payload> Machine for Leader<W> {
     type Entry = Never;
     type Notice = Notice;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.commit.cluster, node: self.me }.persist(
             &mut self.identified,

@@ -127,6 +127,10 @@ impl<W: Payload> Machine for ResourceManager<W> {
     type Entry = Entry<W>;
     type Notice = Notice<W>;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         let (input, known) = match input {
             Input::Message { from, message } => return self.message(from, message, cx),

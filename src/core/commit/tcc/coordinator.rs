@@ -93,6 +93,10 @@ impl<W: Payload> Machine for Coordinator<W> {
     type Entry = Entry;
     type Notice = Notice;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => self.step_inner(Input::Start, cx),

@@ -105,6 +105,10 @@ impl<W: Payload> Machine for Service<W> {
     type Entry = Entry<W>;
     type Notice = Notice<W>;
 
+    fn configured_node(member: &Self::Config) -> Option<NodeId> {
+        Some(member.me)
+    }
+
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Start => {

@@ -12,6 +12,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::config::find;
+use crate::saga::request::check_input;
 use crate::saga::{Action, Cause, DefinitionId, Kind, Resolution, SagaId, StepId, Version};
 
 impl<D: Payload> Participant<D> {
@@ -54,10 +55,6 @@ impl<D: Payload> Participant<D> {
         if !self.is_new(name.saga) {
             return Err(Refusal::IdTooLow);
         }
-        let limit = self.config.max_input_bytes;
-        if input.size_bytes() > limit {
-            return Err(Refusal::TooLarge { limit });
-        }
         let trial = |input| Publication {
             saga: name,
             low_watermark: name.saga,
@@ -67,13 +64,16 @@ impl<D: Payload> Participant<D> {
             input,
             facts: Facts::default(),
         };
+        let known = find(&self.config.definitions, definition, version);
+        let is_sent = known.is_some_and(|(_, plan)| plan.steps().iter().any(|step| step.service != self.me));
+        let event = |input| Message::Event(trial(input));
+        check_input(&input, self.config.max_input_bytes, is_sent.then_some(event), cx)?;
         if !cx.can_encode(&|| Message::Event(trial(input.clone()))) {
             return Err(Refusal::Unreadable);
         }
         if self.saga_count(name.initiator) >= self.config.max_sagas {
             return Err(Refusal::Full);
         }
-        let known = find(&self.config.definitions, definition, version);
         let (place, plan) = known.ok_or(Refusal::UnknownDefinition)?;
         let state = SagaState::new(plan, input, Facts::default());
         let entry = Entry::Saga { saga: name, state: Box::new(state.clone()) };

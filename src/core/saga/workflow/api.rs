@@ -344,7 +344,7 @@ pub enum Refusal {
         /// The value of that limit.
         limit: usize,
     },
-    /// The saga would exceed [`Config::max_saga_bytes`](super::Config::max_saga_bytes).
+    /// The saga would exceed [`Config::max_saga_bytes`](super::Config::max_saga_bytes), or the lower limit that follows from Raft.
     TooLarge {
         /// The size that it would have.
         bytes: usize,

@@ -59,8 +59,14 @@ impl Engine {
         if self.may_be_downgraded() || self.ended.len() < count {
             return;
         }
-        let ended = self.ended.iter().take(count).filter_map(|(_, id)| self.sagas.get(id));
-        let block = Arc::new(SagaBlock::pack(ended.map(|saga| &*saga.state)));
+        let ended = self.ended.iter().filter_map(|(_, id)| self.sagas.get(id)).map(|saga| &saga.state);
+        let storable = ended.filter(|saga| self.config.room_for_errors(saga).is_some());
+        let mut ended: Vec<_> = storable.take(count).cloned().collect();
+        if ended.len() < count {
+            return;
+        }
+        ended.iter_mut().for_each(|saga| self.config.fit_errors(saga));
+        let block = Arc::new(SagaBlock::pack(ended.iter().map(|saga| &**saga), self.config.max_entry_bytes));
         self.archive.first = self.archive.first.max(1);
         // First the cell, which a release without an archive cannot read. That release would otherwise run these keys again.
         self.persist_floors(cx);

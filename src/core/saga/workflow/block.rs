@@ -10,7 +10,7 @@ use core::mem::take;
 use super::{Outline, StepState, WallTime, Workflow};
 use crate::saga::{PerStep, SagaId, StepId};
 
-/// The most bytes of a block with several sagas. Every command of Raft that can hold a saga can hold such a block.
+/// The most bytes of a block with several sagas.
 const MAX_BYTES: usize = 48 << 10;
 /// The memory of a row, and of its entry in the index of keys.
 const ROW_BYTES: usize = 64;
@@ -59,8 +59,8 @@ struct StepShape {
 }
 
 impl SagaBlock {
-    /// Packs the first of `sagas`, and as many further ones as fit.
-    pub(super) fn pack<'a>(sagas: impl Iterator<Item = &'a Workflow>) -> Self {
+    /// Packs the first of `sagas`, and as many further ones as fit into `max_bytes`.
+    pub(super) fn pack<'a>(sagas: impl Iterator<Item = &'a Workflow>, max_bytes: usize) -> Self {
         let mut block = Self::default();
         let mut bytes = Vec::new();
         for saga in sagas {
@@ -71,7 +71,7 @@ impl SagaBlock {
             let value_bytes = values.iter().map(|value| value.len() + size_of::<u32>());
             let size_bytes =
                 value_bytes.fold(block.size_bytes() + bytes.len() + ROW_BYTES, usize::saturating_add);
-            if size_bytes > MAX_BYTES && !block.rows.is_empty() {
+            if size_bytes > MAX_BYTES.min(max_bytes) && !block.rows.is_empty() {
                 block.shapes.truncate(known_shapes);
                 block.step_shapes.truncate(known_step_shapes);
                 break;
@@ -161,6 +161,13 @@ impl SagaBlock {
         let sagas = self.shapes.iter().map(|shape| SHAPE_BYTES + shape.outline.name.len());
         let steps = self.step_shapes.iter().map(|shape| STEP_BYTES + shape.name.len());
         sagas.chain(steps).chain(arrays).fold(0, usize::saturating_add)
+    }
+
+    /// An upper bound for an entry with this block. Every entry that can hold a saga can hold a block with only that saga.
+    #[cfg(all(feature = "raft", feature = "wire"))]
+    pub(crate) fn entry_bytes(&self) -> usize {
+        let only = if let [row] = self.rows() { self.unpack(row) } else { None };
+        only.map_or_else(|| self.size_bytes(), |saga| saga.entry_bytes())
     }
 
     /// Whether a stored block holds only ended sagas, with ids below `next_id`.

@@ -45,6 +45,9 @@ pub struct Config {
     pub sagas_per_block: usize,
     /// The most bytes of one saga's input, results and signals together. Under `driver::sagas`, a value counts at most with
     /// its size in postcard, if postcard can hold it.
+    ///
+    /// On Raft, these values must also fit into one command, beside the key, the names, 64 bytes for each step and about 500 more.
+    /// Errors are shortened to the room that remains.
     pub max_saga_bytes: usize,
     /// The most calls at once. The steps of all plans take turns. One without a [`concurrency`](super::PlanStep::concurrency)
     /// takes a place only while it holds fewer than are free, unless it is the only step. One place is reserved for each step
@@ -56,6 +59,8 @@ pub struct Config {
     pub max_restarts: u16,
     /// The log is compacted when it has more entries than this for each retained saga.
     pub log_entries_per_saga: u64,
+    /// The largest entry of the journal or the archive. Only Raft limits it.
+    pub(crate) max_entry_bytes: usize,
     /// Whether all values come from `driver::sagas`, so that their first bytes show the size of their names.
     #[cfg(feature = "cbor")]
     pub(crate) has_adaptive_values: bool,
@@ -78,6 +83,7 @@ impl Config {
             max_calls: 256,
             max_restarts: 6,
             log_entries_per_saga: 16,
+            max_entry_bytes: usize::MAX,
             #[cfg(feature = "cbor")]
             has_adaptive_values: false,
         }

@@ -89,11 +89,15 @@ impl Engine {
     /// Appends the current state of a saga again: for compaction, or for a change that has no event.
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
+        self.config.fit_errors(&mut saga.state);
         saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(saga.state.durable()), cx);
     }
 
     /// Without the charge, each small saga would pay for copies of the large ones that wait.
     pub(super) fn copy_for_compaction(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
+        if self.sagas.get(&id).is_some_and(|saga| self.config.room_for_errors(&saga.state).is_none()) {
+            return;
+        }
         let values = self.sagas.get(&id).into_iter().flat_map(|saga| saga.state.values());
         self.journal.charge(values.map(<[u8]>::len).sum());
         self.copy(id, cx);

@@ -176,10 +176,11 @@ impl Engine {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Refusal::InvalidKey { bytes: key.len() });
         }
-        self.check_size(None, &input)?;
         let index = self.config.find(name, version).ok_or(Refusal::UnknownPlan)?;
         let run_plan = self.run_plans.get(&self.config, index, items)?;
         let plan = run_plan.get(&self.config).ok_or(Refusal::UnknownPlan)?;
+        self.config.check_room((&key, &plan.outline), None, &input)?;
+        self.check_size(None, &input)?;
         if self.archive_bytes() >= self.config.max_archive_bytes {
             return Err(Refusal::Full { limit: self.config.max_archive_bytes });
         }
@@ -266,6 +267,9 @@ impl Engine {
 
     /// Checks that `value` fits into `saga`, or into a new one.
     pub(super) fn check_size(&self, saga: Option<&Workflow>, value: &[u8]) -> Result<(), Refusal> {
+        if let Some(saga) = saga {
+            self.config.check_room((&saga.key, &saga.outline), Some(saga.size_bytes()), value)?;
+        }
         let values = saga.into_iter().flat_map(Workflow::values).chain([value]);
         let bytes = values.map(|value| self.config.counted_bytes(value)).fold(0, usize::saturating_add);
         let limit = self.config.max_saga_bytes;

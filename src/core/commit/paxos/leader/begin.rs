@@ -48,9 +48,9 @@ impl<W: Payload> Leader<W> {
     /// Checks whether the transaction may begin, and returns the bytes of its work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
         let is_manager = |node| self.config.is_manager(node);
-        let bytes = self.config.commit.check_branches(branches, self.bytes, is_manager)?;
         let tx = TxId { coordinator: self.me, number: 0 };
         let prepare = |work: &W| Message::Prepare { tx, managers: Default::default(), work: work.clone() };
+        let bytes = self.config.commit.check_branches(branches, self.bytes, is_manager, prepare, cx)?;
         if !branches.iter().all(|(_, work)| cx.can_encode(&|| prepare(work))) {
             return Err(Refusal::Unreadable);
         }
