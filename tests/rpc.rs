@@ -18,6 +18,7 @@ type Change = fn(&mut Config);
 const CALLER: usize = 0;
 const CALLEE: usize = 1;
 const NEVER: Time = Time(u64::MAX);
+const STOPPED: CallError = NotRun(Cause::Stopped);
 
 /// A caller, a callee, and what they have emitted.
 struct Pair {
@@ -77,6 +78,31 @@ impl Pair {
     fn reply(&mut self) {
         let (call, _) = self.called.pop().unwrap();
         self.step(CALLEE, Input::Request(Request::Reply { to: NodeId(0), call, result: Ok(vec![]) }));
+    }
+
+    /// The callee refuses the call `id`, because it stops.
+    fn refuse_as_stopped(&mut self, id: u64) {
+        self.call(id, NEVER);
+        self.settle();
+        let (call, _) = self.called.pop().unwrap();
+        self.step(CALLEE, Input::Request(Request::Reply { to: NodeId(0), call, result: Err(STOPPED) }));
+        self.settle();
+        assert_eq!(self.ended.pop(), Some((id, Err(STOPPED))));
+    }
+
+    /// Another caller makes `count` calls. Returns how many of them run.
+    fn call_from(&mut self, from: NodeId, count: u64) -> usize {
+        let nonce = CallId { run: RunId(7), sequence: 0 };
+        self.step(CALLEE, Input::Message { from, message: Message::Open { nonce } });
+        let Some((_, Message::Opened { session: Some(session), .. })) = self.in_flight.pop() else {
+            panic!("no session")
+        };
+        for sequence in 0..count {
+            let call = CallId { sequence, ..nonce };
+            let message = Message::Call { session, call, time_left: Duration::from_secs(1), request: vec![] };
+            self.step(CALLEE, Input::Message { from, message });
+        }
+        std::mem::take(&mut self.called).len()
     }
 
     fn expire(&mut self, at: usize, timer: Timer) {
@@ -202,6 +228,81 @@ fn a_call_to_a_silent_callee_survives_its_restart() {
     pair.reply();
     pair.settle();
     assert_eq!(pair.ended, [(0, Err(MayHaveRun(Cause::SessionLost))), (1, Ok(vec![]))]);
+}
+
+#[test]
+fn a_stopping_callee_gets_no_new_call() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.call(0, NEVER);
+    pair.refuse_as_stopped(1);
+    pair.reply();
+    pair.settle();
+    assert_eq!(pair.ended.pop(), Some((0, Ok(vec![]))), "a running call finishes");
+    for id in 2..6 {
+        pair.call(id, NEVER);
+        pair.settle();
+        assert_eq!(pair.ended.pop(), Some((id, Err(STOPPED))));
+        (0..10).for_each(|_| pair.expire(CALLER, Timer::Retry));
+    }
+    assert_eq!(pair.called, []);
+}
+
+#[test]
+fn only_calls_from_before_a_stop_are_in_doubt() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.call(0, Time(100));
+    pair.refuse_as_stopped(1);
+    pair.call(2, Time(100));
+    pair.now = Time(100);
+    pair.expire(CALLER, Timer::Deadline);
+    assert_eq!(pair.ended, [(0, Err(MayHaveRun(Cause::TimedOut))), (2, Err(NotRun(Cause::TimedOut)))]);
+}
+
+#[test]
+fn a_stopped_callee_gets_calls_after_its_restart() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.refuse_as_stopped(0);
+    pair.nodes[CALLEE] = node(2, |_| ());
+    pair.call(1, NEVER);
+    pair.settle();
+    assert_eq!(pair.called.len(), 1);
+}
+
+#[test]
+fn a_callee_that_never_exits_gets_calls_again() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    pair.refuse_as_stopped(0);
+    for id in 1..=50 {
+        pair.expire(CALLER, Timer::Retry);
+        pair.call(id, NEVER);
+        pair.settle();
+    }
+    assert_eq!(pair.called.len(), 1);
+}
+
+#[test]
+fn a_stopping_callee_yields_its_place_to_another() {
+    let mut pair = Pair::new(|it| it.max_peers = 1, |_| ());
+    pair.refuse_as_stopped(0);
+    let call = Request::Call { id: RequestId(1), to: NodeId(2), deadline: NEVER, request: vec![] };
+    pair.step(CALLER, Input::Request(call));
+    assert_eq!(pair.ended, []);
+}
+
+#[test]
+fn busy_callers_leave_places_for_a_new_one() {
+    let mut pair = Pair::new(|_| (), |_| ());
+    assert_eq!([5, 4, 6, 3].map(|from| pair.call_from(NodeId(from), 1024)), [1024, 128, 64, 32]);
+    let mut pair = Pair::new(|_| (), |it| it.max_running = 8);
+    assert_eq!([5, 4, 6].map(|from| pair.call_from(NodeId(from), 8)), [7, 1, 0]);
+}
+
+#[test]
+fn a_small_callee_reserves_only_for_a_known_caller() {
+    let small = || Pair::new(|_| (), |it| it.max_running = 4);
+    assert_eq!(small().call_from(NodeId(5), 4), 4);
+    let mut pair = small();
+    assert_eq!([(4, 0), (5, 4), (4, 1)].map(|(from, count)| pair.call_from(NodeId(from), count)), [0, 3, 1]);
 }
 
 #[test]

@@ -42,6 +42,9 @@
 //! A caller holds new calls back while the callee is silent, and confirms the session again after an idle period. That costs a
 //! round trip, but these calls survive a restart of the callee, and time out as `NotRun`.
 //!
+//! It also holds them back after an answer of `NotRun(Stopped)`, because the callee may exit at any moment. They end with that error if
+//! the callee still confirms the session, and are sent if it has restarted. This lasts for at most 50 retry intervals.
+//!
 //! # Progress
 //! One message, [`Message::Progress`], lists the calls that the caller still waits for. All other calls up to that moment are over:
 //! the callee releases their answers, abandons their handlers, and ignores their late copies. The list is both acknowledgement and
@@ -60,6 +63,7 @@
 // | file | concern |
 // |---|---|
 // | `caller.rs` | open calls, deadlines, retries |
+// | `contact.rs` | whether a callee is live, silent or stopping |
 // | `callee.rs` | sessions, deduplication, retained answers |
 // | `message.rs` | ids, messages, requests and notices |
 // | `error.rs` | why a call has no answer |
@@ -68,6 +72,7 @@
 mod callee;
 mod caller;
 mod config;
+mod contact;
 mod error;
 mod message;
 
@@ -76,6 +81,7 @@ use alloc::string::ToString;
 use crate::Payload;
 use crate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use crate::id::CellId;
+use crate::machine::room::{payload_bytes, payload_room};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::shared::Shared;
 use callee::Callee;
@@ -205,7 +211,15 @@ fn check_payload<P: Payload>(
     payload: &P,
     cx: &impl Context<RpcNode<P>>,
 ) -> Result<(), Cause> {
-    config.admit(payload)?;
     let message = || Message::Answer { call, result: Ok(payload.clone()) };
+    let room = payload_room(0, cx);
+    let bytes = payload_bytes(payload.size_bytes(), &message, cx);
+    if bytes > room {
+        return Err(Cause::TooLarge {
+            bytes: bytes as u64,
+            limit: room.min(config.max_payload_bytes) as u64,
+        });
+    }
+    config.admit(payload)?;
     if cx.can_encode(&message) { Ok(()) } else { Err(Cause::Unencodable) }
 }

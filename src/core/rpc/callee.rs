@@ -16,6 +16,8 @@ use crate::time::{Delay, Time};
 const SESSIONS_PER_CALLER: usize = 2;
 /// A caller with open calls sends a message in each interval. After this many intervals without one, a new caller may replace it.
 const DEPARTED_INTERVALS: u32 = 10;
+/// This fraction of `max_running` is reserved for callers with few running calls.
+const RESERVED_SHARE: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -147,6 +149,7 @@ impl<P: Payload> Callee<P> {
         request: P,
         cx: &mut impl Context<RpcNode<P>>,
     ) {
+        let is_busy = !self.has_place_for(from);
         let Some(session) = resume(&mut self.callers, (from, id), call.run, cx) else { return };
         match session.calls.get(&call.sequence) {
             Some(Stage::Done(result)) => {
@@ -161,7 +164,6 @@ impl<P: Payload> Callee<P> {
         if call >= session.horizon && session.calls.len() >= self.config.max_calls.saturating_mul(2) {
             return;
         }
-        let is_busy = self.running.len() >= self.config.max_running;
         if let Some(cause) = self.config.admit(&request).err().or(is_busy.then_some(Cause::CalleeBusy)) {
             let result = Err(CallError::NotRun(cause));
             session.calls.insert(call.sequence, Stage::Done(result.clone()));
@@ -171,6 +173,19 @@ impl<P: Payload> Callee<P> {
         session.calls.insert(call.sequence, Stage::Running { deadline });
         self.running.insert((from, call));
         cx.notify(Notice::Called { from, call, deadline, request });
+    }
+
+    /// Whether another call of `caller` may run. A running call cannot be displaced, so the reserve exists before others ask for it.
+    fn has_place_for(&self, caller: NodeId) -> bool {
+        let free = self.config.max_running.saturating_sub(self.running.len());
+        let has_others = self.callers.len() > 1;
+        let reserved = (self.config.max_running / RESERVED_SHARE).max(usize::from(has_others));
+        if free > reserved {
+            return true;
+        }
+        let first = (caller, CallId { run: RunId(0), sequence: 0 });
+        let held = self.running.range(first..).take_while(|(owner, _)| *owner == caller);
+        held.take(free).count() < free
     }
 
     pub(super) fn reply(

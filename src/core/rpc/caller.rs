@@ -3,15 +3,15 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::contact::Contact;
 use super::{CallError, CallId, Cause, Config, Message, Notice, RpcNode, RunId, SessionId, Timer};
 use crate::Payload;
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
+use crate::machine::room::{number_bytes, payload_room};
 use crate::shared::Shared;
 use crate::time::{Delay, Time};
 
-/// A callee is silent after this many expiries of the retry timer without a message: at least one full interval.
-const SILENT: u8 = 2;
 /// An acknowledgement lists all open calls. One for each eighth of them keeps the cost of a call constant.
 const OPEN_PER_ACKNOWLEDGED: usize = 8;
 /// The sequence number in the nonce of a barrier. No call has it.
@@ -42,8 +42,8 @@ struct Link<P> {
     calls: BTreeMap<u64, Outgoing<P>>,
     /// Calls that have ended since the last `Progress`.
     unreported: usize,
-    /// Expiries of the retry timer since the callee's last message, up to [`SILENT`].
-    silence: u8,
+    #[cfg_attr(feature = "serde", serde(rename = "silence"))]
+    contact: Contact,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -92,6 +92,10 @@ impl<P: Payload> Caller<P> {
         request: P,
         cx: &mut impl Context<RpcNode<P>>,
     ) {
+        if self.links.len() >= self.config.max_peers && !self.links.contains_key(&to) {
+            // A callee that stops must not keep its callers from another one.
+            self.links.retain(|_, link| !link.contact.is_stopping() || !link.calls.is_empty());
+        }
         if let Err(cause) = self.admit(to, &request, cx) {
             return cx.notify(Notice::Ended { id, result: Err(CallError::NotRun(cause)) });
         }
@@ -102,21 +106,29 @@ impl<P: Payload> Caller<P> {
         }
         let link = self.links.entry(to).or_insert_with(|| {
             cx.send(to, Message::Open { nonce: call });
-            Link { session: None, nonce: call, calls: BTreeMap::new(), unreported: 0, silence: 0 }
+            Link { session: None, nonce: call, calls: BTreeMap::new(), unreported: 0, contact: Contact::LIVE }
         });
         let mut outgoing = Outgoing { id, deadline, request, was_sent: false };
-        if let Some(session) = link.session.filter(|_| link.silence < SILENT) {
+        if let Some(session) = link.session.filter(|_| link.contact.is_live()) {
             outgoing.send(to, session, call, cx);
         }
+        // The reply to one probe decides all calls that are held back.
+        let is_probe =
+            link.contact.is_stopping() && link.calls.values().next_back().is_none_or(|it| it.was_sent);
         link.calls.insert(call.sequence, outgoing);
+        if is_probe {
+            link.report(to, self.next, is_probe, cx);
+        }
         if self.alarm.is_none_or(|alarm| deadline < alarm) {
             self.set_alarm(deadline, cx);
         }
     }
 
     fn admit(&self, to: NodeId, request: &P, cx: &impl Context<RpcNode<P>>) -> Result<(), Cause> {
+        // One message lists all open calls.
+        let max_listed = payload_room(0, cx) / number_bytes(self.next.sequence);
         let has_room = match self.links.get(&to) {
-            Some(link) => link.calls.len() < self.config.max_calls,
+            Some(link) => link.calls.len() < self.config.max_calls.min(max_listed),
             None => self.links.len() < self.config.max_peers,
         };
         if !has_room || self.next.sequence == u64::MAX {
@@ -156,7 +168,7 @@ impl<P: Payload> Caller<P> {
     /// Probes each callee that has open calls, and forgets idle ones.
     pub(super) fn retry(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         self.links.retain(|to, link| {
-            link.silence = link.silence.saturating_add(1).min(SILENT);
+            link.contact.age();
             let is_waiting = !link.calls.is_empty();
             if is_waiting && (link.session.is_none() || link.awaits_barrier()) {
                 cx.send(*to, Message::Open { nonce: link.nonce });
@@ -164,7 +176,7 @@ impl<P: Payload> Caller<P> {
                 // Also without open calls: the last acknowledgement or cancellation may be lost.
                 link.report(*to, self.next, is_waiting, cx);
             }
-            is_waiting || link.silence < SILENT
+            is_waiting || !link.contact.is_silent()
         });
         if !self.links.is_empty() {
             cx.set_timer(Timer::Retry, Delay::exactly(self.config.retry_interval));
@@ -220,14 +232,17 @@ impl<P: Payload> Caller<P> {
     ) {
         let Some(link) = self.links.get_mut(&from).filter(|_| call.run == self.next.run) else { return };
         let Some(Outgoing { id, .. }) = link.calls.remove(&call.sequence) else { return };
+        if link.session.is_some() && matches!(result, Err(CallError::NotRun(Cause::Stopped))) {
+            link.contact = Contact::STOPPING;
+        }
         cx.notify(Notice::Ended { id, result });
         link.unreported = link.unreported.saturating_add(1);
         if link.unreported > link.calls.len() / OPEN_PER_ACKNOWLEDGED {
             link.report(from, self.next, false, cx);
         }
-        if core::mem::take(&mut link.silence) >= SILENT
-            && let Some(session) = link.session
-        {
+        let was_live = link.contact.is_live();
+        link.contact.confirm();
+        if !was_live && let Some(session) = link.session {
             self.resend(from, session, &[], cx);
         }
     }
@@ -246,6 +261,9 @@ impl<P: Payload> Caller<P> {
         if link.calls.is_empty() {
             self.links.remove(&from);
         } else {
+            if link.contact.is_stopping() {
+                link.contact = Contact::LIVE;
+            }
             link.session = None;
             link.nonce = self.next;
             cx.send(from, Message::Open { nonce: link.nonce });
@@ -263,7 +281,10 @@ impl<P: Payload> Link<P> {
     /// The callee has confirmed the session. Sends the `lost` calls and those that were held back. Returns whether there were any.
     fn resume(&mut self, to: NodeId, next: CallId, lost: &[u64], cx: &mut impl Context<RpcNode<P>>) -> bool {
         let Some(session) = self.session else { return false };
-        self.silence = 0;
+        self.contact.confirm();
+        if self.contact.is_stopping() {
+            self.fail(Cause::Stopped, |call| !call.was_sent, cx);
+        }
         let mut has_sent = false;
         for (&sequence, call) in &mut self.calls {
             if !call.was_sent || lost.binary_search(&sequence).is_ok() {

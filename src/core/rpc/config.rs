@@ -22,13 +22,16 @@ pub struct Config {
     /// A callee retains at most three times as many answers for one session. Further calls wait at their caller. Each answer may
     /// have `max_payload_bytes`, so lower this limit if answers are large.
     pub max_calls: usize,
-    /// The most calls that run on this node at once; further ones end with [`Cause::CalleeBusy`]. Default: 1024.
+    /// The most calls that run on this node at once; further ones end with [`Cause::CalleeBusy`]. Default: 1280.
+    ///
+    /// The last eighth is a reserve: a caller gets one of these places only while it has fewer running calls than places are free. With
+    /// several callers, the reserve has at least one place. The default leaves one caller all of its `max_calls`.
     pub max_running: usize,
     /// The most callees, and the most callers. A caller has at most two sessions, for two runs. Default: 1024.
     ///
     /// At this limit, a new caller replaces one that has no running call and has been silent for ten times the `retry_interval`.
     pub max_peers: usize,
-    /// The largest request or answer. Default: 1 MiB.
+    /// The largest request or answer. It must also fit into a message. Default: 1 MiB.
     pub max_payload_bytes: usize,
     /// How often a caller probes for lost messages, and a callee checks its deadlines. Default: 200 ms.
     pub retry_interval: Duration,
@@ -41,7 +44,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             max_calls: 1024,
-            max_running: 1024,
+            max_running: 1280,
             max_peers: 1024,
             max_payload_bytes: 1 << 20,
             retry_interval: Duration::from_millis(200),

@@ -27,11 +27,11 @@ pub enum Cause {
     Cancelled,
     /// This node has too many open calls or callees.
     CallerBusy,
-    /// The callee has too many running calls or callers.
+    /// The callee has too many running calls or callers, or this caller has [its share](super::Config::max_running).
     CalleeBusy,
     /// The callee has restarted, or has forgotten this caller after a long silence.
     SessionLost,
-    /// The payload exceeds [`max_payload_bytes`](super::Config::max_payload_bytes).
+    /// The payload exceeds [`max_payload_bytes`](super::Config::max_payload_bytes), or fits no message.
     TooLarge {
         /// Its size.
         bytes: u64,
@@ -46,7 +46,8 @@ pub enum Cause {
     NoHandler,
     /// The handler panicked.
     Panicked,
-    /// This node has stopped, or the callee is stopping.
+    /// This node has stopped, or the callee is stopping. A reply of `NotRun(Stopped)` [holds back](super#sessions) the next calls
+    /// of that caller, so do not pass it on from a nested call.
     Stopped,
     /// This node has no address of the callee. The caller's driver reports it: never use it in a reply.
     UnknownCallee,
@@ -90,7 +91,7 @@ impl fmt::Display for CallError {
             Cause::TooLarge { bytes, limit } => {
                 write!(
                     f,
-                    "the {payload} has {bytes} bytes, but max_payload_bytes is {limit}: raise it on both nodes"
+                    "the {payload} has {bytes} bytes, but the limit is {limit}: raise max_payload_bytes on both nodes, or allow longer messages"
                 )
             }
             Cause::Unencodable => write!(

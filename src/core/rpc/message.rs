@@ -125,6 +125,8 @@ pub enum Request<P> {
     },
     /// Completes a [`Notice::Called`]. Each needs a reply, even if it was abandoned: until then it counts against
     /// [`max_running`](super::Config::max_running). Further replies have no effect.
+    ///
+    /// Reply with [`Cause::Stopped`](super::Cause::Stopped) only if this node stops.
     Reply {
         /// The caller.
         to: NodeId,

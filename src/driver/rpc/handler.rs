@@ -170,7 +170,11 @@ impl Dispatcher {
         // A call of this node to itself was accepted when it began.
         let is_own = key.0 == shared.peers.me();
         let ticket = if is_own { shared.drain.accept_follow_up() } else { shared.drain.accept() };
-        let Some(ticket) = ticket else { return refuse(Cause::Stopped) };
+        let Some(ticket) = ticket else {
+            // The refusal must leave, and the caller may send more calls until it arrives.
+            shared.drain.linger(0);
+            return refuse(Cause::Stopped);
+        };
         let (node, running, start) = (Arc::clone(&self.node), Arc::clone(&self.running), name.len() + 1);
         let incoming =
             Incoming { node: Arc::clone(&node), caller: key.0, deadline, is_abandoned: Arc::default() };

@@ -187,6 +187,33 @@ fn a_clean_stop_waits_for_a_long_answer_to_leave() {
     });
 }
 
+/// The first refusal comes just before the server would exit, and its way is blocked until after that time.
+#[test]
+fn a_clean_stop_leaves_no_later_call_in_doubt() {
+    scripted(async |sim| {
+        let nodes = sim.nodes(2, |boot| {
+            let setup = Setup::among(boot.cluster(), boot.me(), boot.members());
+            Ok(setup.serve(DOUBLE, |number, _| async move { 2 * number }).start()?)
+        });
+        let client = nodes.get(CLIENT);
+        let call = async |rpc: &Rpc| rpc.call(SERVER, DOUBLE, &1, 2 * SECOND).await;
+        assert_eq!(client.call(call).await, Ok(Ok(2)));
+        sim.inject(Fault::Stop(SERVER.into()));
+        sim.sleep(18 * MOMENT).await;
+        sim.inject(Fault::DropOutgoing(SERVER.into()));
+        sim.spawn(async move {
+            sim.sleep(10 * MOMENT).await;
+            sim.heal(Fault::DropOutgoing(SERVER.into()));
+        });
+        loop {
+            match client.call(call).await.unwrap() {
+                Err(NotRun(Cause::Stopped)) => sim.sleep(MOMENT).await,
+                result => break assert_eq!(result, Err(NotRun(Cause::TimedOut))),
+            }
+        }
+    });
+}
+
 /// A simulated socket sometimes accepts only a part of a keep-alive.
 #[test]
 fn short_writes_close_no_connection() {
