@@ -245,6 +245,7 @@ mod manual {
     #[doc = include_str!("../docs/how-it-works.md")]
     mod how_it_works {}
 
+    #[cfg(all(feature = "commit", feature = "crdt", feature = "resilience", feature = "saga"))]
     #[cfg(all(feature = "raft", feature = "wire"))]
     #[doc = include_str!("../docs/event-loop.md")]
     mod event_loop {}

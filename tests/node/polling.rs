@@ -92,3 +92,8 @@ fn a_load_precedes_the_batch_of_later_records() {
     }
     assert_eq!(is_load, [[true; 40].as_slice(), &[false]].concat());
 }
+
+#[test]
+fn the_manual_shows_the_loop_that_its_programs_include() {
+    assert!(include_str!("../../docs/event-loop.md").contains(include_str!("../../docs/event-loop.rs")));
+}
