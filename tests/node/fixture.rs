@@ -36,9 +36,9 @@ pub struct Host<M: Machine> {
     pub node: WireNode<M>,
     pub notices: VecDeque<M::Notice>,
     pub free_bytes: u64,
-    is_up: bool,
-    image: Image<M::Cell, M::Entry>,
-    disk: Disk,
+    pub is_up: bool,
+    pub image: Image<M::Cell, M::Entry>,
+    pub disk: Disk,
     batch: Option<Vec<RecordOf<M>>>,
     streams: BTreeMap<NodeId, InboundStream>,
 }
@@ -56,6 +56,8 @@ pub enum Carrier {
 pub struct Net<M: Machine> {
     pub hosts: BTreeMap<NodeId, Host<M>>,
     pub now: Time,
+    /// For the nodes that boot from now on; `None` for the default.
+    pub max_fragmented_bytes: Option<usize>,
     carrier: Carrier,
     packets: Vec<(NodeId, NodeId, Vec<u8>)>,
     random: Rand32,
@@ -63,7 +65,14 @@ pub struct Net<M: Machine> {
 
 impl<M: Hosted> Net<M> {
     pub fn new(carrier: Carrier) -> Self {
-        Self { hosts: BTreeMap::new(), now: Time::ZERO, carrier, packets: Vec::new(), random: Rand32::new(1) }
+        Self {
+            hosts: BTreeMap::new(),
+            now: Time::ZERO,
+            max_fragmented_bytes: None,
+            carrier,
+            packets: Vec::new(),
+            random: Rand32::new(1),
+        }
     }
 
     pub fn boot(&mut self, id: NodeId, config: M::Config) {
@@ -72,8 +81,10 @@ impl<M: Hosted> Net<M> {
     }
 
     pub fn boot_on(&mut self, id: NodeId, config: M::Config, image: Image<M::Cell, M::Entry>) {
+        let mut options = options(id);
+        options.max_fragmented_bytes = self.max_fragmented_bytes.unwrap_or(options.max_fragmented_bytes);
         let host = Host {
-            node: WireNode::recover(options(id), config, &image, 0).unwrap(),
+            node: WireNode::recover(options, config, &image, 0).unwrap(),
             notices: VecDeque::new(),
             free_bytes: 1 << 40,
             is_up: true,

@@ -1,6 +1,7 @@
 //! The pollable node, in virtual time on a network and disks in memory.
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+mod families;
 mod fixture;
 mod packets;
 mod polling;
