@@ -130,7 +130,7 @@ fn sagas_complete_on_raft() {
 fn a_replica_of_sagas_catches_up_from_a_snapshot() {
     let mut shop = shop();
     shop.net.stop(THREE);
-    run_orders(&mut shop, 0..3000, |_| 2000);
+    run_orders(&mut shop, 0..3800, |_| 2000);
     assert!(shop.has_compacted(ONE) && shop.has_compacted(TWO));
     shop.restart(THREE);
     let last = shop.machine(shop.leader()).committed().last_index(JOURNAL);
