@@ -116,6 +116,13 @@ impl Drain {
         state.sent_at = Some(begins.after(transfer).min(now.after(self.timeout)));
     }
 
+    /// Delays a clean stop, because a message may have to leave within `duration`.
+    pub(super) fn linger_for(&self, duration: Duration) {
+        let end = self.agenda.now().after(duration.min(self.timeout));
+        let mut state = lock(&self.state);
+        state.sent_at = state.sent_at.max(Some(end));
+    }
+
     /// Refuses new work. The node runs until [`begin`](Self::begin) is called as well.
     pub(super) fn refuse(self: &Arc<Self>) {
         // This ticket keeps the node running for the hooks, if another thread calls `begin`.

@@ -159,10 +159,18 @@ impl Setup {
         own.listen(&mut options)?;
         // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
         let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
+        let presumed_live = config.retry_interval.saturating_mul(2);
         let store = MemoryStore::new();
         let machine = RpcNode::recover(Incarnation::new(config, random()), &store, 0)?;
         let calls = Mutex::new(Calls::new(max_open));
-        let node = Arc::new(Node { handle: OnceLock::new(), encoding, is_reachable, expects_guests, calls });
+        let node = Arc::new(Node {
+            handle: OnceLock::new(),
+            encoding,
+            is_reachable,
+            expects_guests,
+            presumed_live,
+            calls,
+        });
         let handlers = BTreeMap::from_iter(handlers.into_iter().map(|(name, it)| (name.as_bytes(), it)));
         let dispatcher = Dispatcher::new(Arc::clone(&node), handlers, &options.runtime);
         let handle = launch(options, machine, store, dispatcher)?;
@@ -307,6 +315,8 @@ struct Node {
     is_reachable: bool,
     /// Whether an unknown callee may still introduce itself.
     expects_guests: bool,
+    /// How long after an answer a caller sends calls without confirming its session. A clean stop waits, to refuse them.
+    presumed_live: Duration,
     calls: Mutex<Calls>,
 }
 

@@ -127,6 +127,7 @@ impl Drop for Responder {
         let running = lock(&self.running).remove(&self.key);
         if running.is_some() {
             self.node.handle().drain().linger(self.result.as_ref().map_or(0, |bytes| bytes.len()));
+            self.node.handle().drain().linger_for(self.node.presumed_live);
         }
         let (to, call) = self.key;
         // An error means that the node has stopped.

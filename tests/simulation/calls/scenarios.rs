@@ -187,12 +187,27 @@ fn a_clean_stop_waits_for_a_long_answer_to_leave() {
     });
 }
 
+#[test]
+fn a_clean_stop_waits_to_refuse_a_recent_caller() {
+    scripted(async |sim| {
+        let [server, client] = [SERVER, CLIENT].map(|me| node(me).start().unwrap());
+        sim.sleep(SECOND).await;
+        assert_eq!(client.call(SERVER, DOUBLE, &1, SECOND).await, Ok(2));
+        server.shutdown();
+        sim.sleep(35 * MOMENT).await;
+        assert_eq!(client.call(SERVER, DOUBLE, &1, SECOND).await, Err(NotRun(Cause::Stopped)));
+    });
+}
+
 /// The first refusal comes just before the server would exit, and its way is blocked until after that time.
 #[test]
 fn a_clean_stop_leaves_no_later_call_in_doubt() {
     scripted(async |sim| {
         let nodes = sim.nodes(2, |boot| {
-            let setup = Setup::among(boot.cluster(), boot.me(), boot.members());
+            let mut setup = Setup::among(boot.cluster(), boot.me(), boot.members());
+            if boot.me() == SERVER {
+                setup.config.retry_interval = MOMENT / 2;
+            }
             Ok(setup.serve(DOUBLE, |number, _| async move { 2 * number }).start()?)
         });
         let client = nodes.get(CLIENT);
