@@ -58,7 +58,7 @@ pub struct Net<M: Machine> {
     pub now: Time,
     /// For the nodes that boot from now on; `None` for the default.
     pub max_fragmented_bytes: Option<usize>,
-    carrier: Carrier,
+    pub carrier: Carrier,
     packets: Vec<(NodeId, NodeId, Vec<u8>)>,
     random: Rand32,
 }

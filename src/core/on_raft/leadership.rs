@@ -128,7 +128,7 @@ impl<'a, M: Machine, C: ?Sized> MachineContext<'a, M, C> {
 }
 
 impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> MachineContext<'_, M, C> {
-    /// The size of `record` for the limits of Raft. If messages have a limit, its encoding decides whether it fits, since the
+    /// The size of `record` for the limits of Raft. If messages have a limit, its encoding counts too, since the
     /// declared size is an estimate.
     fn counted_bytes(&self, record: &RecordOf<M>) -> usize {
         let declared = M::size_bytes(record);
@@ -141,7 +141,9 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> MachineContext<'_, M,
             // Raft must refuse it: in the log, it would block all later entries.
             return usize::MAX;
         }
-        declared.max(encoded).min(self.max_command_bytes)
+        let larger = declared.max(encoded);
+        let fits = declared.min(encoded) <= self.max_command_bytes;
+        if fits { larger.min(self.max_command_bytes) } else { larger }
     }
 }
 

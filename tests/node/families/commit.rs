@@ -145,6 +145,24 @@ fn work_that_fits_no_message_is_refused() {
     }
 }
 
+#[test]
+fn the_largest_work_fits_beside_many_long_ids() {
+    fn banks() -> impl Iterator<Item = NodeId> {
+        (0..64).map(|number| NodeId(u64::MAX - number))
+    }
+    let mut fleet =
+        Fleet::<Coordinator<Blob>>::new(1, |me, _| member(me, Config::new(CLUSTER, banks().chain([me]))));
+    let begin = |bytes| {
+        let branches = banks().map(|bank| (bank, Blob::new(0, bytes))).collect();
+        Request::Begin { id: RequestId(0), mode: Mode::PresumedAbort, branches }
+    };
+    let Some(Notice::Refused { reason: Refusal::TooLarge { limit }, .. }) = fleet.answer(ONE, begin(10_000))
+    else {
+        panic!("no refusal");
+    };
+    assert!(matches!(fleet.answer(ONE, begin(limit)), Some(Notice::Begun { .. })));
+}
+
 fn refusal_on_raft(fleet: &mut Fleet<CoordinatorOnRaft<Blob>>, request: Request<Blob>) -> Option<Refusal> {
     fleet.net.ask(fleet.leader(), request);
     fleet.first(|_, _, notice| match notice {

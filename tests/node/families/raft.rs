@@ -48,6 +48,24 @@ fn commands_with_wrong_sizes_share_no_long_append() {
     replicate(|job| Blob::understated(job, 3000));
 }
 
+/// With a wrong previous entry, the follower would reject a part, and need another round trip.
+#[test]
+fn the_parts_of_a_long_append_arrive_together() {
+    let mut fleet = bare();
+    fleet.net.carrier = Carrier::Datagrams;
+    fleet.net.stop(THREE);
+    fleet.wait(SECOND);
+    fleet.net.ask(fleet.find(Raft::is_leader), proposal(vec![Blob::understated(0, 3000); 8]));
+    // The next leader sends these entries in a later term.
+    fleet.wait(SECOND);
+    fleet.restart(fleet.find(Raft::is_leader));
+    fleet.wait(SECOND);
+    fleet.restart(THREE);
+    let before = fleet.machine(THREE).last();
+    fleet.wait_for(THREE, |raft| raft.last() != before);
+    assert_eq!(fleet.machine(THREE).last(), fleet.machine(ONE).last());
+}
+
 #[test]
 fn only_a_command_that_fits_no_message_is_refused() {
     let mut fleet = bare();
