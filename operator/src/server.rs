@@ -134,6 +134,9 @@ fn describe(event: &Event) -> String {
             format!("is rejected by node {}: {reason}", peer.0)
         }
         Event::Raft(Notice::Rejected { from, reason }) => format!("rejects node {}: {reason}", from.0),
+        Event::Raft(Notice::LongMessagesLost { peer }) => {
+            format!("reaches node {} only with short messages: check the MTU of the path", peer.0)
+        }
         Event::NeedsOperator { description, .. } => format!("needs an operator: {description}"),
         other => format!("{other:?}"),
     }

@@ -64,6 +64,7 @@
 // | `lead.rs` | log replication at the leader | paper, 5.3 |
 // | `disk.rs` | a leader steps down when its own disk hangs | |
 // | `progress.rs` | the leader's view of one follower; flow control | thesis, 10.2 |
+// | `lagging.rs` | followers that catch up after a snapshot, or store nothing | |
 // | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
 // | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
 // | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |
@@ -85,6 +86,7 @@ mod disk;
 mod election;
 mod identity;
 mod invariants;
+pub(crate) mod lagging;
 mod lead;
 mod lease;
 pub(crate) mod log;
@@ -129,7 +131,6 @@ use election::FailedCampaigns;
 use identity::{Lineage, STORE_BITS};
 use lease::Promise;
 use log::Log;
-use progress::Contact;
 use propose::Gathered;
 use read::Reads;
 use snapshot::{LogRepair, SavedChunk, Snapshots};
@@ -325,7 +326,9 @@ impl<C: Payload> Raft<C> {
         if reply.term() == self.term
             && let Some(peer) = self.progress_mut(slot)
         {
-            peer.contact = Contact { at: cx.now(), has_replied: true };
+            peer.contact.at = cx.now();
+            peer.contact.has_replied = true;
+            peer.contact.has_stored |= matches!(reply, Message::RequestVoteReply { granted: true, .. });
         }
         match reply {
             Message::PreVoteReply { term, granted } => self.on_pre_vote_reply(slot, term, granted, cx),

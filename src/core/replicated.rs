@@ -118,7 +118,9 @@
 //! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
 //! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
 //!
-//! A full node beside a quorum with room hands over its leadership, and falls behind until it has room again.
+//! A full node beside a quorum with room hands over its leadership, and falls behind until it has room again. Deleting data
+//! helps it too: the leader saves early snapshots, and sends them in place of the log. They are up to 32 intervals of the clock apart,
+//! or one interval for each 8 MiB of a larger state.
 //!
 //! # Damage
 //! After [`Request::Damaged`], a replica saves a snapshot from its memory, which replaces the damaged chunks or entries. It

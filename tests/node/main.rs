@@ -2,6 +2,7 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 mod fixture;
+mod lagging;
 mod packets;
 mod polling;
 mod replicas;

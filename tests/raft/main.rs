@@ -8,6 +8,7 @@ mod election;
 mod heartbeats;
 mod hostile;
 mod identity;
+mod lagging;
 mod large_log;
 mod losses;
 mod members;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate::durable::Record;
 use quorate::id::NodeId;
 use quorate::machine::{Capabilities, Input};
-use quorate::raft::Index;
-use quorate::replicated::{ARCHIVE, Cause, Config, Error, Halt, Message, Notice, Replica, Request};
+use quorate::raft::{self, Index};
+use quorate::replicated::{ARCHIVE, Cause, Config, Error, Halt, Message, Notice, Replica, Request, Timer};
 
 use crate::bench::{Bench, ID, Item, List};
 
@@ -209,4 +209,34 @@ fn the_archive_counts_for_the_quota() {
     assert!(matches!(refused, Err(Error::NotApplied(Cause::DiskFull(_)))), "{refused:?}");
     bench.cluster.advance(Duration::from_secs(1));
     assert!(bench.cluster.machine(leader).status().snapshot > Index(0));
+}
+
+#[test]
+fn a_partial_page_outlasts_late_heartbeats() {
+    let mut bench = with_lagging_node();
+    start_fetch(&mut bench);
+    let other = bench.other;
+    let is_partial =
+        |_, _, message: &Message| matches!(message, Message::FetchPages(start) if start.byte > 0);
+    while bench.cluster.network.intercept(is_partial).is_empty() {
+        step(&mut bench);
+    }
+    bench.cluster.fire(other, Timer::Raft(raft::Timer::Election));
+    assert_eq!(bench.cluster.machine(other).raft().leader(), None);
+    bench.cluster.fire(other, Timer::Fetch);
+    assert_eq!(bench.cluster.network.intercept(is_partial).len(), 1);
+    assert_pages(&mut bench, other, 30);
+}
+
+#[test]
+fn pages_that_never_arrive_are_reported() {
+    let mut bench = with_lagging_node();
+    start_fetch(&mut bench);
+    let end = bench.cluster.now.after(Duration::from_secs(30));
+    while bench.cluster.now < end {
+        bench.cluster.deliver_except(|_, _, message| matches!(message, Message::Pages { .. }));
+        bench.cluster.expire_next();
+    }
+    let report = Notice::Raft(raft::Notice::LongMessagesLost { peer: bench.other });
+    assert!(bench.cluster.take_notices(bench.leader).contains(&report));
 }

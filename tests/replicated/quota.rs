@@ -1,5 +1,7 @@
 //! The quota, on disks of a few kilobytes.
 
+mod followers;
+
 use std::sync::Arc;
 use std::time::Duration;
 

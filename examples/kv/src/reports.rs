@@ -87,6 +87,9 @@ impl Reports {
                  from a copy of its directory: acknowledged writes can be lost",
                 peer.0, acknowledged.0, left.0
             ),
+            Notice::LongMessagesLost { peer } => {
+                format!("node {} replies, but receives no long message: check the MTU of the path", peer.0)
+            }
             _ => return None,
         };
         self.made.insert(report.clone()).then_some(report)

@@ -140,4 +140,9 @@ pub enum Notice<R, N> {
     },
     /// After [`Request::Retire`](super::Request::Retire): another replica leads, or none could take over. Stop the node.
     Retired,
+    /// As [`raft::Notice::LongMessagesLost`].
+    LongMessagesLost {
+        /// The replica.
+        peer: NodeId,
+    },
 }

@@ -282,6 +282,7 @@ impl<M: Replicated> OnRaft<M> {
             raft::Notice::LostEntries { peer, acknowledged, intact } => {
                 Notice::LostEntries { peer, acknowledged, intact }
             }
+            raft::Notice::LongMessagesLost { peer } => Notice::LongMessagesLost { peer },
             raft::Notice::Joining { store } => Notice::Joining { store },
             raft::Notice::MembersChanged { members } => {
                 let index = self.raft().members_index();

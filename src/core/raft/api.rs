@@ -233,6 +233,13 @@ pub enum Notice<C> {
         /// The request.
         id: RequestId,
     },
+    /// A follower answers short messages, but the same entries or chunks have not reached it for
+    /// [`disk_timeout`](super::Config::disk_timeout), despite many repetitions. The MTU of the path may be too small: lower the size of
+    /// packets (`max_packet_bytes`), or repair the path. Reported once, until the follower has stored something again.
+    LongMessagesLost {
+        /// The follower.
+        peer: NodeId,
+    },
 }
 
 /// Why a request was refused.
@@ -259,7 +266,8 @@ pub enum Refusal {
     Empty,
     /// The application has not applied the entry at this index yet, or the current snapshot already contains it.
     SnapshotIndex,
-    /// The snapshots are in use: one is being sent or received, or another chunk is being read. Try again later.
+    /// The snapshots are in use: one is being sent or received, a follower catches up after one, or another chunk is being read.
+    /// Try again later.
     SnapshotInUse,
     /// The chunk does not follow the one before it, or the current snapshot has no such chunk. Begin again at chunk 0, in
     /// the second case with the latest snapshot.
@@ -291,7 +299,7 @@ impl fmt::Display for Refusal {
             Self::SnapshotIndex => {
                 f.write_str("the index of the snapshot is not applied yet, or not after the current snapshot")
             }
-            Self::SnapshotInUse => f.write_str("a snapshot is being sent, received or read: try again later"),
+            Self::SnapshotInUse => f.write_str("a snapshot is being sent, received or read, or a follower catches up after it: try again later"),
             Self::MemberChange(reason) => reason.fmt(f),
             Self::Transferring => f.write_str("the leadership is being transferred: try again later"),
             Self::NotAVoter => f.write_str("the target is not a voter: promote it first"),

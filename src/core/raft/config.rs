@@ -10,7 +10,7 @@ use crate::quorum::{MAX_NODES, majority};
 use crate::time::Delay;
 
 /// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 64;
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 /// An upper bound for the encoding of a message with a chunk, without the bytes of the chunk and without the members.
 const CHUNK_OVERHEAD_BYTES: usize = 192;
@@ -39,6 +39,8 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// How long one write of a leader's own disk may take while a majority of the other voters goes on without it, or while a
     /// follower waits for entries that only this disk has. Then the leader steps down, and does not campaign until the write has finished. A disk that is only slow deposes no leader.
+    ///
+    /// A follower that stores nothing for this long delays no snapshot, and does not count as [live](super::ChangeError::NoLiveMajority).
     pub disk_timeout: Duration,
     /// Pre-vote: a node asks whether it would be elected before it campaigns, so that a node that was cut off does not
     /// depose a leader (thesis, 9.6).
@@ -57,9 +59,10 @@ pub struct Config {
     /// The most commands that wait in a leader while disks and followers are busy, to be appended together. With 1, each proposal
     /// is appended at once.
     pub max_gathered_entries: usize,
-    /// The most unacknowledged append messages to one follower.
+    /// The most unacknowledged append messages to one follower. It limits the chunks of a snapshot too, of which at most 8 are
+    /// unacknowledged.
     pub max_inflight_messages: usize,
-    /// The most unacknowledged bytes of commands to one follower. One message may always be sent.
+    /// The most unacknowledged bytes of commands or chunks to one follower. One message may always be sent.
     pub max_inflight_bytes: usize,
     /// The most entries that may be uncommitted, or missing on the leader's own disk, before a proposal is refused.
     pub max_uncommitted_entries: usize,
@@ -94,6 +97,10 @@ pub struct Config {
     pub priority: u8,
     /// The most bytes of commands among the [`Self::trailing_entries`]. An entry that is no longer cached counts as
     /// [`Self::max_command_bytes`].
+    ///
+    /// While a follower catches up after a snapshot, the leader [refuses](super::Refusal::SnapshotInUse) the next one. That ends
+    /// when the log has grown by four times this limit or four times the snapshot, whichever is more. Each chunk counts as
+    /// [`Self::max_chunk_bytes`].
     #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
     pub trailing_bytes: usize,
     /// Whether proposals also gather while earlier entries are uncommitted. A host sets it while many of its groups are busy.

@@ -9,7 +9,6 @@ use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 use super::lead::Leader;
-use super::progress::Contact;
 use super::{Cell, HARD_STATE, Message, Notice, Payload, Position, Raft, Rejection, Term, Timer, reject};
 use crate::durable::Record;
 use crate::id::NodeId;
@@ -188,7 +187,9 @@ impl<C: Payload> Raft<C> {
             self.become_leader(cx);
             for slot in 0..self.membership().members().len() {
                 if let Some(peer) = self.progress_mut(slot) {
-                    peer.contact = Contact { at: cx.now(), has_replied: votes.contains(slot) };
+                    peer.contact.at = cx.now();
+                    peer.contact.has_replied = votes.contains(slot);
+                    peer.contact.has_stored = votes.contains(slot);
                 }
             }
         }

@@ -214,6 +214,7 @@ impl<C: Payload> Raft<C> {
     pub(super) fn append_to_log(&mut self, entries: Entries<C>, cx: &mut impl Context<Self>) {
         let first = Index(self.last().index.0.saturating_add(1));
         cx.persist(Record::Append { log: LOG, index: first.0, entries: entries.clone() });
+        self.observe_append(&entries, cx.now());
         self.log.push(entries);
         self.acknowledge_own_log(cx);
     }
@@ -490,7 +491,7 @@ impl<C: Payload> Raft<C> {
         }
         // An acknowledgement from before the peer lost entries is no longer true.
         let progress = leader.progress.get(slot).filter(|progress| progress.session == session);
-        let Some(next) = progress.map(|progress| progress.next) else { return };
+        let Some((next, known)) = progress.map(|it| (it.next, it.acknowledged())) else { return };
         // To itself, a leader acknowledges its whole log, and nothing else.
         if from == self.me && !matches!(outcome, Outcome::Matched(index) if index >= before(next)) {
             return;
@@ -505,6 +506,7 @@ impl<C: Payload> Raft<C> {
             }
             Outcome::Stale => {}
         }
+        self.observe_outcome(slot, known, outcome, cx);
     }
 
     fn on_matched(&mut self, slot: usize, index: Index, cx: &mut impl Context<Self>) {

@@ -1,11 +1,16 @@
 //! The leader's view of one follower: how far its log matches, and flow control of the appends to it (thesis, 10.2).
 
+mod transfer;
+
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
+use super::lagging::GapReports;
 use super::{Config, Index};
 use crate::time::Time;
+
+pub use transfer::Transfer;
 
 /// The leader's view of one peer's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -34,18 +39,39 @@ pub struct Progress {
     pub(super) is_retired: bool,
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) contact: Contact,
+    /// The bytes by which the log may still grow while the next snapshot waits for this peer. 0 unless the peer has restored a
+    /// snapshot, and has not kept up since.
+    #[cfg_attr(feature = "serde", serde(default))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) retention_bytes: u64,
 }
 
-/// When a peer last replied. Before its first reply, when the leader began to wait for one.
+/// Whether a peer replies, and stores what it receives.
 ///
-/// It only makes a leader refuse or delay a change of members, or stop sending to a removed one. Both are safe at any time, so
-/// comparisons and hashes ignore it.
+/// It only makes a leader refuse or delay a change of members or a snapshot, report the peer, or stop sending to a removed one. All
+/// are safe at any time, so comparisons and hashes ignore it.
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Contact {
+    /// When the peer last replied. Before its first reply, when the leader began to wait for one.
     pub(super) at: Time,
     pub(super) has_replied: bool,
+    /// Whether its disk has worked in this term: it has granted a vote, or acknowledged an entry or a chunk.
+    #[cfg_attr(feature = "serde", serde(default))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) has_stored: bool,
+    /// Since when the peer lacks entries, and has acknowledged nothing new.
+    #[cfg_attr(feature = "serde", serde(default))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) lacks_since: Option<Time>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) gap: Option<GapReports>,
+    /// Whether its disk is full, according to the layer above.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) is_full: bool,
 }
 
 impl Contact {
@@ -82,28 +108,6 @@ pub enum Mode {
     Replicate(Inflight),
     /// The peer needs entries that a snapshot has replaced in the leader's log, so it receives the snapshot.
     Snapshot(Transfer),
-}
-
-/// The transfer of a snapshot to a peer, one chunk at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-#[non_exhaustive]
-pub struct Transfer {
-    /// The last index of the snapshot.
-    pub last: Index,
-    /// The first chunk that the peer has not acknowledged.
-    pub chunk: u64,
-    /// Whether this chunk was sent. Then nothing is sent until a reply, except the question whether it has arrived.
-    pub sent: bool,
-    /// Whether the transfer has begun or advanced since the application last tried to save another snapshot.
-    pub advanced: bool,
-}
-
-impl Transfer {
-    pub(super) const fn new(last: Index) -> Self {
-        Self { last, chunk: 0, sent: false, advanced: true }
-    }
 }
 
 /// The unacknowledged appends to one peer.
@@ -175,7 +179,7 @@ impl Progress {
     }
 
     /// The progress of a peer whose log is unknown. Probing begins with the entry at `next`.
-    pub(super) const fn unknown(next: Index) -> Self {
+    pub(super) fn unknown(next: Index) -> Self {
         Self {
             matched: Index(0),
             next,
@@ -185,7 +189,8 @@ impl Progress {
             round: 0,
             promised_until: Time::ZERO,
             is_retired: false,
-            contact: Contact { at: Time::ZERO, has_replied: false },
+            contact: Contact::default(),
+            retention_bytes: 0,
         }
     }
 
@@ -265,7 +270,7 @@ impl Progress {
             _ if self.is_retired => false,
             Mode::Probe { sent } => sent.is_none(),
             Mode::Replicate(inflight) => !inflight.is_full(config),
-            Mode::Snapshot(transfer) => !transfer.sent,
+            Mode::Snapshot(transfer) => transfer.can_send(),
         }
     }
 

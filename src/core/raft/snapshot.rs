@@ -7,7 +7,8 @@
 //! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
 //! also names the start of the log of entries, so the two agree after every crash.
 //!
-//! A transfer in progress delays the next snapshot. The log has no limit meanwhile.
+//! A transfer in progress delays the next snapshot. The log has no limit meanwhile. The follower then delays it further while it
+//! catches up: see `lagging.rs`.
 
 // | file | concern |
 // |---|---|

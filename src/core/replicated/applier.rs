@@ -14,6 +14,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
+use crate::time::Time;
 use crate::wire::Encoding;
 
 /// The id of all requests about snapshots. At most one of them is unanswered.
@@ -94,6 +95,7 @@ pub(crate) struct Applier<T, C, E> {
     pub(crate) saved: u64,
     pub(crate) restored: u64,
     work: Work<T, E>,
+    renewal: Renewal,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
     pub(super) log_bytes: u64,
@@ -125,6 +127,16 @@ enum Work<T, E> {
     Restore { snapshot: SnapshotInfo, chunk: u64, state: T, bytes: Vec<u8> },
 }
 
+/// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Renewal {
+    None,
+    /// The outdated snapshot is withheld.
+    Saving,
+    /// There is no further renewal until the transfers have ended. Otherwise fast writes could delay them for ever.
+    Done,
+}
+
 /// What the host must handle.
 pub(crate) enum Event<C, R> {
     /// The next entry was applied. There is a response if the entry has a command.
@@ -153,6 +165,7 @@ where
             saved: 0,
             restored: 0,
             work: Work::None,
+            renewal: Renewal::None,
             compact_after_bytes,
             log_bytes: 0,
             snapshot_bytes: 0,
@@ -173,6 +186,7 @@ where
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
+        let is_renewing = self.renewal == Renewal::Saving;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
@@ -181,6 +195,7 @@ where
                 Effect::Send { message, .. } if snapshot_in(&message).is_some_and(|last| last != known) => {
                     return;
                 }
+                Effect::Send { message, .. } if is_renewing && snapshot_in(&message).is_some() => return,
                 Effect::Send { to, message, release }
                     if (is_leveled || pages > 0) && snapshot_in(&message).is_some() =>
                 {
@@ -218,8 +233,11 @@ where
                 return Some(event);
             }
             let Some((notice, release)) = self.notices.pop_front() else {
+                self.renew_outdated_snapshot(cx.now());
                 match self.work {
-                    Work::None if self.is_snapshot_due() && self.may_save() => {
+                    Work::None
+                        if self.is_snapshot_due() && self.may_save() && !self.raft.retains_log(cx.now()) =>
+                    {
                         self.begin_save();
                         continue;
                     }
@@ -314,9 +332,40 @@ where
         let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
         let begins = is_useful && matches!(self.work, Work::None) && self.may_save();
         if begins {
+            // A full or damaged disk cannot wait for a follower.
+            self.raft.end_retention();
             self.begin_save();
         }
         begins
+    }
+
+    /// As [`compact`](Self::compact), for the sake of one follower. It costs no other follower its progress.
+    pub(super) fn renew(&mut self, now: Time) -> bool {
+        let begins = !self.raft.is_serving_follower(now) && self.compact();
+        if begins {
+            // Raft would protect the transfer that waits for this snapshot.
+            self.raft.take_advanced();
+        }
+        begins
+    }
+
+    fn renew_outdated_snapshot(&mut self, now: Time) {
+        // A log that fits into one window of appends takes only one round trip.
+        let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
+        let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
+        self.renewal = match self.renewal {
+            Renewal::None if is_outdated && self.raft.live_transfers(now).max() == Some(0) => {
+                let is_saving = matches!(self.work, Work::Save { .. });
+                if is_saving || (!self.is_impaired && self.renew(now)) {
+                    Renewal::Saving
+                } else {
+                    Renewal::None
+                }
+            }
+            Renewal::Saving if !matches!(self.work, Work::Save { .. }) => Renewal::Done,
+            Renewal::Done if self.raft.live_transfers(now).next().is_none() => Renewal::None,
+            unchanged => unchanged,
+        };
     }
 
     /// Gives up the snapshot that is being saved, and frees its chunks. Returns their size.

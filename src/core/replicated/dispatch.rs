@@ -56,6 +56,7 @@ impl<S: Application> Replica<S> {
             Request::ReleaseSession(_) if self.halt.is_some() || self.level() == 0 => return,
             Request::ReleaseSession(session) => return self.send_to_leader(Operation::Release(session), cx),
             Request::ChangeMembers { id, changes } => {
+                self.mark_full_members();
                 return self.administer(id, |id| raft::Request::ChangeMembers { id, changes }, cx);
             }
             Request::TransferLeadership { id, to } => {

@@ -13,9 +13,10 @@ use core::time::Duration;
 
 use super::application::Application;
 use super::archive::{ARCHIVE, page_in, size_of_page};
-use super::{Halt, Message, Operation, PageOffset, Replica, Timer};
+use super::{Halt, Message, Notice, Operation, PageOffset, Replica, Timer};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input};
+use crate::raft::lagging::Gap;
 use crate::raft::{self, Chunk, Entry};
 use crate::time::Delay;
 
@@ -101,7 +102,8 @@ impl<S: Application> Replica<S> {
 
     pub(super) fn on_fetch_timeout(&mut self, cx: &mut impl Context<Self>) {
         let leader = self.raft().leader();
-        self.transfers.fetch.take_if(|fetch| leader != Some(fetch.leader));
+        // On a slow link, pages delay the heartbeats, and this node forgets its leader for a while. The fetch must outlast that.
+        self.transfers.fetch.take_if(|fetch| leader.is_some_and(|leader| leader != fetch.leader));
         if let Some(fetch) = &mut self.transfers.fetch {
             fetch.patience = fetch.patience.saturating_mul(2).min(self.config.request_timeout);
         }
@@ -175,11 +177,17 @@ impl<S: Application> Replica<S> {
         let is_wanted = self.transfers.requests.values().any(|start| start.page == page);
         self.repair.owes_page |= is_wanted && entries.is_empty();
         let max_bytes = self.config.raft.max_append_bytes;
+        let raft = &mut self.applier.raft;
         self.transfers.requests.retain(|to, start| {
             if start.page == page
                 && let Some(message) = reply(*start, entries, max_bytes)
             {
                 cx.send_immediate(*to, message);
+                if let Some(slot) = raft.membership().slot_of(*to)
+                    && let Some(peer) = raft.observe_gap(slot, Gap::Page { page, byte: start.byte }, cx.now())
+                {
+                    cx.notify_immediate(Notice::Raft(raft::Notice::LongMessagesLost { peer }));
+                }
             }
             start.page != page
         });

@@ -223,9 +223,9 @@ impl fmt::Display for Condition {
             Self::DiskHangs(time) => {
                 write!(f, "the disk has hung for {time:.1?}: check the device, or replace this node")
             }
-            Self::DiskFull => {
-                f.write_str("the disk is too full to follow the other nodes: free space, or enlarge it")
-            }
+            Self::DiskFull => f.write_str(
+                "the disk is too full to follow the other nodes: free space, enlarge it, or delete data",
+            ),
             Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
         }
     }
@@ -267,7 +267,7 @@ impl fmt::Display for Obstacle {
             Self::DiskFull => {
                 f.write_str("its disk is too small, so it cannot follow: enlarge it, or delete data")
             }
-            Self::Stuck => f.write_str("it replies, but stores no entries: check its disk and its network"),
+            Self::Stuck => f.write_str("it replies, but stores no entries: check its disk, its network and the MTU of the path"),
             Self::Snapshot(chunks) => write!(f, "sending a snapshot: {chunks} chunks"),
             Self::Entries(lag) => write!(f, "sending {lag} entries"),
             Self::Promotion => f.write_str("waiting for the old and the new voters to commit its promotion"),

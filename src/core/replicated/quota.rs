@@ -6,11 +6,13 @@
 //! then on. The archive is never copied, so it counts once.
 
 mod minority;
+mod relief;
 
 use alloc::collections::BTreeMap;
 use core::mem::take;
 
 use self::minority::Minority;
+use self::relief::Relief;
 use super::application::Application;
 use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
@@ -38,6 +40,8 @@ pub(super) struct Quota {
     disk: Option<Disk>,
     #[cfg_attr(feature = "check", permute(skip))]
     minority: Minority,
+    #[cfg_attr(feature = "check", permute(skip))]
+    relief: Relief,
     /// The room that peers have reported, and the intervals for which each report still counts.
     peers: BTreeMap<NodeId, (u64, u8)>,
     /// The most room, and the most bytes of trailing entries, that a host grants to this group.
@@ -98,6 +102,7 @@ impl Quota {
         Self {
             disk: (max_disk_bytes < u64::MAX).then(|| Disk::new(max_disk_bytes)),
             minority: Minority::default(),
+            relief: Relief::default(),
             peers: BTreeMap::new(),
             allowed_room: u64::MAX,
             allowed_trailing_bytes: u64::MAX,
@@ -105,6 +110,7 @@ impl Quota {
     }
 
     pub(super) const fn on_state_changed(&mut self) {
+        self.relief.is_current = false;
         if let Some(disk) = &mut self.disk {
             disk.is_changed = true;
         }
@@ -134,10 +140,8 @@ impl<S: Application> Replica<S> {
 
     fn stored_bytes(&self) -> u64 {
         let applier = &self.applier;
-        let chunks = self.raft().snapshot().map_or(0, |snapshot| snapshot.chunks);
-        let snapshot = chunks.saturating_mul(self.config.raft.max_chunk_bytes as u64);
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        log.into_iter().fold(snapshot, u64::saturating_add)
+        log.into_iter().fold(self.raft().snapshot_bytes(), u64::saturating_add)
     }
 
     #[cfg(feature = "std")]
@@ -205,6 +209,7 @@ impl<S: Application> Replica<S> {
 
     pub(super) fn on_quota_interval(&mut self, cx: &mut impl Context<Self>) {
         self.on_minority_interval(cx);
+        self.relieve_full_followers(cx.now());
         self.quota.peers.retain(|_, (_, left)| left.checked_sub(1).map(|less| *left = less).is_some());
         if let Some(disk) = &mut self.quota.disk {
             disk.is_report_due = disk.reported < AMPLE_BYTES;
@@ -217,7 +222,8 @@ impl<S: Application> Replica<S> {
         let (Some(mut disk), Some(room), None) = (self.quota.disk, self.own_room(), self.halt) else {
             return;
         };
-        let shown = room.min(AMPLE_BYTES);
+        // An almost empty disk may still be too small for the leader's snapshot.
+        let shown = if self.quota.minority.is_declining() { 0 } else { room.min(AMPLE_BYTES) };
         if take(&mut disk.is_report_due) || shown.abs_diff(disk.reported) > disk.reported / 8 {
             disk.reported = shown;
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(shown)));

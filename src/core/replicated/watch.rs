@@ -261,6 +261,7 @@ impl Watch {
                 Some(Obstacle::OtherStore)
             }
             _ if !is_live => Some(Obstacle::Contact),
+            _ if peer.loses_long_messages() => Some(Obstacle::Stuck),
             (Mode::Snapshot(transfer), _) => {
                 let total = raft.snapshot().map(|snapshot| snapshot.chunks);
                 Some(Obstacle::Snapshot(Progress { done: transfer.chunk, total }))

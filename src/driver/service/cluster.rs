@@ -193,6 +193,7 @@ impl Desk {
             Notice::LostEntries { peer, acknowledged, intact } => {
                 raft::Notice::LostEntries { peer, acknowledged, intact }
             }
+            Notice::LongMessagesLost { peer } => raft::Notice::LongMessagesLost { peer },
             Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
             Notice::RecoveryFailed(ref cause) => {
                 // If damage is the cause, the error of the store is more useful: it names the file.

@@ -65,13 +65,15 @@ pub enum Event {
 
 impl Event {
     pub(super) fn log(&self) {
-        use raft::Notice::{LostEntries, NotRegistered, Rejected};
+        use raft::Notice::{LongMessagesLost, LostEntries, NotRegistered, Rejected};
         match self {
             Self::SnapshotFailed
             | Self::Diverged { .. }
             | Self::Outdated { .. }
             | Self::NeedsOperator { .. }
-            | Self::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
+            | Self::Raft(
+                LongMessagesLost { .. } | LostEntries { .. } | NotRegistered { .. } | Rejected { .. },
+            ) => {
                 event!(warn, "{self:?}");
             }
             _ => event!(info, "{self:?}"),

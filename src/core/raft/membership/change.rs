@@ -81,8 +81,11 @@ pub enum ChangeError {
     NotALearner(NodeId),
     /// The list of members would be invalid.
     Invalid(MembershipError),
-    /// No majority of the new voters has replied within the longest election timeout, so the change would stop the cluster.
-    /// The node is one of the silent voters. See [`MemberChange::Force`].
+    /// No majority of the new voters stores entries, so the change would stop the cluster. See [`MemberChange::Force`].
+    ///
+    /// The node is a voter that does not count. It has not replied within the longest election timeout, or has stored none of the
+    /// entries that it lacks for [`disk_timeout`](crate::raft::Config::disk_timeout), or its disk is full while a majority has room.
+    /// Just after an election, a voter counts only once its vote or its first acknowledgement has arrived.
     NoLiveMajority(NodeId),
     /// This learner has not caught up, and the request demotes a voter, or removes more voters than it promotes learners.
     NotCaughtUp(NodeId),
@@ -111,7 +114,7 @@ impl fmt::Display for ChangeError {
             Self::Invalid(reason) => reason.fmt(f),
             Self::NoLiveMajority(node) => write!(
                 f,
-                "{node} does not reply, so the new voters would have no majority: start, remove or replace it first, or force the change"
+                "{node} does not reply, stores no entries or is full, so the new voters would have no majority: start, repair, remove or replace it first, or force the change"
             ),
             Self::NotCaughtUp(node) => {
                 write!(f, "{node} has not caught up: add and promote it first, then remove or demote voters")

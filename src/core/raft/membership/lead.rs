@@ -38,16 +38,18 @@ impl<C: Payload> Raft<C> {
     /// The members after `changes`, if this node may append them.
     fn check_change(&self, changes: &[MemberChange], now: Time) -> Result<Membership, Refusal> {
         self.check_change_allowed()?;
-        let timeout = self.config.election_timeout.max;
         let is_forced = changes.contains(&MemberChange::Force);
-        let is_live =
-            |peer: &Progress| is_forced || (peer.contact.has_replied && peer.contact.silence(now) <= timeout);
+        let is_live = |peer: &Progress| is_forced || self.stores_entries(peer, now);
         let caught_up =
             self.slots_where(self.membership(), |peer| is_live(peer) && peer.keeps_up(self.commit));
         let members =
             self.members_with_stores().changed(changes, caught_up).map_err(Refusal::MemberChange)?;
         self.check_length(&members).map_err(Refusal::MemberChange)?;
-        let live = self.slots_where(&members, is_live);
+        // A cluster that depends on a full member already must still be able to remove a dead one.
+        let needs_room =
+            !is_forced && self.membership().is_quorum(self.live_with_room(self.membership(), now));
+        let live =
+            if needs_room { self.live_with_room(&members, now) } else { self.slots_where(&members, is_live) };
         let silent = members.new_voters.iter().find(|slot| !live.contains(*slot));
         match silent.and_then(|slot| members.members.get(slot)) {
             Some(silent) if members.is_joint() && !has_majority(live, members.new_voters) => {
@@ -55,6 +57,25 @@ impl<C: Payload> Raft<C> {
             }
             _ => Ok(members),
         }
+    }
+
+    /// Whether `peer` replies, and stores the entries that it receives.
+    fn stores_entries(&self, peer: &Progress, now: Time) -> bool {
+        let timeout = self.config.election_timeout.max;
+        let replies = peer.contact.has_replied && peer.contact.silence(now) <= timeout;
+        replies && peer.contact.has_stored && !peer.is_stalled(now, self.config.disk_timeout)
+    }
+
+    /// The slots in `members` of the nodes that store entries, and have room for more.
+    fn live_with_room(&self, members: &Membership, now: Time) -> SlotSet {
+        let slots = self.slots_where(members, |peer| self.stores_entries(peer, now) && !peer.contact.is_full);
+        let is_full = self.own_progress().is_some_and(|own| own.contact.is_full);
+        let excluded = members.slot_of(self.me).filter(|_| is_full);
+        slots
+            .iter()
+            .filter(|slot| Some(*slot) != excluded)
+            .map(SlotSet::of)
+            .fold(SlotSet::EMPTY, SlotSet::union)
     }
 
     /// Refuses a list that outgrows the messages. The later steps of a change never lengthen it.

@@ -7,6 +7,7 @@ use crate::Run;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{Entry, Index, Mode, Notice, Payload, Position, Raft, Refusal, Role};
+use crate::time::Time;
 
 /// A chunk of a snapshot that the application saves: the fields of [`Request::SaveSnapshot`](crate::raft::Request).
 pub(in crate::raft) struct SavedChunk {
@@ -23,7 +24,7 @@ impl<C: Payload> Raft<C> {
         saved: SavedChunk,
         cx: &mut impl Context<Self>,
     ) {
-        let last = match self.check_saved_chunk(&saved) {
+        let last = match self.check_saved_chunk(&saved, cx.now()) {
             Ok(last) => last,
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
@@ -38,7 +39,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// The last entry that the snapshot contains, if this chunk may be written now.
-    fn check_saved_chunk(&mut self, saved: &SavedChunk) -> Result<Position, Refusal> {
+    fn check_saved_chunk(&mut self, saved: &SavedChunk, now: Time) -> Result<Position, Refusal> {
         let limit = self.config.max_chunk_bytes;
         if saved.data.len() > limit {
             return Err(Refusal::TooLarge { limit });
@@ -51,7 +52,7 @@ impl<C: Payload> Raft<C> {
         let follows = matches!(self.snapshots.incoming, Some(Incoming { source: Source::Application(begun), chunks, .. })
             if (begun, chunks) == (last, saved.chunk));
         let begins = saved.chunk == 0;
-        if begins && (self.is_receiving() || self.interrupts_transfer()) {
+        if begins && (self.is_receiving() || self.interrupts_transfer(now)) {
             return Err(Refusal::SnapshotInUse);
         }
         if begins || follows { Ok(last) } else { Err(Refusal::UnexpectedChunk) }
@@ -86,14 +87,16 @@ impl<C: Payload> Raft<C> {
             if commit == self.commit)
     }
 
-    /// Whether another snapshot would interrupt the transfer of the current one to a peer.
+    /// Whether another snapshot would interrupt the transfer of the current one to a peer, or the catching up after it.
     ///
-    /// A transfer that has advanced since the last call is protected. Otherwise snapshots that are saved faster than they
-    /// are sent would keep the peer out for ever. A transfer that hangs costs the application one attempt.
-    fn interrupts_transfer(&mut self) -> bool {
-        if self.snapshots.damage.in_snapshot {
-            return false;
-        }
+    /// A peer that advances is protected. Otherwise snapshots that are saved faster than they are sent would keep the peer out for
+    /// ever. A transfer that hangs costs the application one attempt.
+    fn interrupts_transfer(&mut self, now: Time) -> bool {
+        !self.snapshots.damage.in_snapshot && (self.take_advanced() || self.is_serving_follower(now))
+    }
+
+    /// Whether a transfer has begun or advanced since the last call.
+    pub(crate) fn take_advanced(&mut self) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         let mut interrupts = false;
         for progress in &mut leader.progress {

@@ -1,6 +1,7 @@
-//! A leader sends its snapshot to a follower, one chunk at a time.
+//! A leader sends its snapshot to a follower. It reads one chunk at a time, and sends a window of them.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 
 use super::{SentChunk, SnapshotInfo};
 use crate::Run;
@@ -21,7 +22,7 @@ impl<C: Payload> Raft<C> {
         let Some((snapshot, _)) = self.snapshots.current else { return };
         let Some((_, progress)) = self.peer_mut(slot) else { return };
         let chunk = match progress.mode {
-            Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => transfer.chunk,
+            Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => transfer.next_to_send(),
             _ => {
                 progress.mode = Mode::Snapshot(Transfer::new(snapshot.last.index));
                 0
@@ -59,9 +60,10 @@ impl<C: Payload> Raft<C> {
         if let Some((to, progress)) = self.peer_mut(slot)
             && let Mode::Snapshot(transfer) = &mut progress.mode
             && let (Some(snapshot), Some(data)) = (snapshot, data)
-            && (transfer.last, transfer.chunk, transfer.sent) == (snapshot.last.index, chunk, false)
+            && transfer.can_send()
+            && (transfer.last, transfer.next_to_send()) == (snapshot.last.index, chunk)
         {
-            transfer.sent = true;
+            transfer.record_sent();
             let (session, number) = (progress.session | self.address_of(slot), chunk);
             let chunk = Box::new(SentChunk { snapshot, number, data: Some(data), members });
             cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
@@ -80,7 +82,7 @@ impl<C: Payload> Raft<C> {
         let Some((to, progress)) = self.peer_mut(slot) else { return };
         match progress.mode {
             Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => {
-                let (session, number) = (progress.session | self.address_of(slot), transfer.chunk);
+                let (session, number) = (progress.session | self.address_of(slot), transfer.last_sent());
                 let chunk = Box::new(SentChunk { snapshot, number, data: None, members });
                 cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
             }
@@ -100,6 +102,7 @@ impl<C: Payload> Raft<C> {
     ) {
         let chunks =
             self.snapshot().filter(|snapshot| snapshot.last.index == last).map(|snapshot| snapshot.chunks);
+        let config = Arc::clone(&self.config.0);
         let Some((_, progress)) = self.peer_mut(slot) else { return };
         let Mode::Snapshot(transfer) = &mut progress.mode else { return };
         // Another reply than these is late, and the chunk that it wants is on its way.
@@ -110,7 +113,10 @@ impl<C: Payload> Raft<C> {
             return reject(from, Rejection::AcknowledgesTooMuch, cx);
         }
         transfer.advanced |= next > transfer.chunk;
-        (transfer.chunk, transfer.sent) = (next, false);
+        match chunks {
+            Some(chunks) if !missing => transfer.acknowledge(next, chunks, &config),
+            _ => transfer.rewind(next),
+        }
         self.send_entries(slot, cx);
     }
 }

@@ -11,7 +11,7 @@ use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
-use crate::raft::{self, Entry, SentChunk};
+use crate::raft::{self, Entry};
 use crate::replicated::application::Application;
 use crate::replicated::{Message, Operation, Replica};
 
@@ -66,7 +66,7 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn on_minority_interval(&mut self, cx: &mut impl Context<Self>) {
-        let room = self.own_room().unwrap_or(u64::MAX);
+        let room = if self.quota.minority.is_declining() { 0 } else { self.own_room().unwrap_or(u64::MAX) };
         if room >= AMPLE_BYTES && self.quota.peers.values().any(|(room, _)| *room < AMPLE_BYTES) {
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(AMPLE_BYTES)));
         }
@@ -89,8 +89,11 @@ impl<S: Application> Replica<S> {
                 (sizes.fold(0, u64::saturating_add), !entries.is_empty() && self.is_overdrawn(&disk))
             }
             raft::Message::InstallSnapshot { chunk, .. } => {
+                // A part of a snapshot is useless, so all remaining chunks count. None of them is longer than this one.
                 let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
-                (bytes, bytes > 0 && !fits_snapshot(&disk, chunk, bytes))
+                let whole = chunk.snapshot.chunks.saturating_mul(bytes);
+                let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
+                (rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
         };
@@ -107,27 +110,27 @@ impl<S: Application> Replica<S> {
         declines
     }
 
+    /// Whether the `rest` of a snapshot fits, and later its successor beside the `whole`.
+    fn fits_snapshot(&self, disk: &Disk, whole: u64, rest: u64) -> bool {
+        // A snapshot that frees much is a deletion, and may use the reserve.
+        let margin = if whole < self.stored_bytes() / 2 { 0 } else { disk.reserve() / 8 };
+        whole <= disk.capacity / 2 && rest.saturating_add(margin) <= disk.free
+    }
+
     /// Whether half of the reserve is used. A node on a disk like those of the others never gets so far.
     fn is_overdrawn(&self, disk: &Disk) -> bool {
         let needed = disk.needed(self.stored_bytes()).saturating_add(self.applier.state.sealed.bytes);
         needed.saturating_sub(disk.reserve() / 2) > disk.capacity || disk.free <= disk.reserve() / 8
     }
 
-    fn peers_with_room(&self, bytes: u64) -> impl Iterator<Item = NodeId> {
+    pub(super) fn peers_with_room(&self, bytes: u64) -> impl Iterator<Item = NodeId> {
         self.quota.peers.iter().filter(move |(_, (room, _))| *room >= bytes).map(|(node, _)| *node)
     }
 
-    fn is_quorum(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
+    pub(super) fn is_quorum(&self, nodes: impl Iterator<Item = NodeId>) -> bool {
         let members = self.raft().membership();
         let mut slots = SlotSet::EMPTY;
         nodes.filter_map(|node| members.slot_of(node)).for_each(|slot| slots.insert(slot));
         members.is_quorum(slots)
     }
-}
-
-/// Whether the rest of a snapshot fits, and later its successor beside it. No later chunk has more than `chunk_bytes`.
-fn fits_snapshot(disk: &Disk, chunk: &SentChunk, chunk_bytes: u64) -> bool {
-    let whole = chunk.snapshot.chunks.saturating_mul(chunk_bytes);
-    let rest = whole.saturating_sub(chunk.number.saturating_mul(chunk_bytes));
-    whole <= disk.capacity / 2 && rest.saturating_add(disk.reserve() / 8) <= disk.free
 }
