@@ -22,6 +22,8 @@ fn a_transfer_survives_a_repair_at_the_same_index() {
     for rounds in 0..24 {
         let mut bench = Bench::new(|config| {
             config.raft.max_chunk_bytes = 7;
+            // With a wider window, the transfer would end before the repair.
+            config.raft.max_inflight_messages = 2;
             config.raft.check_quorum = false;
         });
         let Bench { leader, follower, other, .. } = bench;

@@ -93,6 +93,7 @@ impl<C: Payload> Raft<C> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(peer) = leader.progress.get_mut(slot) else { return };
         let after = peer.acknowledged();
+        peer.contact.is_transfer_known &= after.chunks.is_some();
         if after.entry != before.entry || after.chunks.unwrap_or(0) > before.chunks.unwrap_or(0) {
             peer.contact.lacks_since = (after.entry < last).then(|| cx.now());
             peer.contact.gap = None;
@@ -159,11 +160,19 @@ impl<C: Payload> Raft<C> {
 /// For the layers that decide when to save a snapshot.
 #[cfg(feature = "wire")]
 impl<C: Payload> Raft<C> {
-    /// The acknowledged chunks of each peer that receives the snapshot, and replies.
-    pub(crate) fn live_transfers(&self, now: Time) -> impl Iterator<Item = u64> {
-        let is_recent = move |at| now.since(at) <= self.config.election_timeout.max;
-        let live = self.peers().iter().filter(move |peer| peer.last_reply().is_some_and(is_recent));
-        live.filter_map(|peer| peer.acknowledged().chunks)
+    /// Whether a peer replies, and waits for its first chunk. Each peer counts once until it is silent or has the snapshot, so that
+    /// fast writes cannot delay its transfer for ever.
+    pub(crate) fn take_new_transfers(&mut self, now: Time) -> bool {
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let mut is_new = false;
+        for peer in &mut leader.progress {
+            if peer.last_reply().is_none_or(|at| now.since(at) > self.config.election_timeout.max) {
+                peer.contact.is_transfer_known = false;
+            } else if peer.acknowledged().chunks == Some(0) {
+                is_new |= !core::mem::replace(&mut peer.contact.is_transfer_known, true);
+            }
+        }
+        is_new
     }
 
     /// The next snapshot no longer waits for followers that catch up.

@@ -53,6 +53,7 @@ pub struct Progress {
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
+#[allow(clippy::struct_excessive_bools, reason = "independent observations")]
 pub(super) struct Contact {
     /// When the peer last replied. Before its first reply, when the leader began to wait for one.
     pub(super) at: Time,
@@ -72,6 +73,10 @@ pub(super) struct Contact {
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) is_full: bool,
+    /// Whether the layer above has had its chance to renew the snapshot that the peer waits for.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) is_transfer_known: bool,
 }
 
 impl Contact {

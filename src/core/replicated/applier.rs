@@ -95,7 +95,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(crate) saved: u64,
     pub(crate) restored: u64,
     work: Work<T, E>,
-    renewal: Renewal,
+    /// Whether the current snapshot is withheld from followers until the one in `work` replaces it.
+    is_renewing: bool,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
     pub(super) log_bytes: u64,
@@ -127,16 +128,6 @@ enum Work<T, E> {
     Restore { snapshot: SnapshotInfo, chunk: u64, state: T, bytes: Vec<u8> },
 }
 
-/// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Renewal {
-    None,
-    /// The outdated snapshot is withheld.
-    Saving,
-    /// There is no further renewal until the transfers have ended. Otherwise fast writes could delay them for ever.
-    Done,
-}
-
 /// What the host must handle.
 pub(crate) enum Event<C, R> {
     /// The next entry was applied. There is a response if the entry has a command.
@@ -165,7 +156,7 @@ where
             saved: 0,
             restored: 0,
             work: Work::None,
-            renewal: Renewal::None,
+            is_renewing: false,
             compact_after_bytes,
             log_bytes: 0,
             snapshot_bytes: 0,
@@ -186,7 +177,7 @@ where
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
-        let is_renewing = self.renewal == Renewal::Saving;
+        let is_renewing = self.is_renewing;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
@@ -349,23 +340,16 @@ where
         begins
     }
 
+    /// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
     fn renew_outdated_snapshot(&mut self, now: Time) {
+        let is_saving = matches!(self.work, Work::Save { .. });
+        self.is_renewing &= is_saving;
         // A log that fits into one window of appends takes only one round trip.
         let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
         let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
-        self.renewal = match self.renewal {
-            Renewal::None if is_outdated && self.raft.live_transfers(now).max() == Some(0) => {
-                let is_saving = matches!(self.work, Work::Save { .. });
-                if is_saving || (!self.is_impaired && self.renew(now)) {
-                    Renewal::Saving
-                } else {
-                    Renewal::None
-                }
-            }
-            Renewal::Saving if !matches!(self.work, Work::Save { .. }) => Renewal::Done,
-            Renewal::Done if self.raft.live_transfers(now).next().is_none() => Renewal::None,
-            unchanged => unchanged,
-        };
+        if is_outdated && !self.is_impaired && self.raft.take_new_transfers(now) {
+            self.is_renewing = is_saving || self.renew(now);
+        }
     }
 
     /// Gives up the snapshot that is being saved, and frees its chunks. Returns their size.

@@ -262,6 +262,12 @@ impl Watch {
             }
             _ if !is_live => Some(Obstacle::Contact),
             _ if peer.loses_long_messages() => Some(Obstacle::Stuck),
+            // Before its first chunk, a member may wait for pages of the archive, or for a newer snapshot.
+            (Mode::Snapshot(transfer), _)
+                if transfer.chunk > 0 && peer.is_stalled(now, raft.config().disk_timeout) =>
+            {
+                Some(Obstacle::Stuck)
+            }
             (Mode::Snapshot(transfer), _) => {
                 let total = raft.snapshot().map(|snapshot| snapshot.chunks);
                 Some(Obstacle::Snapshot(Progress { done: transfer.chunk, total }))

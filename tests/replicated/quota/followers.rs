@@ -4,7 +4,7 @@ use quorate::id::NodeId;
 use quorate::raft::{self, ChangeError, MemberChange, Refusal};
 use quorate::replicated::{Cause, Error, Notice, Request};
 
-use super::{Command, DISK_BYTES, Fixture, ID, NODES, push};
+use super::{Command, DISK_BYTES, Fixture, ID, NODES, push, stored_bytes};
 
 const LEADER: NodeId = NODES[0];
 const SOUND: NodeId = NODES[1];
@@ -114,4 +114,24 @@ fn a_full_cluster_removes_a_dead_member() {
     fixture.cluster.crash(SOUND, 0);
     fixture.wait(5);
     assert_eq!(remove(&mut fixture, SOUND), Notice::Done { id: ID });
+}
+
+#[test]
+fn a_needed_follower_begins_no_oversized_snapshot() {
+    let mut fixture = outgrown();
+    fixture.cluster.crash(SOUND, 0);
+    fixture.wait(10);
+    assert!(matches!(fixture.cluster.machine(SMALL).raft().received_chunks(), Some((0, _))));
+}
+
+#[test]
+fn a_snapshot_after_deletions_may_use_the_reserve() {
+    let mut fixture = outgrown();
+    let logs = [raft::LOG, raft::CHUNKS[0], raft::CHUNKS[1]];
+    let entries = logs.into_iter().flat_map(|log| fixture.cluster.disk(SMALL).log(log));
+    let used_bytes: u64 = entries.map(|(_, entry)| stored_bytes(entry)).sum();
+    fixture.disks[2] = used_bytes + 500;
+    fixture.write(LEADER, Command::Clear, None).unwrap();
+    fixture.wait(8);
+    assert_eq!(fixture.write(SMALL, push(), None), Ok(1));
 }
