@@ -3,6 +3,7 @@
 
 mod families;
 mod fixture;
+mod lagging;
 mod packets;
 mod polling;
 mod replicas;

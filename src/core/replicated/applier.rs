@@ -14,6 +14,7 @@ use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
 use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
+use crate::time::Time;
 use crate::wire::Encoding;
 
 /// The id of all requests about snapshots. At most one of them is unanswered.
@@ -94,6 +95,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(crate) saved: u64,
     pub(crate) restored: u64,
     work: Work<T, E>,
+    /// Whether the current snapshot is withheld from followers until the one in `work` replaces it.
+    is_renewing: bool,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
     pub(super) log_bytes: u64,
@@ -153,6 +156,7 @@ where
             saved: 0,
             restored: 0,
             work: Work::None,
+            is_renewing: false,
             compact_after_bytes,
             log_bytes: 0,
             snapshot_bytes: 0,
@@ -173,6 +177,7 @@ where
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
         let level = self.level;
+        let is_renewing = self.is_renewing;
         let notices = &mut self.notices;
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
@@ -181,6 +186,7 @@ where
                 Effect::Send { message, .. } if snapshot_in(&message).is_some_and(|last| last != known) => {
                     return;
                 }
+                Effect::Send { message, .. } if is_renewing && snapshot_in(&message).is_some() => return,
                 Effect::Send { to, message, release }
                     if (is_leveled || pages > 0) && snapshot_in(&message).is_some() =>
                 {
@@ -218,8 +224,11 @@ where
                 return Some(event);
             }
             let Some((notice, release)) = self.notices.pop_front() else {
+                self.renew_outdated_snapshot(cx.now());
                 match self.work {
-                    Work::None if self.is_snapshot_due() && self.may_save() => {
+                    Work::None
+                        if self.is_snapshot_due() && self.may_save() && !self.raft.retains_log(cx.now()) =>
+                    {
                         self.begin_save();
                         continue;
                     }
@@ -314,9 +323,33 @@ where
         let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
         let begins = is_useful && matches!(self.work, Work::None) && self.may_save();
         if begins {
+            // A full or damaged disk cannot wait for a follower.
+            self.raft.end_retention();
             self.begin_save();
         }
         begins
+    }
+
+    /// As [`compact`](Self::compact), for the sake of one follower. It costs no other follower its progress.
+    pub(super) fn renew(&mut self, now: Time) -> bool {
+        let begins = !self.raft.is_serving_follower(now) && self.compact();
+        if begins {
+            // Raft would protect the transfer that waits for this snapshot.
+            self.raft.take_advanced();
+        }
+        begins
+    }
+
+    /// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
+    fn renew_outdated_snapshot(&mut self, now: Time) {
+        let is_saving = matches!(self.work, Work::Save { .. });
+        self.is_renewing &= is_saving;
+        // A log that fits into one window of appends takes only one round trip.
+        let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
+        let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
+        if is_outdated && !self.is_impaired && self.raft.take_new_transfers(now) {
+            self.is_renewing = is_saving || self.renew(now);
+        }
     }
 
     /// Gives up the snapshot that is being saved, and frees its chunks. Returns their size.
