@@ -171,6 +171,8 @@ struct Wal {
     names: Names,
     /// Set for a replica of Raft.
     rollover: Option<Rollover>,
+    /// Whether a host packs its files more tightly.
+    is_short_of_room: bool,
     failed: bool,
 }
 

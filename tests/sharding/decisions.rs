@@ -1,20 +1,21 @@
 //! Decisions of a node for cases that a simulation does not stage: earlier releases, and long runs of failures.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use quorate::id::{ClusterId, NodeId};
+use quorate::id::{ClusterId, GroupId, NodeId};
 use quorate::raft::Index;
-use quorate::replicated::StateMachine;
+use quorate::replicated::{Cause, SessionId, StateMachine};
 use quorate::sharding::{
-    Change, GroupAnswer, GroupQuery, KeyRange, MoveId, MovePhase, MoverCall, NodeInfo, Partitioning,
+    Change, GroupAnswer, GroupQuery, KeyRange, MoveId, MovePhase, MoverCall, NodeInfo, Partitioning, Router,
 };
 use quorate::time::Time;
 use quorate_core::internal::sharding::{
-    Answer, BackupAttempts, BackupFailure, BackupHeader, Checkup, Contacts, Failure, MoveRun, OfferWatch,
-    Timing, admits_backup, record_predecessor,
+    Answer, BackupAttempts, BackupFailure, BackupHeader, Checkup, Contacts, Error, Failure, MoveRun,
+    OfferWatch, Reach, RouteAttempts, Timing, admits_backup, record_predecessor,
 };
 
-use crate::pure::{A, B, Shards, founded};
+use crate::pure::{A, B, Shards, founded, key};
 
 fn latest_move(shards: &Shards) -> MoveId {
     shards.layout().moves().last().unwrap().id
@@ -107,6 +108,49 @@ fn a_backup_gives_up_without_a_snapshot_or_its_bytes() {
         assert_eq!(attempts.on_fetch(Err(Failure::SILENCE)), None);
     }
     assert_eq!(attempts.next_fetch(A), Err(BackupFailure::NoSnapshot(A)));
+}
+
+/// The members that a write asks, one each second, and its verdict.
+fn route_until_refused(mut failure_of: impl FnMut(NodeId) -> Failure) -> (Vec<u64>, Error) {
+    let mut shards = founded();
+    let group = GroupId(4);
+    shards.change(Change::CreateGroup { id: group, members: [1, 2, 3].map(NodeId).into() }).unwrap();
+    let mut router = Router::default();
+    router.opened(SessionId(1));
+    let contacts = Contacts::new(NodeId(9), []);
+    let timing = Timing::default();
+    let [is_write, lags] = [true, false];
+    let mut attempts =
+        RouteAttempts::new(&router, &[key("a")], is_write, Reach::Anywhere, &timing, Time::ZERO);
+    let mut asked = Vec::new();
+    for second in 0..20 {
+        let now = Time::ZERO.after(Duration::from_secs(second));
+        let failure = match attempts.member(&contacts, shards.layout(), group, lags, &timing, now) {
+            Ok((node, _)) => {
+                asked.push(node.0);
+                failure_of(node)
+            }
+            Err(failure) => failure,
+        };
+        if let Err(verdict) = attempts.on_setback(&mut router, failure.into()) {
+            return (asked, verdict);
+        }
+    }
+    panic!("no verdict: {asked:?}");
+}
+
+#[test]
+fn only_a_full_majority_refuses_a_write_at_once() {
+    let full = |node| Cause::DiskFull(NodeId(node));
+    let all = route_until_refused(|node| Failure::not_applied(full(node.0)));
+    assert_eq!(all, (vec![1, 2], Error::NotApplied(full(2))));
+    let leader = route_until_refused(|_| Failure::not_applied(full(1)));
+    assert_eq!(leader, (vec![1, 2, 3, 1, 2, 3], Error::NotApplied(full(1))));
+    let in_doubt =
+        route_until_refused(
+            |node| if node.0 == 1 { Failure::SILENCE } else { Failure::not_applied(full(node.0)) },
+        );
+    assert_eq!(in_doubt, (vec![1, 2, 3], Error::Unknown(full(3))));
 }
 
 fn backup_of(cluster: u64) -> BackupHeader {

@@ -122,3 +122,13 @@ fn the_settings_of_repairs_are_stable() {
     let parts = pinned("map-snapshot-repairs", Encoding::Postcard, &Vec::from_iter(shards.map.snapshot()));
     assert_eq!(restored::<ShardMap>(parts), shards.map);
 }
+
+#[test]
+fn a_bypassed_move_is_stable() {
+    let mut shards = founded();
+    crate::sources::lose_destination(&mut shards);
+    let id = shards.layout().moves().next().unwrap().id;
+    shards.change(Change::Bypass(id)).unwrap();
+    let parts = pinned("map-snapshot-bypass", Encoding::Postcard, &Vec::from_iter(shards.map.snapshot()));
+    assert_eq!(restored::<ShardMap>(parts), shards.map);
+}

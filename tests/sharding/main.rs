@@ -4,12 +4,14 @@ mod arrivals;
 mod decisions;
 mod golden;
 mod keys;
+mod long_keys;
 mod map;
 mod moves;
 mod planner;
 mod pure;
 mod retries;
 mod sources;
+mod steward;
 #[path = "../support/tier.rs"]
 mod tier;
 mod wallet;

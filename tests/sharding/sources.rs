@@ -5,11 +5,12 @@ use std::time::Duration;
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{Index, Position, Term};
 use quorate::replicated::backup::{RecoverySource, SourceVerdict};
+use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::sharding::{Change, KeyRange, Layout, MovePhase, Obstacle};
 use quorate_core::internal::replicated::{UtcTime, plan_service};
-use quorate_core::internal::sharding::{Claims, Remedy, Rescue, RescueStep, custodians};
+use quorate_core::internal::sharding::{Claims, Cut, Remedy, Rescue, RescueStep, outdated_reader};
 
-use crate::pure::{A, B, Shards, founded};
+use crate::pure::{A, B, C, Shards, Texts, founded, key};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
@@ -55,43 +56,148 @@ fn the_time_of_a_backup_is_a_date() {
     assert_eq!(dates, ["1970-01-01 00:00:00 UTC", "2000-02-29 23:59:59 UTC", "2100-03-01 00:00:00 UTC"]);
 }
 
-#[test]
-fn an_uncommitted_offer_hides_no_newer_backup() {
+/// A backup of a later term, and then a replica that has seen a later move. Each has this id offset, if any.
+fn beside_an_offer(offsets: [Option<u64>; 2]) -> Claims {
     let mut shards = founded();
+    let mut section = shards.group(A).clone();
+    let mut mover = shards.begin("a", B);
+    (0..2).for_each(|_| assert!(shards.step(&mut mover)));
+    for (copy, offset) in [&mut section, shards.group(A)].into_iter().zip(offsets) {
+        offset.into_iter().for_each(|offset| copy.set_level(ActiveLevel::new(2, offset)));
+    }
     let mut claims = Claims::of_all_keys(Layout::default(), Vec::new());
     let place = claims.list(backup(1, [2, 50], 0));
     let is_of_this_cluster = true;
-    claims.add_section(place, &[KeyRange::all()], shards.group(A), is_of_this_cluster);
-    let mut mover = shards.begin("a", B);
-    (0..2).for_each(|_| assert!(shards.step(&mut mover)));
+    claims.add_section(place, &[KeyRange::all()], &section, is_of_this_cluster);
     let mut deposed = store(1, [1, 9], 0);
     deposed.group = Some(A);
     let place = claims.list(deposed);
     claims.add_replica(place, A, shards.group(A)).unwrap();
-    assert!(claims.plan(Remedy::Recover).check().is_err());
+    claims
+}
+
+#[test]
+fn an_uncommitted_offer_hides_no_newer_backup() {
+    let winners = |claims: &Claims| Vec::from_iter(claims.settle(Remedy::Salvage).into_keys());
+    let one_group = beside_an_offer([Some(7), Some(7)]);
+    assert_eq!((winners(&one_group), one_group.incomparable()), (vec![0], None));
+    assert!(one_group.plan(Remedy::Recover).check().is_err());
+
+    let two_groups = beside_an_offer([Some(7), Some(8)]);
+    assert_eq!((winners(&two_groups), two_groups.incomparable()), (vec![1], None));
+    assert_eq!(two_groups.plan(Remedy::Recover).check(), Ok(()));
+
+    for unknown in [[None, None], [Some(7), None]].map(beside_an_offer) {
+        assert_eq!(unknown.incomparable().unwrap().group, Some(A));
+        assert!(unknown.plan(Remedy::Recover).check().is_err());
+    }
 }
 
 /// A has given its shard to B, which is lost before it serves.
-fn lose_destination(shards: &mut Shards) {
+pub(crate) fn lose_destination(shards: &mut Shards) {
     let mut mover = shards.begin("a", B);
     while shards.layout().moves().all(|task| task.phase == MovePhase::Copying) {
         shards.step(&mut mover);
     }
-    for node in shards.layout().group(B).unwrap().members.clone() {
-        shards.change(Change::SetDown { node, is_down: true }).unwrap();
-        shards.change(Change::SetDraining { node, is_draining: true }).unwrap();
+    write_off(shards, NodeId(2));
+}
+
+fn write_off(shards: &mut Shards, node: NodeId) {
+    shards.change(Change::SetDown { node, is_down: true }).unwrap();
+    shards.change(Change::SetDraining { node, is_draining: true }).unwrap();
+}
+
+/// Runs a rescue into groups that exist already. No shard at the key `unreadable` moves. Returns the changes too.
+fn carry_out(
+    shards: &mut Shards,
+    mut rescue: Rescue<Texts>,
+    unreadable: Option<&str>,
+) -> (Result<u64, Obstacle>, Vec<Change>) {
+    let mut changes = Vec::new();
+    loop {
+        let layout = shards.layout().clone();
+        match rescue.next(&layout, &[NodeId(3)]) {
+            Ok(RescueStep::Change(Change::CreateGroup { members, .. })) => {
+                rescue.on_changed(Change::CreateGroup { id: C, members }, layout.epoch());
+            }
+            Ok(RescueStep::Change(change)) => {
+                changes.push(change.clone());
+                rescue.on_changed(change.clone(), shards.change(change).unwrap());
+            }
+            Ok(RescueStep::Run(task)) => {
+                let fails = unreadable.is_some_and(|name| task.range.contains(&key(name)));
+                if fails {
+                    shards.change(Change::Undo(task.id)).unwrap();
+                }
+                let mut mover = rescue.mover(&task);
+                while let Some(call) = mover.call() {
+                    match rescue.answer(&task, &call, &layout) {
+                        Some(reply) => mover.on_group(reply),
+                        None => _ = shards.step(&mut mover),
+                    }
+                }
+                let has_ended = true;
+                rescue.on_run(has_ended, fails.then_some(Obstacle::Unreadable));
+            }
+            Ok(RescueStep::Done(rescued)) => return (Ok(rescued.keys), changes),
+            Err(obstacle) => return (Err(obstacle), changes),
+        }
     }
 }
 
-/// Commit 0423ce6b drops the shard as soon as the lost group is freed.
+fn restoring(shards: &mut Shards) -> Rescue<Texts> {
+    let is_of_this_cluster = true;
+    Rescue::from_backup(vec![KeyRange::all()], shards.group(A).clone(), is_of_this_cluster, NOW).unwrap()
+}
+
+/// Commit 0423ce6b cannot decode a bypass, and drops the shard after a `Free`.
 #[test]
-fn only_nodes_that_retain_a_shard_may_see_it_freed() {
+fn a_rescue_beside_an_earlier_release_needs_no_bypass() {
+    for is_outdated in [false, true] {
+        let mut shards = founded();
+        let mut rescue = restoring(&mut shards);
+        shards.write(A, "a", "after the backup", None).unwrap();
+        lose_destination(&mut shards);
+        if is_outdated {
+            rescue.forgo_bypass();
+        }
+        let (keys, changes) = carry_out(&mut shards, rescue, None);
+        assert_eq!(keys, Ok(1));
+        assert!(!changes.iter().any(|change| matches!(change, Change::Free(_))));
+        // Node 2 is written off.
+        let reader = changes
+            .iter()
+            .find_map(|change| outdated_reader(shards.layout(), change, |node| node == NodeId(1)));
+        assert_eq!(reader, (!is_outdated).then_some(NodeId(3)));
+    }
+}
+
+#[test]
+fn a_bypass_outlasts_the_return_of_a_removed_node() {
     let mut shards = founded();
     lose_destination(&mut shards);
-    shards.change(Change::SetVoters(vec![NodeId(2), NodeId(3)])).unwrap();
     let id = shards.layout().moves().next().unwrap().id;
-    assert_eq!(custodians(shards.layout(), &Change::Free(id)), [NodeId(1), NodeId(3)]);
-    assert_eq!(custodians(shards.layout(), &Change::Undo(id)), []);
+    shards.change(Change::Bypass(id)).unwrap();
+    shards.change(Change::SetDown { node: NodeId(2), is_down: false }).unwrap();
+    assert!(shards.change(Change::Bypass(id)).is_err());
+    assert_eq!(Cut::new(shards.layout()), Err(B));
+
+    let mut mover = shards.mover();
+    mover.on_failure(shards.layout());
+    shards.finish(&mut mover);
+    assert_eq!(shards.read(B, &["a"]), Ok(None));
+    assert!(Cut::new(shards.layout()).is_ok());
+}
+
+#[test]
+fn an_unreadable_shard_fails_a_rescue_after_the_others() {
+    let mut shards = founded();
+    shards.write(A, "z", "sound", None).unwrap();
+    shards.change(Change::Split { at: key("m") }).unwrap();
+    write_off(&mut shards, NodeId(1));
+    let rescue = restoring(&mut shards);
+    assert_eq!(carry_out(&mut shards, rescue, Some("a")).0, Err(Obstacle::Unreadable));
+    assert_eq!(shards.read(C, &["z"]), Ok(Some("sound".into())));
 }
 
 #[test]

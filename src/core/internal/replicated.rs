@@ -56,8 +56,13 @@ mod functions {
     }
 
     /// Limits the room and the trailing entries of a group to its share of the host's disk.
-    pub const fn set_allowance<S: Application>(replica: &mut Replica<S>, room: u64, trailing_bytes: u64) {
-        replica.set_allowance(room, trailing_bytes);
+    pub const fn set_allowance<S: Application>(
+        replica: &mut Replica<S>,
+        room: u64,
+        trailing_bytes: u64,
+        log_percent: u64,
+    ) {
+        replica.set_allowance(room, trailing_bytes, log_percent);
     }
 
     /// Stops announcing this node's priority, so that no leader hands the leadership to it.

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The reserve is a quarter of the disk, up to this size. It holds a few shards of the default size.
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
+/// Limits how often a nearly full host rewrites its data.
+const MIN_LOG_PERCENT: u64 = 4;
 
 /// The budget of a host at one moment. All sizes are bytes of data, of which each needs two bytes of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,6 +42,20 @@ impl HostSpace {
         }
     }
 
+    /// Whether two thirds of the budget are used, so that dead entries are worth more copying.
+    #[must_use]
+    pub const fn is_short(&self) -> bool {
+        self.room <= self.capacity / 3
+    }
+
+    /// The percentage of a group's bytes that its log may take before an early snapshot. All logs together then take at most half as
+    /// much as the room that is left, so overwrites do not fill the host.
+    #[must_use]
+    pub fn log_percent(&self) -> u64 {
+        let held = self.capacity.saturating_sub(self.room).max(1);
+        (self.room.saturating_mul(50) / held).clamp(MIN_LOG_PERCENT, 100)
+    }
+
     /// The room of one group while `writers` groups admit commands at the same time. A group is full only if its host is.
     #[must_use]
     pub fn room_of_group(&self, writers: usize, max_command_bytes: u64) -> u64 {
@@ -49,6 +65,7 @@ impl HostSpace {
     /// The trailing bytes of each of so many `groups`. A power of two, so that their configuration seldom changes.
     #[must_use]
     pub fn trailing_bytes(&self, groups: usize) -> u64 {
-        (self.trailing / 2 / groups.max(1) as u64).next_power_of_two()
+        let trailing = if self.is_short() { self.trailing / 4 } else { self.trailing };
+        (trailing / 2 / groups.max(1) as u64).next_power_of_two()
     }
 }

@@ -29,6 +29,8 @@ const REPORT_INTERVALS: u8 = 3;
 const RETRY_INTERVALS: u8 = 8;
 /// The longest pause between the early snapshots of a node without room, in intervals.
 const MAX_PAUSE_INTERVALS: u8 = 32;
+/// A host asks for no early snapshot of a shorter log.
+const SMALL_LOG_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -43,6 +45,8 @@ pub(super) struct Quota {
     /// The most room, and the most bytes of trailing entries, that a host grants to this group.
     allowed_room: u64,
     allowed_trailing_bytes: u64,
+    /// The percentage of the stored bytes that the host grants to the log.
+    allowed_log_percent: u64,
 }
 
 /// This node's disk. Sizes are in bytes.
@@ -101,6 +105,7 @@ impl Quota {
             peers: BTreeMap::new(),
             allowed_room: u64::MAX,
             allowed_trailing_bytes: u64::MAX,
+            allowed_log_percent: 100,
         }
     }
 
@@ -141,9 +146,10 @@ impl<S: Application> Replica<S> {
     }
 
     #[cfg(feature = "std")]
-    pub(crate) const fn set_allowance(&mut self, room: u64, trailing_bytes: u64) {
+    pub(crate) const fn set_allowance(&mut self, room: u64, trailing_bytes: u64, log_percent: u64) {
         self.quota.allowed_room = room;
         self.quota.allowed_trailing_bytes = trailing_bytes;
+        self.quota.allowed_log_percent = log_percent;
     }
 
     /// Admits a write, or refuses it before it is in any log or message.
@@ -236,7 +242,9 @@ impl<S: Application> Replica<S> {
             disk.pause = 1;
         }
         let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
+        let allowed_log_bytes = self.stored_bytes().saturating_mul(self.quota.allowed_log_percent) / 100;
         let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
+            || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES)
             || may_free
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
         if is_due && self.applier.compact() {

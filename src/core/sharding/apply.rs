@@ -48,6 +48,7 @@ impl Layout {
             Change::SetVoters(voters) => check_list(voters).map(|()| self.head.voters.clone_from(voters))?,
             Change::SetRepairDelay(delay) => self.repairs_mut().delay = *delay,
             Change::SetMaintenance { node, is_on } => self.set_maintenance(*node, *is_on)?,
+            Change::Bypass(id) => self.bypass(*id)?,
         }
         self.head.epoch = self.next_epoch();
         Ok(self.epoch())
@@ -144,6 +145,7 @@ impl Layout {
                 return Err(MapError::Busy(id, moving));
             }
             self.moves.remove(&moving);
+            self.bypassed.remove(&moving);
         }
         self.groups.remove(&id);
         Ok(())
@@ -279,6 +281,16 @@ impl Layout {
         Ok(())
     }
 
+    fn bypass(&mut self, id: MoveId) -> Checked {
+        let task = self.shard_move(id).ok_or(MapError::NoMove(id))?;
+        if !self.awaits_rescue(task) {
+            return Err(MapError::WrongPhase(id, task.phase));
+        }
+        self.leave(task.to, id);
+        self.bypassed.insert(id, ());
+        Ok(())
+    }
+
     fn decide(&mut self, id: MoveId, outcome: MovePhase) -> Checked<ShardMove> {
         let decided = self.moves.get_mut(&id).ok_or(MapError::NoMove(id))?;
         if decided.phase != MovePhase::Copying {
@@ -304,6 +316,7 @@ impl Layout {
         }
         ended.from.into_iter().chain([ended.to]).for_each(|group| self.leave(group, id));
         self.moves.remove(&id);
+        self.bypassed.remove(&id);
         Ok(())
     }
 }

@@ -96,8 +96,6 @@ pub enum Change {
     Forget(MoveId),
     /// Lets the group that serves the shard of a decided move begin other moves, while the other group does not reply. **Only a
     /// [`Mover`](super::Mover) may send this** to the map: it knows when the serving group has committed the outcome.
-    ///
-    /// A recovery sends it for a [lost](super::Layout::is_lost) group. The source retains its copy while such a group owns the keys.
     Free(MoveId),
     /// Records whether the planner should run. At first it should.
     SetBalancing(bool),
@@ -112,6 +110,10 @@ pub enum Change {
         /// The new value.
         is_on: bool,
     },
+    /// Lets the [lost](super::Layout::is_lost) destination of a complete move begin other moves, although it has not committed the
+    /// outcome. The source retains its copy while that group owns any of the keys. **Only a recovery may send this**, and every reader
+    /// of the layout must know this variant.
+    Bypass(MoveId),
 }
 
 /// Why a [`Change`] was refused. The layout is unchanged.

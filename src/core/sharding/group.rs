@@ -178,6 +178,7 @@ impl<S: Keyed> StateMachine for Group<S> {
 
     fn set_level(&mut self, active: ActiveLevel) {
         self.member.level = active.level;
+        self.member.lineage = Some(active.id_offset);
         self.state.set_level(active);
     }
 

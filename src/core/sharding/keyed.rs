@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::{Key, KeyRange, Partitioning};
 use crate::replicated::{Data, StateMachine};
 
+/// The longest key at which the planner splits a shard.
+const MIDDLE_BYTES_MAX: usize = 4 << 10;
+
 /// A state machine whose state is divided by keys, so that a range of keys can move to another group.
 ///
 /// **All state must belong to a key.** Other state, such as a counter of ids, stays in its group and does not move. With a
@@ -94,6 +97,10 @@ pub(super) fn measure_shard<S: Keyed>(state: &S, range: &KeyRange) -> Measure {
             range.contains(at) && [lower, upper].iter().all(|half| state.export(half).next().is_some())
         };
         measure.middle = [together.start].into_iter().chain(together.end).find(divides);
+    }
+    // A middle becomes a bound of two shards, and each report or move of a shard has both bounds in one command.
+    if let Some(prefix) = measure.middle.as_ref().and_then(|key| key.as_bytes().get(..MIDDLE_BYTES_MAX)) {
+        measure.middle = Some(Key::ordered(prefix));
     }
     measure
 }

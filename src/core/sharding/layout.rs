@@ -68,7 +68,7 @@ impl NodeInfo {
         Self { label: label.into(), ..self }
     }
 
-    /// Whether it is dead, and an operator has told it to leave.
+    /// Whether an operator has told it to leave while it was dead. The steward marks no node as down that drains.
     pub(super) const fn is_written_off(&self) -> bool {
         self.is_down && self.is_draining
     }
@@ -165,6 +165,8 @@ pub struct Layout {
     pub(super) moves: Tree<MoveId, ShardMove>,
     /// `None` until an operator sets one of its fields. Earlier releases can read the layout that long.
     pub(super) repairs: Option<Arc<Repairs>>,
+    /// The moves whose destination was [bypassed](super::Change::Bypass).
+    pub(super) bypassed: Tree<MoveId, ()>,
 }
 
 /// What operators have decided about the replacement of nodes.
@@ -276,7 +278,13 @@ impl Layout {
             .is_some_and(|group| group.members.iter().filter(remains).count() <= group.members.len() / 2)
     }
 
-    /// Whether the source of `task` must retain its copy: it has given the keys to a lost group, and some have not left that group.
+    /// Whether the source of `task` may have the last copy on any disk. That also holds if a removed node has run again since a bypass.
+    pub(super) fn needs_source(&self, task: &ShardMove) -> bool {
+        let is_bypassed = self.bypassed.get(&task.id).is_some();
+        self.awaits_rescue(task) || (is_bypassed && self.keys_at_destination(task).next().is_some())
+    }
+
+    /// Whether the source of `task` has given the keys to a lost group, and some have not left that group.
     pub(super) fn awaits_rescue(&self, task: &ShardMove) -> bool {
         let is_handed_over = matches!(task.phase, MovePhase::Complete(_)) && task.from.is_some();
         is_handed_over && self.is_lost(task.to) && self.keys_at_destination(task).next().is_some()
@@ -330,6 +338,7 @@ impl Layout {
             shards: self.shards.entries(),
             moves: self.moves.entries(),
             repairs: self.repairs.as_deref().cloned(),
+            bypassed: self.bypassed.entries(),
         }
     }
 
@@ -345,6 +354,7 @@ impl Layout {
             }
             LayoutPart::Move(it) => _ = self.moves.insert(it.id, it),
             LayoutPart::Repairs(repairs) => self.repairs = Some(Arc::new(repairs)),
+            LayoutPart::Bypassed(id) => _ = self.bypassed.insert(id, ()),
         }
     }
 }
@@ -359,6 +369,7 @@ pub(super) enum LayoutPart {
     Shard(Shard),
     Move(ShardMove),
     Repairs(Repairs),
+    Bypassed(MoveId),
 }
 
 #[derive(Clone, Debug)]
@@ -370,6 +381,7 @@ pub(super) struct LayoutParts {
     shards: Entries<Key, Shard>,
     moves: Entries<MoveId, ShardMove>,
     repairs: Option<Repairs>,
+    bypassed: Entries<MoveId, ()>,
 }
 
 impl Iterator for LayoutParts {
@@ -383,6 +395,7 @@ impl Iterator for LayoutParts {
             .or_else(|| self.shards.next().map(|(_, shard)| LayoutPart::Shard(shard)))
             .or_else(|| self.moves.next().map(|(_, it)| LayoutPart::Move(it)))
             .or_else(|| self.repairs.take().map(LayoutPart::Repairs))
+            .or_else(|| self.bypassed.next().map(|(id, ())| LayoutPart::Bypassed(id)))
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) struct Member {
     pub(super) version: u32,
     /// The active level of the log. It is 0 below level 2.
     pub(super) level: u32,
+    /// The random id offset of the log, from level 2 on. It distinguishes groups where their ids are not recorded.
+    pub(super) lineage: Option<u64>,
     /// The imported keys that fell due during the move. They are outside the state until the group serves them.
     pub(super) parked: Tree<Key, Bytes>,
     pub(super) owned: Ranges,

@@ -1,9 +1,10 @@
 //! The mover: it decides the next call of a move, from the reply to the previous one.
 
 use super::key::Bytes;
-use super::step::{Action, Chunk, Cursor, Piece, Reply};
+use super::step::{Action, Chunk, Cursor, Piece, Reply, Scan};
 use super::{
-    Change, Epoch, Export, Layout, MapError, MoveId, MovePhase, Obstacle, Route, ShardMove, Step, StepReply,
+    Change, Epoch, Export, Key, Layout, MapError, MoveId, MovePhase, Obstacle, Route, ShardMove, Step,
+    StepReply,
 };
 use crate::id::GroupId;
 
@@ -21,6 +22,10 @@ pub struct Mover {
     stage: Stage,
     chunk_bytes: u32,
     piece_bytes: u32,
+    /// The longest key in a cursor. Each piece repeats its cursor, so a longer key would leave too little of a command.
+    cursor_bytes: usize,
+    /// The size of the next export, if a smaller one has ended at a long key.
+    widened_bytes: Option<u32>,
     copied_bytes: u64,
     is_waiting: bool,
     /// It only copies the shard of a move that is decided already, and leaves the move as it is.
@@ -92,6 +97,8 @@ impl Mover {
             task,
             chunk_bytes: 256 << 10,
             piece_bytes: 512 << 10,
+            cursor_bytes: 511 << 10,
+            widened_bytes: None,
             copied_bytes: 0,
             is_waiting: false,
             is_fetching: false,
@@ -119,6 +126,10 @@ impl Mover {
     #[must_use]
     pub fn piece_bytes(self, piece_bytes: u32) -> Self {
         Self { piece_bytes: piece_bytes.max(1), ..self }
+    }
+
+    pub(super) fn cursor_bytes(self, cursor_bytes: usize) -> Self {
+        Self { cursor_bytes, ..self }
     }
 
     /// The size of the chunks that this mover has delivered.
@@ -176,8 +187,11 @@ impl Mover {
         Some(match self.stage.clone() {
             Stage::Accept => write(to, Action::Accept(range())),
             Stage::Offer(_) => write(source, Action::Offer(range())),
-            Stage::Export(cursor) => {
-                MoverCall::Read(source, Export { id, cursor, max_bytes: self.chunk_bytes })
+            Stage::Export(mut cursor) => {
+                if let Scan::Keys(key) = &mut cursor.scan {
+                    *key = range().start.max(key.clone());
+                }
+                MoverCall::Read(source, Export { id, cursor, max_bytes: self.export_bytes() })
             }
             Stage::Import { cursor, chunk, digest, offset, .. } => {
                 let rest =
@@ -229,10 +243,7 @@ impl Mover {
         self.stage = match (core::mem::replace(&mut self.stage, Stage::Finished), reply) {
             (Stage::Accept, Reply::At(cursor)) => Stage::Offer(cursor),
             (Stage::Offer(cursor) | Stage::CatchUp { cursor, .. }, Reply::Done) => Stage::Export(cursor),
-            (Stage::Export(cursor), Reply::Chunk(chunk)) => {
-                let digest = xxhash_rust::xxh3::xxh3_64(&chunk.body.0);
-                Stage::Import { cursor, chunk, digest, offset: 0, refusals: 0 }
-            }
+            (Stage::Export(cursor), Reply::Chunk(chunk)) => self.on_chunk(cursor, chunk),
             // Another mover has displaced this chunk. A restart would displace that mover's, so back off exponentially.
             (Stage::Import { cursor, chunk, digest, offset, refusals }, Reply::Buffered(0)) => {
                 let refusals = refusals.saturating_add(1);
@@ -269,6 +280,30 @@ impl Mover {
         };
     }
 
+    fn export_bytes(&self) -> u32 {
+        self.widened_bytes.unwrap_or(self.chunk_bytes)
+    }
+
+    /// Imports the chunk at `cursor`, unless it begins or ends at a long key. Within a chunk, such a key travels in pieces.
+    fn on_chunk(&mut self, cursor: Cursor, mut chunk: Chunk) -> Stage {
+        let is_long = |cursor: &Cursor| cursor.key_bytes() > self.cursor_bytes;
+        if is_long(&cursor) && cursor.scan == Scan::Keys(self.task.range.start.clone()) {
+            // No key is copied yet, so the lowest key is as good a cursor as the start of the range.
+            let lowest = Cursor { scan: Scan::Keys(Key::default()), journal: cursor.journal };
+            chunk = Chunk::empty(lowest, chunk.version).unwrap_or(chunk);
+        } else if chunk.next().as_ref().is_some_and(is_long) {
+            let read = u32::try_from(chunk.body.0.len()).unwrap_or(u32::MAX);
+            // The body includes the long key, so an export of that size reaches it.
+            if let Some(doubled) = self.export_bytes().checked_mul(2) {
+                self.widened_bytes = Some(doubled.max(read));
+                return Stage::Export(cursor);
+            }
+        }
+        self.widened_bytes = None;
+        let digest = xxhash_rust::xxh3::xxh3_64(&chunk.body.0);
+        Stage::Import { cursor, chunk, digest, offset: 0, refusals: 0 }
+    }
+
     /// The call has failed or timed out. `layout` is the newest committed one at hand: from it the mover learns of a decision
     /// that it missed, or that the destination is down.
     pub fn on_failure(&mut self, layout: &Layout) {
@@ -277,8 +312,7 @@ impl Mover {
             None if layout.epoch().0 >= self.task.id.0 => self.stage = Stage::Finished,
             _ if self.is_fetching => {}
             _ if matches!(self.stage, Stage::Release(_) | Stage::Discard) => self.unblock(layout),
-            // The source may have the last copy on any disk.
-            Some(_) if layout.awaits_rescue(&self.task) => {}
+            Some(_) if layout.needs_source(&self.task) => {}
             // Any other freed winner has committed the outcome, and may be retired by now.
             Some(_)
                 if self

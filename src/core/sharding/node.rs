@@ -12,6 +12,7 @@
 // | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of the node |
 // | `leader.rs` | the leader of a data group: the pace of its moves, and reports of sizes |
 // | `steward.rs`, `voters.rs` | the leader of the map: dead nodes, stuck moves, and the voters of the map |
+// | `briefing.rs` | what one leader of the map passes on to the next |
 // | `checkup.rs`, `diagnosis.rs` | half-dead nodes: what each node observes, and what the leader of the map infers |
 // | `readiness.rs` | the answer to probes |
 // | `backup.rs`, `backup_attempts.rs`, `backup_file.rs` | which snapshots form a backup, whom it asks for them, and its bytes |
@@ -23,6 +24,7 @@ mod attempts;
 mod backup;
 mod backup_attempts;
 mod backup_file;
+mod briefing;
 mod calls;
 mod checkup;
 mod contacts;
@@ -49,9 +51,10 @@ pub use attempts::{PAUSE_MAX, Reach, RouteAttempts, RouteStep, Setback};
 pub use backup::{BackupCall, Captures, Cut, Spool};
 pub use backup_attempts::{BackupAttempts, BackupFailure};
 pub use backup_file::{BACKUP_MAGIC, BackupHeader, Block, Blocks, ShardBackup};
+pub use briefing::{Briefing, BriefingCopy};
 pub use calls::{
-    Answer, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused, SELF_REPAIR,
-    SURVIVORS,
+    Answer, BRIEFINGS, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused,
+    SELF_REPAIR, SURVIVORS,
 };
 pub use checkup::{Checkup, NodeReport};
 pub use contacts::{Contacts, Turns};
@@ -65,7 +68,8 @@ pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
 pub use readiness::{condition_after_start, node_condition};
 pub use rescue::{
-    Rescue, RescueStep, Rescued, admits_backup, awaits_restore, custodians, is_own_backup, record_predecessor,
+    Rescue, RescueStep, Rescued, admits_backup, awaits_restore, is_of_one_shard, is_own_backup,
+    outdated_reader, record_predecessor,
 };
 pub use salvage::{Claims, Remedy};
 pub use saved::Saved;

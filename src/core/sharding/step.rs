@@ -11,6 +11,7 @@ use super::{Key, KeyRange, MoveId, Route};
 use crate::id::NodeId;
 use crate::raft::Index;
 use crate::replicated::SessionId;
+use crate::wire;
 
 /// A command of a [`Mover`](super::Mover) for a group. It may be repeated, delayed or lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -87,7 +88,7 @@ pub enum Obstacle {
     DestinationDown,
     /// The state of a group contradicts the map.
     Conflict,
-    /// A key does not fit into a command, or a value does not fit into a message.
+    /// The bounds of the shard do not fit into a command, or a value does not fit into a message.
     TooLarge,
     /// The disk of this node has no room for the copy.
     DiskFull(NodeId),
@@ -120,7 +121,7 @@ impl fmt::Display for Obstacle {
             Self::DestinationDown => "a majority of the destination is down: start its nodes",
             Self::Conflict => "a group contradicts the shard map: restore both from the same moment",
             Self::TooLarge => {
-                "a key or a value is too long to move: delete it, or raise max_command_bytes and limits.message_bytes"
+                "a value or a bound of the shard is too long to move: delete the value, merge at the bound, or raise max_command_bytes and limits.message_bytes"
             }
             Self::DiskFull(node) => return write!(f, "{node} has no room for the shard: enlarge its disk, or add nodes"),
             Self::NoDestination => "no sound node has room: add or repair nodes, or enlarge their disks",
@@ -130,13 +131,19 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How much the destination has imported. It only advances.
+/// How much the destination has imported. It never returns to an earlier value. A key below the range stands for its start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Cursor {
     pub(super) scan: Scan,
     /// The number of the next write in the source's journal.
     pub(super) journal: u64,
+}
+
+impl Cursor {
+    pub(super) fn key_bytes(&self) -> usize {
+        if let Scan::Keys(key) = &self.scan { key.as_bytes().len() } else { 0 }
+    }
 }
 
 /// The next item of the one pass over the source's state.
@@ -159,6 +166,30 @@ pub(super) struct Chunk {
     pub(super) version: u32,
     /// After the import, the source wants [`Action::CatchUp`] with this `stop_within`.
     pub(super) catch_up: Option<u64>,
+}
+
+impl Chunk {
+    /// A chunk without content, which only replaces the cursor.
+    pub(super) fn empty(next: Cursor, version: u32) -> Option<Self> {
+        let body = Body {
+            next,
+            is_last: false,
+            index: Index(0),
+            values: Vec::new(),
+            expired: SessionId(0),
+            watermarks: Vec::new(),
+            records: Vec::new(),
+        };
+        let mut encoded = Vec::new();
+        wire::encode(&body, usize::MAX, &mut encoded).ok()?;
+        Some(Self { body: encoded.into(), version, catch_up: None })
+    }
+
+    /// Decodes only [`Body::next`], which follows the version of the encoding.
+    pub(super) fn next(&self) -> Option<Cursor> {
+        let (_, fields) = self.body.0.split_first()?;
+        postcard::take_from_bytes(fields).ok().map(|(next, _)| next)
+    }
 }
 
 /// The state of the source between two cursors, as of one moment.

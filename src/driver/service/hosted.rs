@@ -49,8 +49,8 @@ pub(super) struct Share {
     pub(super) sharers: AtomicUsize,
     /// Whether the group has only one batch of proposals under way.
     pub(super) is_paced: AtomicBool,
-    /// The room for commands and the bytes of trailing entries, until the replica takes them.
-    pub(super) allowance: Mutex<Option<(u64, u64)>>,
+    /// The room for commands, the bytes of trailing entries and the percentage of the log, until the replica takes them.
+    pub(super) allowance: Mutex<Option<(u64, u64, u64)>>,
     /// Those of the whole host.
     pub(super) turns: Arc<Mutex<SnapshotTurns>>,
 }
@@ -168,8 +168,8 @@ impl Hosted {
 
     fn report_space(&mut self, start: Stopwatch, cx: &mut impl Context<Self>) {
         let allowance = self.share.as_ref().and_then(|share| lock(&share.allowance).take());
-        if let Some((room, trailing_bytes)) = allowance {
-            set_allowance(&mut self.replica, room, trailing_bytes);
+        if let Some((room, trailing_bytes, log_percent)) = allowance {
+            set_allowance(&mut self.replica, room, trailing_bytes, log_percent);
         }
         let reading = lock(&self.space).take();
         if let Some((used_bytes, free_bytes)) = reading {

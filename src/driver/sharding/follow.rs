@@ -6,8 +6,8 @@ use super::shared::Shared;
 use super::{Objection, route};
 use crate::driver::lock;
 use crate::driver::service::{Condition, Service};
-use crate::id::GroupId;
-use crate::internal::sharding::{Answer, Failure, Follower, MapCall, NodeReport, Reaction, may_call};
+use crate::id::{GroupId, NodeId};
+use crate::internal::sharding::{Answer, Call, Failure, Follower, MapCall, NodeReport, Reaction, may_call};
 use crate::sharding::ShardMap;
 
 pub(super) async fn serve_calls(shared: Arc<Shared>) {
@@ -34,6 +34,10 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let call = MapCall::Follow { epoch: shared.layout().epoch(), disk, joining, halted };
         let answer = shared.call_map(call).await;
         let error = answer.as_ref().err().cloned();
+        // A node without an identity would adopt that of any cluster that answers.
+        let is_astray = error.is_some() && link.border.gate().affiliation().identity.is_some();
+        let peers = if is_astray { connected_peers(&shared) } else { Vec::new() };
+        lock(&shared.contacts).set_peers(peers);
         if shared.view.read(|view| view.map_error != error) {
             shared.view.change(|view| view.map_error = error);
         }
@@ -75,7 +79,9 @@ pub(super) async fn report(shared: Arc<Shared>) {
         relayed.into_iter().for_each(|(author, relay)| lock(&shared.checkup).on_relayed(author, relay));
         let detours = lock(&shared.checkup).detours(|node| host.has_self_repair(node));
         host.set_detours(detours);
-        let led = shared.health().into_iter().filter(|(_, health)| health.status.leader == Some(profile.id));
+        let led = shared.health().into_iter().filter(|(_, health)| {
+            health.status.leader == Some(profile.id) && health.condition != Condition::Stopped
+        });
         let report = NodeReport {
             epoch: layout.epoch(),
             space: host.space(),
@@ -86,10 +92,27 @@ pub(super) async fn report(shared: Arc<Shared>) {
         // Heartbeats search for the leader. The next report replaces a lost one.
         let leader = lock(&shared.contacts).leader();
         if let Some(leader) = leader {
-            drop(shared.ask_for_map(leader, MapCall::Report(report), timing.report_interval).await);
+            send_report(&shared, leader, report).await;
         }
         executor.sleep_until(next).await;
     }
+}
+
+async fn send_report(shared: &Arc<Shared>, leader: NodeId, report: NodeReport) {
+    let Shared { executor, host, timing, .. } = &**shared;
+    let is_direct = leader == host.id() || host.reaches(leader);
+    if !is_direct || !host.has_briefings(leader) {
+        drop(shared.ask_for_map(leader, MapCall::Report(report), timing.report_interval).await);
+        return;
+    }
+    let call = Call::Map(MapCall::Brief(report, Box::new(shared.last_briefing())));
+    if let Ok(Answer::Briefing(briefing)) = shared.call(leader, call, timing.report_interval).await {
+        lock(&shared.briefing).update(briefing, executor.now());
+    }
+}
+
+fn connected_peers(shared: &Shared) -> Vec<NodeId> {
+    shared.host.health().peers.iter().filter(|peer| peer.is_connected).map(|peer| peer.node).collect()
 }
 
 fn halted_groups(shared: &Shared) -> Vec<GroupId> {

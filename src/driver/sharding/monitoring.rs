@@ -6,7 +6,7 @@ use crate::driver::lock;
 use crate::driver::service::{Condition, Health};
 use crate::id::GroupId;
 use crate::internal::sharding::{condition_after_start, node_condition};
-use crate::sharding::MAP;
+use crate::sharding::{Layout, MAP};
 
 /// Probes and monitors.
 impl<S: Sharded> Node<S> {
@@ -28,12 +28,33 @@ impl<S: Sharded> Node<S> {
         self.shared().view.read(|view| view.map_error.clone())
     }
 
+    /// Whether requests for the keys of `group` can succeed, as far as this node knows: a majority of its members answers, and it has
+    /// not been without a leader for long. Unlike [`Layout::is_available`], this does not wait until nodes are marked as down.
+    #[must_use]
+    pub fn is_available(&self, group: GroupId) -> bool {
+        let layout = self.layout();
+        // The shards of a retired group are in other groups.
+        layout.is_retired(group) || is_available(self.shared(), &layout, group)
+    }
+
     /// The text for a `/metrics` route: [that of each replica](Health::to_prometheus), and this node's view of the cluster as
     /// `quorate_sharding_*`.
     #[must_use]
     pub fn to_prometheus(&self) -> String {
         prometheus(self.shared(), self.copied_bytes())
     }
+}
+
+fn is_available(shared: &Shared, layout: &Layout, group: GroupId) -> bool {
+    if lock(&shared.briefing).is_leaderless(group, &shared.timing, shared.executor.now()) {
+        return false;
+    }
+    // The map names the silent nodes. Without it, only the links of this node show them.
+    let reaches_map = shared.view.read(|view| view.map_error.is_none());
+    let is_hung = lock(&shared.checkup).is_disk_hung(&shared.timing, shared.executor.now());
+    let may_run =
+        |node| if node == shared.profile.id { !is_hung } else { reaches_map || shared.host.reaches(node) };
+    lock(&shared.contacts).has_majority(layout, group, may_run)
 }
 
 fn overall(shared: &Shared, replicas: &[(GroupId, Health)]) -> Health {
@@ -85,14 +106,14 @@ fn prometheus(shared: &Shared, copied_bytes: u64) -> String {
     let maintained = layout.nodes().filter(|(id, _)| layout.is_in_maintenance(*id)).count();
     let unreachable = layout.nodes().filter(|(id, _)| *id != node.node && !shared.host.reaches(*id)).count();
     let unavailable =
-        layout.groups().filter(|(id, _)| !layout.is_available(*id)).map(|(_, it)| it.shards).sum();
+        layout.groups().filter(|(id, _)| !is_available(shared, &layout, *id)).map(|(_, it)| it.shards).sum();
     let own = node.samples(&[
         ("sharding_ready", "Whether the whole node is ready.", Some(node.is_ready().into())),
         ("sharding_reaches_map", "Whether the map answers heartbeats.", Some(reaches_map.into())),
         ("sharding_room_bytes", "The bytes that the budget of the node still admits.", node.room_bytes),
         ("sharding_epoch", "The version of the layout.", Some(layout.epoch().0)),
         ("sharding_shards", "The shards of the cluster.", count(layout.shard_count())),
-        ("sharding_shards_unavailable", "The shards of which a majority is down.", Some(unavailable)),
+        ("sharding_shards_unavailable", "The shards without a majority or a leader.", Some(unavailable)),
         ("sharding_moves", "The moves that have not ended.", count(layout.moves().count())),
         ("sharding_nodes_down", "The nodes that are down.", count(down)),
         ("sharding_nodes_in_maintenance", "The nodes in maintenance.", count(maintained)),

@@ -18,8 +18,8 @@ use crate::driver::runtime::files;
 use crate::driver::service::RecoveryPlan;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, admits_backup, awaits_restore, custodians,
-    is_own_backup, record_predecessor,
+    BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, admits_backup, awaits_restore,
+    is_of_one_shard, is_own_backup, outdated_reader, record_predecessor,
 };
 use crate::sharding::{Layout, ShardMove};
 
@@ -38,6 +38,7 @@ impl<S: Sharded> Node<S> {
     ///
     /// # Errors
     /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the call with the same file.
+    /// A shard with an unreadable value fails the call only after the other shards are restored.
     pub fn restore(&self, backup: impl AsRef<Path>) -> Result<Rescued, RecoveryError> {
         let path = backup.as_ref();
         let restored = files::open(path).map_err(RecoveryError::from).and_then(|mut file| {
@@ -69,16 +70,17 @@ impl<S: Sharded> Node<S> {
             header.identity.is_some() && header.identity == shared.link.border.gate().affiliation().identity;
 
         let mut total = Rescued::default();
+        let mut obstacle = None;
         while let Some(shards) = reader.next_section()? {
             let loader = reader.load(self.empty_state(), shared.host.config())?;
             let is_own = is_own && loader.cluster() == Some(header.cluster);
             let rescue = Rescue::from_backup(shards, loader.finish()?, is_own, self.unix_time());
-            add_up(
-                &mut total,
-                block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?, Doubts::Refuse))?,
-            );
+            match block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?, Doubts::Refuse)) {
+                Err(RecoveryError::Obstructed(found)) if is_of_one_shard(found) => obstacle = Some(found),
+                rescued => add_up(&mut total, rescued?),
+            }
         }
-        Ok(total)
+        obstacle.map(RecoveryError::Obstructed).map_or(Ok(total), Err)
     }
 
     /// What a [restore](Self::restore) would use, beside the survivors of all lost groups. Nothing is changed.
@@ -275,11 +277,13 @@ async fn carry_out<S: Sharded>(
         let (layout, lightest) = pause.layout().await?;
         match rescue.next(&layout, &lightest).map_err(RecoveryError::Obstructed)? {
             RescueStep::Change(change) => {
-                let is_outdated = |node: &NodeId| pause.shared.host.has_survivors(*node) == Some(false);
-                if doubts == Doubts::Refuse
-                    && let Some(node) = custodians(&layout, &change).into_iter().find(is_outdated)
-                {
-                    return Err(Error::Refused(Objection::Outdated(node)).into());
+                let host = &pause.shared.host;
+                if let Some(node) = outdated_reader(&layout, &change, |node| host.has_survivors(node)) {
+                    if doubts == Doubts::Refuse {
+                        return Err(Error::Refused(Objection::Outdated(node)).into());
+                    }
+                    rescue.forgo_bypass();
+                    continue;
                 }
                 // After a refusal, the next layout shows what to do instead.
                 if let Ok(epoch) = pause.shared.change(change.clone()).await? {

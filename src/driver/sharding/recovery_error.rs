@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Error;
-use crate::driver::service::{BackupError, NewerSource};
+use crate::driver::service::{BackupError, NewerSource, RecoverySource};
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::sharding::BackupFailure;
 use crate::replicated::backup::BackupFault;
@@ -51,6 +51,8 @@ pub enum RecoveryError {
     SurvivorSilent(GroupId, NodeId),
     /// A salvage has found keys only in these retired groups.
     OnlyRetired(Vec<GroupId>),
+    /// A salvage cannot order this replica and the backup. The replica took part in a move, and one of the two is from below level 2.
+    Incomparable(Box<RecoverySource>),
 }
 
 impl RecoveryError {
@@ -103,6 +105,11 @@ impl fmt::Display for RecoveryError {
                 f,
                 "only the retired groups {:?} are left, whose keys may be of any age: restore a backup, or name them as sources",
                 groups.iter().map(|group| group.0).collect::<Vec<_>>()
+            ),
+            Self::Incomparable(replica) => write!(
+                f,
+                "{replica} may be older or newer than the backup: omit its directory if its node was cut off before the backup, or \
+                 else omit the backup"
             ),
             Self::SameCluster(cluster) => write!(f, "cluster is {cluster}, as in the backup: found the new one with another id"),
             Self::OtherPartitioning(found) => {

@@ -14,7 +14,7 @@ use crate::internal::sharding::{
     Answer, Conversion, Failure, GroupCall, Outcome, Submission, imported_bytes, needs_conversion,
 };
 use crate::raft::Index;
-use crate::replicated::Cause;
+use crate::replicated::{Cause, Error};
 use crate::sharding::{
     Group, GroupAnswer, GroupCommand, GroupLimits, GroupQuery, GroupResponse, KeyRange, Measure, MoveId,
     Obstacle, Step,
@@ -65,7 +65,13 @@ impl<S: Sharded> Replica for Typed<S> {
                 let reply = self.service.read(query);
                 Box::pin(async { Submission::<S>::answered(reply.await?) })
             }
-            Ok(Submission::Write(command)) => written(self.service.write(command)),
+            Ok(Submission::Write(command)) => {
+                let reply = self.service.write(command);
+                let host = self.host.clone();
+                Box::pin(async move {
+                    Submission::<S>::written(reply.await.map_err(|error| name_own_disk(&host, error))?)
+                })
+            }
             Ok(Submission::Step(step))
                 if needs_conversion(&step, S::VERSION, || self.service.health().status.level) =>
             {
@@ -152,6 +158,16 @@ impl<S: Sharded> Replica for Typed<S> {
         self.service.shutdown_gracefully();
         let service = self.service.clone();
         Box::pin(async move { drop(service.join_async().await) })
+    }
+}
+
+/// A replica names the fullest disk of its group. A caller that counts the full members must learn about this one too.
+fn name_own_disk(host: &Host, error: Error) -> Error {
+    match error {
+        Error::NotApplied(Cause::DiskFull(_)) if host.space().is_some_and(|space| space.is_full) => {
+            Error::NotApplied(Cause::DiskFull(host.id()))
+        }
+        error => error,
     }
 }
 

@@ -65,7 +65,8 @@ impl Setup {
     /// As [`salvage`](Self::salvage), with further sources. It writes the new `file`.
     ///
     /// # Errors
-    /// As for a salvage, and if the backup among the sources is damaged or of another cluster.
+    /// As for a salvage, and if the backup among the sources is damaged, of another cluster, or
+    /// [incomparable](RecoveryError::Incomparable).
     pub fn salvage_from<S: Sharded>(
         &self,
         sources: &SalvageSources,
@@ -90,6 +91,9 @@ impl Setup {
     ) -> Result<ShardBackup, RecoveryError> {
         let stores = self.open_stores::<S>(&sources.directories)?;
         let Survey { claims, replicas, sections } = self.survey::<S>(sources, &stores)?;
+        if let Some(replica) = claims.incomparable() {
+            return Err(RecoveryError::Incomparable(Box::new(replica.clone())));
+        }
         let mut won = claims.settle(Remedy::Salvage);
         let retired = claims.retired();
         if won.is_empty() {

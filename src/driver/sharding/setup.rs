@@ -22,7 +22,7 @@ use crate::driver::service::{self, BudgetRules, Location};
 use crate::driver::{NodeError, Runtime, StartError, StoreError};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
-use crate::internal::sharding::{Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
+use crate::internal::sharding::{BriefingCopy, Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
 use crate::sharding::{Goals, Group, Layout, MAP, NodeInfo, Partitioning};
 
 /// How long a failed start waits for its tasks on tokio.
@@ -186,6 +186,7 @@ impl Setup {
             link: Link::new(host.notes(Arc::clone(&border) as _), border, message_bytes),
             host: host.clone(),
             checkup: Mutex::new(Checkup::new(executor.now())),
+            briefing: Mutex::new(BriefingCopy::new(saved.founders.len())),
             executor,
             is_restoring,
             prototype: Mutex::new(prototype),

@@ -17,8 +17,8 @@ use crate::driver::service::{BackupBytes, Condition, Health, Host, Leadership, S
 use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, Call, Captures, Checkup, Contacts, Failure, MapAttempts, MapCall, MapStep, Outcome, Profile,
-    Spool, Steward,
+    Answer, Briefing, BriefingCopy, Call, Captures, Checkup, Contacts, Failure, MapAttempts, MapCall,
+    MapStep, Outcome, Profile, Spool, Steward,
 };
 use crate::replicated::Cause;
 use crate::sharding::{
@@ -48,6 +48,7 @@ pub(super) struct Shared {
     pub(super) stop_timeout: Duration,
     pub(super) copied_bytes: AtomicU64,
     pub(super) checkup: Mutex<Checkup>,
+    pub(super) briefing: Mutex<BriefingCopy>,
     pub(super) captures: Mutex<Captures<(Spool, BackupBytes)>>,
     pub(super) is_restoring: bool,
     /// The empty state of the application.
@@ -102,6 +103,11 @@ impl Shared {
     pub(super) fn outdated_leader(&self) -> Option<NodeId> {
         let leader = lock(&self.contacts).leader();
         leader.filter(|leader| self.host.has_operations(*leader) == Some(false))
+    }
+
+    pub(super) fn last_briefing(&self) -> Briefing {
+        let layout = self.layout();
+        lock(&self.briefing).current(&layout, &self.timing, self.executor.now())
     }
 
     pub(super) fn adopt(&self, update: LayoutUpdate) {

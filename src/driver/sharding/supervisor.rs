@@ -17,7 +17,9 @@ use crate::sharding::{Change, Epoch, Layout, MapCommand, MapError, MapResponse, 
 pub(super) async fn run(shared: Arc<Shared>, map: Service<ShardMap>) {
     while let Ok(leadership) = map.leadership().await {
         refresh(&shared, &map).await;
-        let steward = Steward::new(shared.goals.clone(), shared.timing.clone(), shared.profile.partitioning);
+        let mut steward =
+            Steward::new(shared.goals.clone(), shared.timing.clone(), shared.profile.partitioning);
+        steward.on_briefing(leadership.term(), shared.profile.id, shared.last_briefing());
         *lock(&shared.office) = Some((leadership.clone(), steward.restoring(shared.is_restoring)));
         let office = Office { shared: Arc::clone(&shared), map: map.clone(), leadership };
         either(async { _ = office.leadership.ended().await }, either(office.count_time(), office.work()))
@@ -51,7 +53,7 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
         }
         MapCall::Operate(request) => Answer::Operated(office.operate(request).await?),
         MapCall::Obstructed(group, obstacle) => {
-            office.steward(|steward| steward.on_obstacle(group, obstacle))?;
+            office.steward(|steward| steward.on_obstacle(&shared.layout(), group, obstacle))?;
             Answer::Noted
         }
         MapCall::Progress => {
@@ -62,6 +64,11 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
             office.steward(|steward| steward.on_report(from, report))?;
             Answer::Noted
         }
+        MapCall::Brief(report, briefing) => Answer::Briefing(office.steward(|steward| {
+            steward.on_report(from, report);
+            steward.on_briefing(office.leadership.term(), from, *briefing);
+            steward.briefing(office.leadership.term(), shared.executor.now())
+        })?),
         MapCall::Pause => {
             let layout = office.current().await?;
             Answer::Paused(office.steward(|steward| steward.pause(from, &layout))?)

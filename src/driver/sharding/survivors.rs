@@ -11,7 +11,7 @@ use super::{RecoveryError, Sharded};
 use crate::driver::lock;
 use crate::driver::monitor::block_on;
 use crate::driver::runtime::Boxed;
-use crate::driver::service::{BackupBytes, Host, RecoverySource};
+use crate::driver::service::{BackupBytes, Host, RecoverySource, SourceVerdict};
 use crate::driver::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
@@ -51,7 +51,7 @@ pub(super) fn read_best<S: Sharded>(
     let snapshots = Snapshots::new(shared);
     let mut own = None;
     let mut holders = BTreeMap::new();
-    for node in members {
+    for &node in &members {
         let found = if node == me {
             read_own(&shared.host, group, prototype.empty()).map(|survivor| {
                 own = survivor.state;
@@ -63,6 +63,15 @@ pub(super) fn read_best<S: Sharded>(
         let has_entries = found.as_ref().is_ok_and(|(last, _)| last.index.0 > 0);
         let place = claims.list(describe(shared, node, group, found));
         holders.extend(has_entries.then_some((place, node)));
+    }
+    let all = layout.group(group).into_iter().flat_map(|group| &group.members);
+    // The placeholder of a restore has no address.
+    let is_real = |id: NodeId| layout.node(id).is_some_and(|node| !node.address.is_empty());
+    for &node in all.filter(|node| !members.contains(node) && is_real(**node)) {
+        let mut source =
+            describe(shared, node, group, Err("if its disk exists, start it instead".to_owned()));
+        source.verdict = SourceVerdict::Removed;
+        claims.list(source);
     }
 
     let best = claims.best_replica(group).and_then(|place| holders.remove_entry(&place));
@@ -117,7 +126,7 @@ fn ask(
     if !shared.host.reaches(node) {
         return Err("this node does not reach it: start it, or remove it");
     }
-    if shared.host.has_survivors(node) != Some(true) {
+    if !shared.host.has_survivors(node) {
         return Err("its release cannot report its log: upgrade it");
     }
     let timeout = shared.timing.request_timeout.saturating_mul(LOAD_TIMEOUTS);

@@ -299,6 +299,12 @@ impl GroupStore {
         (self.state(group) == GroupState::Live).then(|| GroupView::new(&self.wal, group))
     }
 
+    /// Dead bytes count against the budget of a host. While it `is_short`, the store copies more to free them.
+    pub(in crate::driver) const fn set_short_of_room(&mut self, is_short: bool) {
+        self.may_have_garbage |= is_short && !self.wal.is_short_of_room;
+        self.wal.is_short_of_room = is_short;
+    }
+
     pub(in crate::driver) fn used_bytes(&self) -> u64 {
         self.wal.used_bytes()
     }

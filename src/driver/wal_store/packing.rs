@@ -3,7 +3,8 @@
 //! In a segment, the entries of many groups are interleaved, and they die at different times. So each checkpoint first
 //! copies entries into a pack, sorted by group and log:
 //! - The small extents of the segment that ends. The index then has one extent where it had one for each batch.
-//! - All entries of *sparse* files, of which less than half is live. So an idle group pins no file.
+//! - All entries of *sparse* files, of which less than half is live. So an idle group pins no file. A host that is short of room
+//!   tolerates only an eighth of dead bytes.
 //! - Small extents just before the copied ones. So a log that grows slowly does not get an extent for each segment.
 //!
 //! The pack is durable before the checkpoint that refers to it, and the old files are dead only after that checkpoint.
@@ -71,7 +72,8 @@ impl Wal {
             }
         }
         staying.retain(|file, _| !lock(&self.cache.unmovable).contains(file));
-        let least = |file| (self.length(file) / 2).max(self.sizes.file_bytes / SMALL_FACTOR);
+        let live_eighths = if self.is_short_of_room { 7 } else { 4 };
+        let least = |file| (self.length(file) * live_eighths / 8).max(self.sizes.file_bytes / SMALL_FACTOR);
         let mut sparse: Vec<_> = staying.into_iter().filter(|(file, live)| *live < least(*file)).collect();
         sparse.sort_by_key(|(file, live)| live * 1024 / self.length(*file).max(1));
         sparse

@@ -212,6 +212,7 @@ impl Wal {
             scrub: Scrub::default(),
             names: Names::default(),
             rollover: None,
+            is_short_of_room: false,
             failed: false,
         }
     }

@@ -8,7 +8,8 @@ use quorate::sharding::{Epoch, Obstacle};
 use quorate::wire::Encoding;
 use quorate_core::internal::replicated::{HostSpace, Parcel};
 use quorate_core::internal::sharding::{
-    Answer, BackupCall, Call, Hindrance, MapCall, NodeReport, Note, Objection, Paused, Progress, Request,
+    Answer, BackupCall, Briefing, Call, Hindrance, MapCall, NodeReport, Note, Objection, Paused, Progress,
+    Request,
 };
 use serde_json::json;
 
@@ -77,6 +78,21 @@ fn the_notes_about_survivors_are_stable() {
     assert!(!call.is_basic());
     let answer = Answer::Survivor(Position { term: Term(2), index: Index(8) }, Some(DELAY));
     pin_notes("survivors", [Note::Call(9, call), Note::Outcome(9, Ok(answer))].into_iter());
+}
+
+#[test]
+fn briefings_are_stable() {
+    let fields = json!({
+        "stamp": [2, DELAY], "voters": 5, "silences": { "3": DELAY / 2 },
+        "records": { "4": { "failed": DELAY / 3, "sound": DELAY / 4 } }, "leaderless": [6],
+    });
+    let briefing: Briefing = serde_json::from_value(fields).unwrap();
+    let call = Call::Map(MapCall::Brief(NodeReport::default(), Box::new(briefing.clone())));
+    assert!(!call.is_basic());
+    pin_notes(
+        "briefings",
+        [Note::Call(9, call), Note::Outcome(9, Ok(Answer::Briefing(briefing)))].into_iter(),
+    );
 }
 
 /// `Progress` has no constructor.

@@ -144,6 +144,13 @@ pub fn is_used(layout: &Layout, node: NodeId) -> bool {
     layout.voters().contains(&node) || layout.groups().any(|(_, group)| group.members.contains(&node))
 }
 
+/// The metric `quorate_sharding_NAME`.
+pub fn gauge<S: Sharded>(node: &Node<S>, name: &str) -> u64 {
+    let text = node.to_prometheus();
+    let line = text.lines().find(|line| line.starts_with(&format!("quorate_sharding_{name}{{"))).unwrap();
+    line.rsplit(' ').next().unwrap().parse().unwrap()
+}
+
 /// One node, across its restarts.
 pub struct Member<S = Journals>(pub SimNode<Node<S>>);
 

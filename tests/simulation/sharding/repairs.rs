@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use quorate::driver::sharding::{Error, Hindrance, Node, Objection, Timing};
 use quorate::id::NodeId;
+use quorate::sharding::MAP;
 
 use super::fixture::{
-    Fixture, Load, SAVED_PATH, eventually, is_used, launch, long_scenario, setup_of, sleep,
+    Fixture, Load, SAVED_PATH, eventually, gauge, is_used, launch, long_scenario, setup_of, sleep,
 };
 
 const DELAY: Duration = Duration::from_secs(3);
@@ -132,5 +133,90 @@ fn readiness_waits_for_all_leaders_after_a_restart() {
 
         sleep(Timing::default().stuck_after);
         assert!(node.with(Node::overall_health).is_ready());
+    });
+}
+
+#[test]
+fn the_map_regains_its_voters() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |setup| setup.timing.down_after = DELAY);
+        let node = fixture.node(1);
+        for id in [5, 4] {
+            fixture.kill(id);
+            eventually("the node is replaced", || !is_used(&node.layout(), NodeId(id)));
+        }
+        (1..=3).for_each(|id| fixture.kill(id));
+        (1..=4).for_each(|id| fixture.start(id));
+        fixture.join();
+        node.await_progress("one node is down", |progress, _| progress.down == [NodeId(5)]);
+        node.rest();
+        assert_eq!(node.layout().voters(), [1, 2, 3, 4, 6].map(NodeId));
+    });
+}
+
+#[test]
+fn the_wait_for_a_dead_node_survives_a_rolling_restart() {
+    const WAIT: Duration = Duration::from_secs(20);
+    long_scenario(|sim| {
+        let fixture = Fixture::new(3, |setup| setup.timing.down_after = WAIT);
+        fixture.join().rest();
+        fixture.kill(4);
+        let died = sim.now();
+        let is_down = || fixture.node(1).layout().node(NodeId(4)).unwrap().is_down;
+        while !is_down() {
+            assert!(sim.now() < died + 2 * WAIT);
+            let leader = fixture.node(1).with(|node| node.leader_of(MAP)).unwrap();
+            fixture.kill(leader.0);
+            fixture.start(leader.0);
+            sleep(2 * DELAY);
+        }
+        assert!(sim.now() > died + WAIT);
+    });
+}
+
+#[test]
+fn a_node_returns_after_all_others_were_replaced() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(3, |setup| {
+            setup.goals.replicas = 1;
+            setup.timing.request_timeout = DELAY;
+            setup.timing.down_after = DELAY;
+        });
+        fixture.join().stop_balancing();
+        fixture.join();
+        // Node 4 has no replica, and knows no node after 5.
+        fixture.kill(4);
+        let new = fixture.join();
+        for old in [1, 2, 3, 5] {
+            eventually("the node drains", || new.run(|node| node.drain(NodeId(old))).is_ok());
+            new.rest();
+            fixture.node(old).0.destroy();
+        }
+        fixture.start(4);
+        new.await_progress("the node is up", |progress, _| progress.down.is_empty());
+    });
+}
+
+#[test]
+fn shards_count_as_unavailable_while_requests_fail() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |setup| setup.timing.request_timeout = DELAY);
+        let node = fixture.node(1);
+        node.rest();
+        let layout = node.layout();
+        let mut dead = Vec::new();
+        // With the third node, the map loses its majority too.
+        for id in [5, 4, 3] {
+            fixture.kill(id);
+            dead.push(NodeId(id));
+            sleep(2 * DELAY);
+            let lost = layout
+                .groups()
+                .filter(|(_, it)| it.members.iter().filter(|id| dead.contains(id)).count() > 1);
+            let shards: u64 = lost.map(|(_, group)| group.shards).sum();
+            assert_eq!(node.with(|node| gauge(node, "shards_unavailable")), shards, "{dead:?}");
+        }
+        (3..=5).for_each(|id| fixture.start(id));
+        eventually("the alert ends", || node.with(|node| gauge(node, "shards_unavailable")) == 0);
     });
 }

@@ -6,7 +6,7 @@ use quorate::driver::sharding::{Error, Hindrance, Objection, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::Index;
 use quorate::replicated::{Cause, StateMachine};
-use quorate::sharding::{Key, KeyRange, Keyed, MapError, Measure, Obstacle, Partitioning, Table};
+use quorate::sharding::{Key, KeyRange, Keyed, MapError, Measure, Partitioning, Table};
 
 use super::fixture::{Fixture, Member, eventually, launch, long_scenario, sleep};
 
@@ -85,15 +85,19 @@ impl Keyed for Files {
 }
 
 /// Commands and messages are small, so that little data exceeds them.
+fn with_small_limits(mut setup: Setup) -> Setup {
+    let raft = &mut setup.service.config.raft;
+    raft.max_command_bytes = COMMAND_BYTES;
+    raft.max_append_bytes = COMMAND_BYTES;
+    raft.max_chunk_bytes = COMMAND_BYTES;
+    setup.service.options.limits.message_bytes = 512 << 10;
+    setup.timing.stuck_after = Duration::from_secs(3);
+    setup
+}
+
 fn found(founders: usize, tune: fn(&mut Setup, NodeId)) -> Fixture<Files> {
     Fixture::with_program(founders, move |boot| {
-        let mut setup = Setup::from(boot.service_setup());
-        let raft = &mut setup.service.config.raft;
-        raft.max_command_bytes = COMMAND_BYTES;
-        raft.max_append_bytes = COMMAND_BYTES;
-        raft.max_chunk_bytes = COMMAND_BYTES;
-        setup.service.options.limits.message_bytes = 512 << 10;
-        setup.timing.stuck_after = Duration::from_secs(3);
+        let mut setup = with_small_limits(boot.service_setup().into());
         tune(&mut setup, boot.me());
         launch(boot, setup)
     })
@@ -177,8 +181,8 @@ fn a_small_disk_gets_a_small_share() {
 }
 
 #[test]
-fn a_long_key_moves_or_says_why_not() {
-    long_scenario(|_| {
+fn a_long_key_moves_and_is_restored() {
+    long_scenario(|sim| {
         let node = found(2, |setup, _| {
             setup.goals.replicas = 1;
             setup.timing.chunk_bytes = 1024;
@@ -187,7 +191,7 @@ fn a_long_key_moves_or_says_why_not() {
         node.stop_balancing();
         node.run(|node| node.split(Key::ordered("m"))).unwrap();
         let owner = |key: &Key| node.layout().shard(key).unwrap().group;
-        let [from, to] = [0, 1].map(|number| owner(&spread(number)));
+        let to = owner(&spread(1));
         let try_move = |letters: [&str; 2], length: usize| {
             let keys = letters.map(|letter| Key::ordered(letter.repeat(length)));
             keys.iter().for_each(|key| put(&node, key, 1).unwrap());
@@ -195,7 +199,15 @@ fn a_long_key_moves_or_says_why_not() {
             (node.rest().obstacles, owner(&keys[0]))
         };
         assert_eq!(try_move(["a", "b"], COMMAND_BYTES * 6 / 10), (vec![], to));
-        assert_eq!(try_move(["x", "y"], COMMAND_BYTES - 200), (vec![(from, Obstacle::TooLarge)], from));
+        assert_eq!(try_move(["x", "y"], COMMAND_BYTES - 200), (vec![], to));
+        node.run(|node| node.split(Key::ordered("x".repeat(COMMAND_BYTES - 200)))).unwrap();
+
+        let backup = node.back_up();
+        let new = Fixture::<Files>(sim.nodes(1, |boot| {
+            launch(boot, with_small_limits(Setup::new(ClusterId(2), boot.me(), boot.members())).restoring())
+        }));
+        let restored = new.any().with(|node| node.restore_from(&backup[..])).unwrap();
+        assert_eq!((restored.keys, restored.lost), (4, vec![]));
     });
 }
 
@@ -244,5 +256,41 @@ fn a_backup_carries_groups_that_exceed_a_message() {
         let new: Member<Files> = Fixture::restoring(1, ClusterId(2)).any();
         assert_eq!(new.with(|node| node.restore_from(&backup[..])).unwrap().keys, 48);
         (0..48).for_each(|number| assert_eq!(new.run(|node| node.read(spread(number))), Ok(VALUE_BYTES)));
+    });
+}
+
+#[test]
+fn one_full_node_fails_no_write_at_the_others() {
+    long_scenario(|_| {
+        let fixture = found(4, |setup, me| setup.max_node_bytes = (me == NodeId(4)).then_some(BUDGET / 2));
+        fixture.node(1).stop_balancing();
+        for number in 0..180 {
+            put(&fixture.node(1 + u64::from(number % 3)), &spread(number), VALUE_BYTES).unwrap();
+        }
+        fixture.node(1).await_hindrance(&Hindrance::DiskFull(NodeId(4)));
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn overwrites_do_not_fill_a_node() {
+    // Three quarters of the 48 MiB that the budget admits.
+    const KEYS: u16 = 630;
+    long_scenario(|sim| {
+        let node = found(4, |setup, _| {
+            setup.goals.replicas = 4;
+            setup.max_node_bytes = Some(4 * BUDGET);
+        })
+        .node(1);
+        let numbers: Vec<_> = (0..KEYS).collect();
+        let mut least = u64::MAX;
+        for turn in 0..2 * KEYS {
+            let number = if turn < KEYS { turn } else { sim.pick(&numbers) };
+            put(&node, &spread(number), VALUE_BYTES).unwrap();
+            least = least.min(node.with(|node| node.overall_health().room_bytes).unwrap());
+            sleep(Duration::from_millis(20));
+        }
+        println!("LEAST {least}");
+        assert!(least > 1 << 20, "the room fell to {least} bytes");
     });
 }

@@ -138,6 +138,31 @@ fn a_silent_survivor_needs_a_confirmation() {
     });
 }
 
+#[test]
+fn a_node_that_dies_in_its_drain_is_not_written_off() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |setup| {
+            setup.goals.max_moves = 0;
+            setup.timing.down_after = 2 * SECOND;
+        });
+        let group = fixture.node(1).owner(0);
+        let [survivor, draining, dead] = members(&fixture.node(1).layout(), group)[..] else { panic!() };
+        let survivor = fixture.node(survivor.0);
+        survivor.run(|node| node.drain(draining)).unwrap();
+        fixture.kill(draining.0);
+        sleep(5 * SECOND);
+        fixture.node(dead.0).0.destroy();
+        eventually("the node is removed", || survivor.run(|node| node.remove(dead)).is_ok());
+        let refused = survivor.with(|node| node.recover_group(group));
+        assert!(matches!(refused, Err(RecoveryError::NotLost(_))), "{refused:?}");
+
+        lose(&fixture, &[draining]);
+        let plan = survivor.with(|node| node.plan_recovery(group, None)).unwrap();
+        let verdicts: Vec<_> = plan.sources.iter().map(|source| source.verdict).collect();
+        assert_eq!(verdicts, [SourceVerdict::Chosen, SourceVerdict::Removed, SourceVerdict::Removed]);
+    });
+}
+
 /// A move whose destination was lost just after the decision. Its survivor has missed the copy.
 struct MissedMove {
     name: Name,

@@ -1,20 +1,21 @@
 //! Clients write and read under random faults, while shards split, merge and move, and nodes join and are lost.
 //!
-//! No disk rots, and no group loses a majority of its disks: `disasters.rs` does that. Health is judged after the faults.
+//! No disk rots, and no group loses a majority of its disks: `disasters.rs` does that. After the faults, each observer must see
+//! a sound cluster with all its margins.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use quorate::driver::sharding::{Error, Setup};
+use quorate::driver::sharding::{Error, Hindrance, Setup};
 use quorate::replicated::Cause;
 use quorate::sharding::{Key, Layout, MAP};
 use quorate::testing::simulation::{Boot, FaultMix, Sim, SimNode, SimNodes, Simulation};
 
+use super::fixture::gauge;
 use super::history::{History, Method};
 use super::journals::{Name, Node, WEIGHT, key};
 
-const FOUNDERS: usize = 3;
 const CLIENTS: usize = 4;
 const NAMES: [Name; 6] = [20, 60, 100, 140, 180, 220];
 const METHODS: [Method; 8] = {
@@ -54,6 +55,7 @@ fn each_key_is_linearizable() {
         });
         sim.with_fault_mix(FaultMix::default().lasting(FAULT_PERIOD), work).await;
         workload.check_recovery().await;
+        workload.check_observers().await;
         workload.check_history().await;
     });
 }
@@ -79,15 +81,22 @@ impl Plot {
             _ => Self::Twin,
         }
     }
+
+    /// Five founders give the map more voters than its minimum.
+    fn founders(sim: Sim) -> usize {
+        if matches!(sim.seed() % 12, 4 | 6) { 5 } else { 3 }
+    }
+
+    /// With fewer replicas than nodes, requests travel between nodes.
+    fn replicas(sim: Sim) -> usize {
+        if Self::of(sim) == Self::Replacement { 3 } else { sim.vary("goals.replicas", 2, &[1, 3]) }
+    }
 }
 
 fn start(boot: &Boot) -> Result<Node, Box<dyn std::error::Error>> {
     let sim = boot.sim();
     let mut setup = Setup::from(boot.service_setup());
-    // With fewer replicas than nodes, requests travel between nodes.
-    if Plot::of(sim) != Plot::Replacement {
-        setup.goals.replicas = sim.vary("goals.replicas", 2, &[1, 3]);
-    }
+    setup.goals.replicas = Plot::replicas(sim);
     setup.goals.min_shard_weight =
         sim.vary("goals.min_shard_weight", setup.goals.min_shard_weight, &[WEIGHT]);
     let timing = &mut setup.timing;
@@ -115,7 +124,7 @@ struct Workload {
 
 impl Workload {
     async fn found(sim: Sim) -> Self {
-        let nodes = sim.nodes(FOUNDERS, start);
+        let nodes = sim.nodes(Plot::founders(sim), start);
         let twin = (Plot::of(sim) == Plot::Twin).then(|| nodes.twin());
         for node in twin.iter().chain([&nodes]).flat_map(SimNodes::all) {
             assert_eq!(node.call(async |node| node.ready().await).await, Ok(Ok(())));
@@ -215,6 +224,27 @@ impl Workload {
         }
     }
 
+    /// No alert remains, and the cluster survives as many failures as before.
+    async fn check_observers(&self) {
+        for node in self.nodes.all() {
+            self.eventually(async || node.call(async |node| check_alerts(node).await).await.unwrap()).await;
+            self.eventually(async || {
+                node.call(async |node| self.check_margins(&node.layout())).await.unwrap()
+            })
+            .await;
+        }
+    }
+
+    fn check_margins(&self, layout: &Layout) -> Result<(), String> {
+        let has_voters = layout.voters().len() >= Plot::founders(self.sim);
+        let has_replicas = layout.groups().all(|(_, group)| group.members.len() >= Plot::replicas(self.sim));
+        if has_voters && has_replicas {
+            Ok(())
+        } else {
+            Err(format!("voters or replicas are missing: {layout:?}"))
+        }
+    }
+
     async fn write(&self, node: &SimNode<Node>, name: Name) -> Result<(), String> {
         let result = self.history.call(node, Method::Write, name).await.unwrap();
         result.map_err(|error| format!("{node:?} cannot write {name}: {error}"))
@@ -246,6 +276,29 @@ impl Workload {
         let refused = self.refused_splits.lock().unwrap();
         let shard = layout.shards().find(|shard| refused.contains(&shard.range.start));
         assert_eq!(shard, None, "a refused split has run");
+    }
+}
+
+/// Checks the alerts of the runbook at `node`, and the report for operators.
+async fn check_alerts(node: &Node) -> Result<(), String> {
+    let sound = [
+        ("shards_unavailable", 0),
+        ("nodes_down", 0),
+        ("nodes_unreachable", 0),
+        ("reaches_map", 1),
+        ("ready", 1),
+    ];
+    if let Some((name, value)) = sound.into_iter().find(|(name, value)| gauge(node, name) != *value) {
+        return Err(format!("{name} is not {value} at {node:?}"));
+    }
+    let progress = node.progress().await.map_err(|error| error.to_string())?;
+    // A few journals cannot spread evenly.
+    let is_quiet = progress.hindrances.iter().all(|it| matches!(it, Hindrance::Indivisible(_)));
+    let is_current = node.layout().epoch() >= progress.epoch;
+    if is_quiet && is_current && progress.obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{node:?}: {progress}"))
     }
 }
 

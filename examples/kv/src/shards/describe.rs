@@ -33,7 +33,7 @@ pub(crate) fn view(node: &Sharded) -> View {
     let (mut slots, mut slots_ok) = (BTreeMap::<NodeId, Vec<RangeInclusive<u16>>>::new(), 0);
     for shard in layout.shards() {
         let (range, led) = (shard.range.slots(), slots.entry(leaders[&shard.group]).or_default());
-        slots_ok += if layout.is_available(shard.group) { range.len() } else { 0 };
+        slots_ok += if node.is_available(shard.group) { range.len() } else { 0 };
         match led.last_mut() {
             Some(last) if last.end() + 1 == *range.start() => *last = *last.start()..=*range.end(),
             _ => led.push(range),

@@ -67,6 +67,8 @@ pub enum SourceVerdict {
     Complement,
     /// Its group has given away the keys that it has, so they may be of any age.
     Retired,
+    /// An operator has removed its node, so it is not read. If its disk exists, it may be newer.
+    Removed,
 }
 
 /// A recovery would pass over a source that is newer, or may be.
@@ -188,6 +190,7 @@ impl fmt::Display for SourceVerdict {
             Self::Uncertain => "MAY BE NEWER",
             Self::Complement => "has other keys",
             Self::Retired => "retired",
+            Self::Removed => "removed",
         })
     }
 }

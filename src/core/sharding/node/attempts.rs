@@ -1,5 +1,6 @@
 //! The attempts of a client's request, across failovers and moves, and the verdict that its caller gets.
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use super::{Contacts, Error, Failure, Timing, Turns};
@@ -12,6 +13,8 @@ use crate::time::Time;
 /// The bounds of the pause between two attempts. A new layout ends a pause.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 pub const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// For how long a write is repeated that a full minority refuses.
+const HAND_OVER_TIME: Duration = Duration::from_secs(5);
 
 /// One request of a client. The [`Router`] finds its owner and its number, and the client of [`replicated`] knows its doubt and
 /// its deadline.
@@ -30,6 +33,9 @@ pub struct RouteAttempts {
     has_failed: bool,
     /// What to report at the deadline.
     cause: Cause,
+    /// The nodes that attempts have found full, and the time of the first attempt after that.
+    full: BTreeSet<NodeId>,
+    full_since: Option<Time>,
 }
 
 /// Which replicas a request may use.
@@ -86,6 +92,8 @@ impl RouteAttempts {
             reach,
             has_failed: false,
             cause: Cause::TimedOut,
+            full: BTreeSet::new(),
+            full_since: None,
         }
     }
 
@@ -123,6 +131,13 @@ impl RouteAttempts {
         timing: &Timing,
         now: Time,
     ) -> Result<(NodeId, Duration), Failure> {
+        if matches!(self.cause, Cause::DiskFull(_)) {
+            // While the leader is full, all members refuse. It hands over within a few seconds, if a majority has room.
+            let is_overdue = now.since(*self.full_since.get_or_insert(now)) >= HAND_OVER_TIME;
+            if is_overdue || !contacts.has_majority(layout, group, |node| !self.full.contains(&node)) {
+                return Err(Failure::not_applied(self.cause));
+            }
+        }
         let (node, timeout) =
             self.turns.next(contacts, layout, group, lags, timing).ok_or(Failure::ABSENT)?;
         Ok((node, timeout.min(self.schedule.time_left(now))))
@@ -181,10 +196,16 @@ impl RouteAttempts {
         if error == replicated::Error::NotApplied(cause) {
             self.ticket.not_applied();
         }
+        let has_asked_member = self.turns.is_open();
         self.turns.end(false);
         self.has_failed = true;
         // It is another node, or a retired group, that has stopped.
         self.cause = if cause == Cause::Stopped { Cause::TimedOut } else { cause };
+        if has_asked_member && let replicated::Error::NotApplied(Cause::DiskFull(node)) = error {
+            // The choice of the next member decides whether the whole group is full.
+            self.full.insert(node);
+            return Ok(());
+        }
         Ok(self.attempts.on_failure(error)?)
     }
 }

@@ -31,7 +31,7 @@ impl Cut {
     /// The error is a group that owns a shard in the layout, and may not serve it yet.
     pub fn new(layout: &Layout) -> Result<Self, GroupId> {
         let mut complete = layout.moves().filter(|it| matches!(it.phase, MovePhase::Complete(_)));
-        match complete.find(|it| layout.takes_part(it.to, it.id)) {
+        match complete.find(|it| layout.takes_part(it.to, it.id) || layout.needs_source(it)) {
             Some(arriving) => Err(arriving.to),
             None => Ok(Self(layout.shards().map(|it| (it.range.clone(), it.group, it.epoch)).collect())),
         }

@@ -1,12 +1,13 @@
 //! The calls between nodes, and their outcomes. A call is sent once, so it runs at most once.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BackupCall, Hindrance, NodeReport, Objection, Progress, Request};
+use super::{BackupCall, Briefing, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
 use crate::machine::Capabilities;
 use crate::raft::{self, Position, StoreId};
@@ -25,8 +26,10 @@ const OVERHEAD_BYTES: usize = 64;
 pub const OPERATIONS: Capabilities = Capabilities::bit(15);
 /// The node relays the messages of groups around broken links, and [ends](super::OfferWatch) a move that its group has missed.
 pub const SELF_REPAIR: Capabilities = Capabilities::bit(14);
-/// The node answers [`Call::Survivor`], and [retains](super::custodians) a shard for the rescue of its next owner.
+/// The node answers [`Call::Survivor`], and knows [`Change::Bypass`](crate::sharding::Change::Bypass).
 pub const SURVIVORS: Capabilities = Capabilities::bit(23);
+/// The node answers [`MapCall::Brief`].
+pub const BRIEFINGS: Capabilities = Capabilities::bit(30);
 
 /// Releases share a cluster, so a new variant of the types in this file goes last.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,7 +68,7 @@ impl Call {
             }
             Self::Map(MapCall::Operate(request)) => request.is_basic(),
             Self::Map(MapCall::Obstructed(_, obstacle)) => obstacle.is_basic(),
-            Self::Map(MapCall::Report(_) | MapCall::Pause | MapCall::Resume)
+            Self::Map(MapCall::Report(_) | MapCall::Pause | MapCall::Resume | MapCall::Brief(..))
             | Self::Relay(..)
             | Self::Relayed(..)
             | Self::Backup(..)
@@ -104,6 +107,8 @@ pub enum MapCall {
     /// Stops the planner for a few report intervals, or prolongs that pause.
     Pause,
     Resume,
+    /// A report with the caller's last briefing, for a leader with [`BRIEFINGS`]. It is never relayed.
+    Brief(NodeReport, Box<Briefing>),
 }
 
 pub type Outcome = Result<Answer, Failure>;
@@ -124,6 +129,7 @@ pub enum Answer {
     Captured(Result<(), Obstacle>),
     /// The last entry of a survivor, and its least age. An empty replica has index 0, and no snapshot.
     Survivor(Position, Option<Duration>),
+    Briefing(Briefing),
 }
 
 impl Answer {

@@ -16,6 +16,8 @@ pub struct Contacts {
     me: NodeId,
     /// The nodes of the setup.
     seeds: BTreeSet<NodeId>,
+    /// The connected nodes, while the map does not answer.
+    peers: Vec<NodeId>,
     /// The leader of the map.
     leader: Option<NodeId>,
     silent: BTreeSet<NodeId>,
@@ -26,7 +28,7 @@ pub struct Contacts {
 impl Contacts {
     pub fn new(me: NodeId, seeds: impl IntoIterator<Item = NodeId>) -> Self {
         let seeds = seeds.into_iter().collect();
-        Self { me, seeds, leader: None, silent: BTreeSet::new(), last_silent: None }
+        Self { me, seeds, peers: Vec::new(), leader: None, silent: BTreeSet::new(), last_silent: None }
     }
 
     /// The last known leader of the map.
@@ -46,6 +48,19 @@ impl Contacts {
         } else {
             self.silent.insert(node);
         }
+    }
+
+    /// All nodes of this node's layout may have been replaced. Their successors know its address, and connect to it.
+    pub fn set_peers(&mut self, peers: Vec<NodeId>) {
+        self.peers = peers;
+    }
+
+    /// Whether a majority of `group` is not silent, and `is_able`.
+    pub fn has_majority(&self, layout: &Layout, group: GroupId, is_able: impl Fn(NodeId) -> bool) -> bool {
+        let counts = |node: &&NodeId| !self.silent.contains(node) && is_able(**node);
+        layout
+            .group(group)
+            .is_some_and(|group| group.members.iter().filter(counts).count() > group.members.len() / 2)
     }
 
     /// The leader of the map has listed the nodes whose heartbeats are missing.
@@ -82,7 +97,7 @@ impl Contacts {
     /// node has its turn.
     pub(super) fn next_for_map(&mut self, layout: &Layout, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
         let known = self.leader.iter().chain(layout.voters()).chain(&self.seeds).copied();
-        let known = known.chain(layout.nodes().map(|(id, _)| id));
+        let known = known.chain(layout.nodes().map(|(id, _)| id)).chain(self.peers.iter().copied());
         let is_fresh = |node: &NodeId| !asked.contains(node) && !layout.is_removed(*node);
         if let Some(node) = known.filter(is_fresh).find(|node| !self.silent.contains(node)) {
             return Some(node);
@@ -120,6 +135,11 @@ impl Turns {
         let next = node.map(|node| (node, timing.attempt_timeout(failures(node))));
         self.last = node.map(|node| (group, node));
         next
+    }
+
+    /// Whether a member was chosen whose attempt has not ended.
+    pub(super) const fn is_open(&self) -> bool {
+        self.last.is_some()
     }
 
     /// Records whether the last member has answered. If so, it stays the first choice until it fails once.

@@ -7,13 +7,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Hindrance, NodeReport, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::allowance::HostSpace;
 use crate::sharding::{Goals, GroupInfo, Layout};
 
-/// The longest probation, in multiples of `stuck_after`.
-const PROBATION_MAX: u32 = 3;
 /// Space is ample while half of it is free, and holds this many shards of the largest size.
 const AMPLE_SHARDS: u64 = 16;
 
@@ -21,16 +21,18 @@ const AMPLE_SHARDS: u64 = 16;
 pub(super) struct Diagnosis {
     /// The last report of each node, and its age.
     reports: BTreeMap<NodeId, (NodeReport, Duration)>,
-    records: BTreeMap<NodeId, Record>,
-    /// The pairs of running nodes of which the first cannot reach the second.
+    pub(super) records: BTreeMap<NodeId, Record>,
+    /// The pairs of running nodes of which the first cannot reach the second, and for how long.
+    complaints: BTreeMap<(NodeId, NodeId), Duration>,
+    /// The complaints that have lasted.
     broken: BTreeSet<(NodeId, NodeId)>,
     /// For how long each group has had no leader.
     leaderless: BTreeMap<GroupId, Duration>,
 }
 
 /// The recent failures of a node. It ends once the node has worked for the longest probation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Record {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Record {
     /// The sum of their durations.
     failed: Duration,
     /// The time since the last one.
@@ -52,7 +54,14 @@ impl Diagnosis {
         let runs = |node: &NodeId| layout.node(*node).is_some() && !silent.contains(node);
         let links =
             self.reports.iter().flat_map(|(from, (it, _))| it.unreachable.iter().map(|to| (*from, *to)));
-        self.broken = links.filter(|(from, to)| runs(from) && runs(to)).collect();
+        let age =
+            |link| self.complaints.get(&link).map_or(Duration::ZERO, |age| age.saturating_add(interval));
+        self.complaints =
+            links.filter(|(from, to)| runs(from) && runs(to)).map(|link| (link, age(link))).collect();
+        // After a restart, the peers of a node must connect again, and then replace their reports.
+        let patience = timing.attempt_timeout(0).saturating_add(timing.report_interval.saturating_mul(2));
+        self.broken =
+            self.complaints.iter().filter(|(_, age)| **age >= patience).map(|(link, _)| *link).collect();
 
         let longer =
             |group| self.leaderless.get(&group).copied().unwrap_or_default().saturating_add(interval);
@@ -103,7 +112,7 @@ impl Diagnosis {
         let disks = self.reports.iter().filter_map(|(&node, (report, _))| match report.space {
             _ if report.is_disk_failing => Some(Hindrance::HungDisk(node)),
             Some(space) if space.is_full => Some(Hindrance::DiskFull(node)),
-            Some(space) if space.room <= space.capacity / 3 => Some(Hindrance::LowSpace(node)),
+            Some(space) if space.is_short() => Some(Hindrance::LowSpace(node)),
             _ => None,
         });
         disks.chain(pairs.into_iter().map(|(one, other)| Hindrance::BrokenLink(one, other))).collect()
@@ -135,7 +144,7 @@ impl Diagnosis {
 
     fn update_records(&mut self, layout: &Layout, failing: &BTreeSet<NodeId>, timing: &Timing) {
         let interval = timing.heartbeat_interval;
-        let longest = timing.stuck_after.saturating_mul(PROBATION_MAX).min(timing.repair_delay(layout));
+        let longest = timing.longest_probation(layout);
         for node in failing {
             self.records.entry(*node).or_default();
         }

@@ -106,6 +106,7 @@ impl MoveRun {
     pub fn of(mover: Mover, timing: &Timing, max_command_bytes: usize, now: Time) -> Self {
         let piece_bytes = u32::try_from(max_command_bytes / 2).unwrap_or(u32::MAX);
         let mover = mover.chunk_bytes(timing.chunk_bytes).piece_bytes(piece_bytes);
+        let mover = mover.cursor_bytes(max_command_bytes - max_command_bytes / 8);
         Self {
             id: mover.id(),
             mover,

@@ -131,7 +131,8 @@ pub struct Progress {
     pub leaving: Vec<NodeId>,
     /// The nodes that miss heartbeats. Balancing waits until they are up or down.
     pub silent: Vec<NodeId>,
-    /// The nodes that were silent for [`down_after`](super::Timing::down_after).
+    /// The nodes that were silent for [`down_after`](super::Timing::down_after), or were removed. A node that dies during its drain
+    /// remains silent instead.
     pub down: Vec<NodeId>,
     /// The replicas that have halted on nodes that run, for example after a panic. They are not replaced.
     pub halted: Vec<(NodeId, GroupId)>,

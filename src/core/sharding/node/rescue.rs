@@ -20,14 +20,13 @@ use crate::id::{ClusterId, GroupId, NodeId};
 use crate::replicated::StateMachine;
 use crate::replicated::backup::founder::next_index;
 use crate::sharding::arrival::ARRIVAL_LEVEL;
-use crate::sharding::keyed::measure_shard;
 use crate::sharding::member::Role;
 use crate::sharding::sessions::Sessions;
 use crate::sharding::source::Source;
 use crate::sharding::step::{Action, Reply};
 use crate::sharding::{
-    Change, Epoch, Group, KeyRange, Keyed, Layout, MoveId, MovePhase, Mover, MoverCall, NodeInfo, Obstacle,
-    Partitioning, Shard, ShardMove, Step, StepReply,
+    Change, Epoch, Group, KeyRange, Keyed, Layout, Measure, MoveId, MovePhase, Mover, MoverCall, NodeInfo,
+    Obstacle, Partitioning, Shard, ShardMove, Step, StepReply,
 };
 
 /// The only member of the first group of a cluster that is founded for a restore. No such node ever runs.
@@ -76,13 +75,19 @@ pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Chan
     is_due.then(|| add_absent_node(predecessor_id(backup)))
 }
 
-/// The nodes that need [`SURVIVORS`](super::SURVIVORS) before a rescue submits `change`. For any other node, a freed group has committed
-/// its move. As the leader of the source or of the map, such a node would drop the shard.
-pub fn custodians(layout: &Layout, change: &Change) -> Vec<NodeId> {
-    let Change::Free(id) = change else { return Vec::new() };
-    let source = layout.shard_move(*id).and_then(|task| layout.group(task.from?));
-    let nodes = source.into_iter().flat_map(|group| &group.members).chain(layout.voters());
-    nodes.copied().filter(|id| layout.node(*id).is_some_and(|node| !node.is_written_off())).collect()
+/// A node that may be unable to read the layout after the `change` of a rescue, because it lacks [`SURVIVORS`](super::SURVIVORS).
+pub fn outdated_reader(
+    layout: &Layout,
+    change: &Change,
+    has_survivors: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let Change::Bypass(_) = change else { return None };
+    layout.nodes().find(|(id, node)| !node.is_written_off() && !has_survivors(*id)).map(|(id, _)| id)
+}
+
+/// Whether `obstacle` lies in the keys or values of one shard, so that other shards can still move.
+pub const fn is_of_one_shard(obstacle: Obstacle) -> bool {
+    matches!(obstacle, Obstacle::TooLarge | Obstacle::Unreadable)
 }
 
 fn has_predecessor(layout: &Layout, backup: &BackupHeader) -> bool {
@@ -134,6 +139,9 @@ pub struct Rescue<S> {
     arrival: Option<Arrival<S>>,
     /// The missed moves whose source has dropped its shard.
     dropped: Vec<MoveId>,
+    may_bypass: bool,
+    /// The ranges that cannot move, and why. The rescue fails once it has done the others.
+    skipped: Vec<(KeyRange, Obstacle)>,
     unix_time: Duration,
     destination: Option<GroupId>,
     /// The last move that this rescue has begun. Any other may have delivered chunks of another copy.
@@ -257,6 +265,8 @@ impl<S: Keyed> Rescue<S> {
             missed_from: Some(missed_from),
             arrival: None,
             dropped: Vec::new(),
+            may_bypass: true,
+            skipped: Vec::new(),
             unix_time,
             destination: None,
             own: None,
@@ -290,6 +300,9 @@ impl<S: Keyed> Rescue<S> {
             return Ok(self.continue_move(task, group, layout));
         }
         let Some((shard, range)) = lost else {
+            if let Some((_, obstacle)) = self.skipped.first() {
+                return Err(*obstacle);
+            }
             return Ok(RescueStep::Done(self.rescued.clone().in_view_of(layout)));
         };
         self.prepare_move(layout, shard, range, lightest).map(RescueStep::Change)
@@ -302,6 +315,11 @@ impl<S: Keyed> Rescue<S> {
             Change::Move { range, .. } => self.own = Some((MoveId(epoch.0), range)),
             _ => {}
         }
+    }
+
+    /// Ends each move into the lost group instead, which every release can follow. Its shard is then only in memory for a while.
+    pub const fn forgo_bypass(&mut self) {
+        self.may_bypass = false;
     }
 
     /// The mover for [`RescueStep::Run`].
@@ -354,6 +372,15 @@ impl<S: Keyed> Rescue<S> {
 
     /// Turns to the latest move that the copy has missed, and whose source can still deliver the shard.
     fn choose_arrival(&mut self, layout: &Layout) {
+        // Without a bypass, the move of a fetched shard ends before the shard has left.
+        let is_pending = |arrival: &Arrival<S>| {
+            arrival.is_whole
+                && layout.shard_move(arrival.task.id).is_none()
+                && layout.awaits_rescue(&arrival.task)
+        };
+        if self.arrival.as_ref().is_some_and(is_pending) {
+            return;
+        }
         let is_missed = |task: &&ShardMove| {
             let is_wanted = match self.only {
                 Some(only) => only == task.to,
@@ -379,6 +406,13 @@ impl<S: Keyed> Rescue<S> {
         let Some((_, range)) = self.own.take_if(|(id, _)| !is_copying(*id)) else { return };
         if layout.shard(&range.start).is_some_and(|shard| layout.is_lost(shard.group)) {
             self.destination = None;
+            if self.arrival.is_none()
+                && let Some(obstacle) = self.obstacle.take_if(|obstacle| is_of_one_shard(*obstacle))
+            {
+                self.skipped.push((range, obstacle));
+                self.steps = 0;
+                self.runs = 0;
+            }
             return;
         }
         self.rescued.shards = self.rescued.shards.saturating_add(1);
@@ -398,7 +432,8 @@ impl<S: Keyed> Rescue<S> {
             let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
             let shards = layout.shards.starting_at(&layout.shard(&wanted.start)?.range.start);
             let mut parts = shards.map_while(|(_, shard)| Some((shard, shard.range.intersection(&wanted)?)));
-            if let Some(lost) = parts.find(|(shard, _)| is_meant(shard.group)) {
+            let is_skipped = |part: &KeyRange| self.skipped.iter().any(|(range, _)| range.covers(part));
+            if let Some(lost) = parts.find(|(shard, part)| is_meant(shard.group) && !is_skipped(part)) {
                 return Some(lost);
             }
             self.wanted.pop();
@@ -410,9 +445,9 @@ impl<S: Keyed> Rescue<S> {
     fn continue_move(&self, task: &ShardMove, group: Option<GroupId>, layout: &Layout) -> RescueStep {
         if task.phase == MovePhase::Copying && !self.is_own(task) {
             RescueStep::Change(Change::Undo(task.id))
-        } else if group == Some(task.to) && layout.awaits_rescue(task) {
+        } else if self.may_bypass && group == Some(task.to) && layout.awaits_rescue(task) {
             // A mover would let the source drop the shard. The source's own mover does so once a new group has it.
-            RescueStep::Change(Change::Free(task.id))
+            RescueStep::Change(Change::Bypass(task.id))
         } else {
             RescueStep::Run(task.clone())
         }
@@ -434,7 +469,8 @@ impl<S: Keyed> Rescue<S> {
         }
         // With the sizes, the next new group gets other nodes.
         if self.reported.replace(range.clone()).as_ref() != Some(&range) {
-            let measure = measure_shard(&self.source().state, &range);
+            // The bounds may nearly fill the command. The next owner reports the middle.
+            let measure = Measure { middle: None, ..self.source().state.measure(&range) };
             return Ok(Change::Report { group: shard.group, shards: vec![(range, measure)] });
         }
         let is_idle = |id: &GroupId| {

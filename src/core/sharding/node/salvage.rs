@@ -3,6 +3,9 @@
 //! Suppose that A has given a key to B, directly or not, and an old replica of A still claims it. The key left A in the last move
 //! that this replica has seen, or in a later one. B has seen that move, or a later one. So the higher move wins. If both have seen the
 //! same move last, the replica of A is still its source. Two claims that agree in all this are of one group, and their positions decide.
+//!
+//! A deposed leader may have seen a move only by an entry that never committed. So a replica ranks below each backup of its own
+//! group that has a later position.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -48,6 +51,8 @@ struct Claim {
     handover: Option<(MoveId, Handover)>,
     /// The replica takes part in that move, perhaps by an entry that never committed.
     is_in_move: bool,
+    /// The same for all copies of one group. `None` if it is unknown.
+    lineage: Option<u64>,
 }
 
 /// How far a copy has come in its last move.
@@ -144,13 +149,15 @@ impl Claims {
         }
 
         let is_in_move = matches!(head.role, Role::Source(_) | Role::Destination(_));
+        let lineage = state.member.lineage;
         self.claims.extend([
-            Claim { place, ranges: owned, handover: Some(handover(state)), is_in_move },
+            Claim { place, ranges: owned, handover: Some(handover(state)), is_in_move, lineage },
             Claim {
                 place,
                 ranges: imported,
                 handover: Some((head.last_move, Handover::Whole)),
                 is_in_move: false,
+                lineage,
             },
         ]);
         head.obstacle.filter(|_| has_keys).map_or(Ok(()), Err)
@@ -180,6 +187,7 @@ impl Claims {
             ranges: common(shards.iter(), &self.scope),
             handover,
             is_in_move: false,
+            lineage: state.member.lineage.filter(|_| is_of_this_cluster),
         });
     }
 
@@ -188,6 +196,12 @@ impl Claims {
         let mut ranked = self.ranked(remedy);
         ranked.retain(|claim| self.is_used(claim, remedy));
         share_out(&ranked)
+    }
+
+    /// A replica that wins against the backup, although it may be older. A salvage must refuse it.
+    pub fn incomparable(&self) -> Option<&RecoverySource> {
+        let replica = self.claims.iter().find_map(|section| self.doubtful_rival(section))?;
+        self.sources.get(replica.place)
     }
 
     pub fn plan(&self, remedy: Remedy) -> RecoveryPlan {
@@ -209,7 +223,7 @@ impl Claims {
                 sources[older.place].precede(&self.sources[place]);
             }
         }
-        for section in ranked.iter().filter(|claim| self.may_be_underrated(claim)) {
+        for section in ranked.iter().filter(|claim| self.doubtful_rival(claim).is_some()) {
             let source = &mut sources[section.place];
             source.remark =
                 Some("it may be newer than a replica of an earlier term that took part in a move".into());
@@ -218,7 +232,9 @@ impl Claims {
             }
         }
         for place in chosen.keys() {
-            sources[*place].verdict = SourceVerdict::Chosen;
+            if sources[*place].verdict != SourceVerdict::Uncertain {
+                sources[*place].verdict = SourceVerdict::Chosen;
+            }
         }
         sources.sort_by_key(|source| (source.is_backup, source.group));
         RecoveryPlan { sources }
@@ -239,6 +255,7 @@ impl Claims {
             ranges,
             handover: Some((task.id, Handover::Whole)),
             is_in_move: false,
+            lineage: None,
         });
     }
 
@@ -259,15 +276,31 @@ impl Claims {
         scope.0.entries().map(|(_, range)| range).collect()
     }
 
-    /// Whether a section of a backup may be of the same group as a deposed leader, which only seems to have seen a later move.
-    fn may_be_underrated(&self, section: &Claim) -> bool {
+    /// The handover of `claim`, but at most that of a later copy of its group.
+    fn rank(&self, claim: &Claim) -> Option<(MoveId, Handover)> {
+        let is_later_copy = |other: &&Claim| {
+            claim.lineage.is_some()
+                && other.lineage == claim.lineage
+                && self.sources[other.place].is_ahead_of(&self.sources[claim.place])
+        };
+        let later = self.claims.iter().filter(is_later_copy);
+        later
+            .map(|other| other.handover.map(|(id, _)| (id, Handover::Offered)))
+            .fold(claim.handover, Ord::min)
+    }
+
+    /// A replica that may be a deposed leader of the group of `section`, which only seems to have seen a later move.
+    fn doubtful_rival(&self, section: &Claim) -> Option<&Claim> {
+        if !self.sources[section.place].is_backup || section.handover.is_none() {
+            return None;
+        }
         let term = |claim: &Claim| self.sources[claim.place].last.map(|last| last.term);
-        let mut replicas = self.claims.iter().filter(|claim| {
-            claim.is_in_move && claim.handover > section.handover && term(claim) < term(section)
-        });
-        self.sources[section.place].is_backup
-            && section.handover.is_some()
-            && replicas.any(|replica| !common(replica.ranges.iter(), &section.ranges).is_empty())
+        let unknown = self.claims.iter().filter(|claim| claim.lineage.is_none() || section.lineage.is_none());
+        unknown
+            .filter(|claim| {
+                claim.is_in_move && claim.handover > section.handover && term(claim) < term(section)
+            })
+            .find(|replica| !common(replica.ranges.iter(), &section.ranges).is_empty())
     }
 
     fn is_used(&self, claim: &Claim, remedy: Remedy) -> bool {
@@ -285,10 +318,12 @@ impl Claims {
             |one: &Claim, other: &Claim| self.sources[one.place].is_ahead_of(&self.sources[other.place]);
         let by_position =
             |one: &Claim, other: &Claim| -> Ordering { is_ahead(other, one).cmp(&is_ahead(one, other)) };
-        let mut claims: Vec<_> = self.claims.iter().collect();
-        claims.sort_by_key(|claim| Reverse(self.is_used(claim, remedy)));
-        claims.sort_by(|one, other| other.handover.cmp(&one.handover).then_with(|| by_position(one, other)));
-        claims
+        let mut claims: Vec<_> = self.claims.iter().map(|claim| (self.rank(claim), claim)).collect();
+        claims.sort_by_key(|(_, claim)| Reverse(self.is_used(claim, remedy)));
+        claims.sort_by(|(rank, one), (other_rank, other)| {
+            other_rank.cmp(rank).then_with(|| by_position(one, other))
+        });
+        claims.into_iter().map(|(_, claim)| claim).collect()
     }
 }
 

@@ -5,24 +5,28 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::briefing::{Briefing, Stamp};
 use super::diagnosis::Diagnosis;
-use super::rescue::{awaits_restore, found_for_restore};
+use super::rescue::{awaits_restore, found_for_restore, is_of_one_shard};
 use super::voters::{self, VoterStep};
 use super::{Hindrance, News, NodeReport, Objection, Paused, Progress, Request, Timing};
 use crate::id::{GroupId, NodeId};
-use crate::raft::{MemberChange, Status, StoreId};
+use crate::raft::{MemberChange, Status, StoreId, Term};
 use crate::sharding::planner::{Outlook, indivisible, lightest_nodes, plan_with};
 use crate::sharding::{
-    Change, Epoch, Goals, Layout, LayoutUpdate, MAP, MovePhase, Obstacle, Partitioning, Plan, ShardMove,
-    Shortfall,
+    Change, Epoch, Goals, KeyRange, Layout, LayoutUpdate, MAP, MovePhase, Obstacle, Partitioning, Plan,
+    ShardMove, Shortfall,
 };
+use crate::time::Time;
 
 /// A node is silent after this many missed heartbeats.
 const SILENT_AFTER: u32 = 6;
 /// For how long an obstacle is reported, in multiples of `stuck_after`. That outlasts the next attempt, so a report has no gaps.
 const OBSTACLE_LIFE: u32 = 3;
+/// For how long a shard that cannot move yields to the others of its group, in multiples of `stuck_after`.
+const DEFERRAL_LIFE: u32 = 60;
 
-/// What one leader of the map has observed. Each leadership begins with a new steward.
+/// What one leader of the map has observed. Each leadership begins with a new steward, which continues from a [`Briefing`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Steward {
     goals: Goals,
@@ -30,10 +34,20 @@ pub struct Steward {
     partitioning: Partitioning,
     /// The time since each node's last heartbeat, or since the leadership began.
     silence: BTreeMap<NodeId, Duration>,
+    /// What earlier leaders have counted beyond that, for the nodes without a heartbeat in this leadership.
+    inherited: BTreeMap<NodeId, Duration>,
+    /// The briefing from which that comes.
+    adopted: Stamp,
+    /// The nodes that have sent their copy of a briefing.
+    briefed_by: BTreeSet<NodeId>,
+    /// The number of voters that the map has had.
+    voters: usize,
     /// The nodes with a heartbeat in this leadership, and the store of a replica of the map that waits to be added.
     heard: BTreeMap<NodeId, Option<StoreId>>,
     /// Why a group has given up a move, and the time since then.
     obstacles: BTreeMap<GroupId, (Obstacle, Duration)>,
+    /// The shards whose own content was the obstacle, and the time since then. The latest is last.
+    deferred: Vec<(KeyRange, Duration)>,
     /// The halted replicas of each node, as of its last heartbeat.
     halted: BTreeMap<NodeId, Vec<GroupId>>,
     /// The node that should create a replica of the map.
@@ -51,6 +65,8 @@ pub struct Agenda {
     /// The changes of the steward itself.
     upkeep: Vec<Change>,
     step: Option<VoterStep>,
+    /// Whether a node will get a vote, at the latest after its probation.
+    lacks_voter: bool,
     /// The nodes that miss heartbeats, and are not down yet.
     silent: Vec<NodeId>,
     down: Vec<NodeId>,
@@ -81,7 +97,12 @@ impl Steward {
             timing,
             partitioning,
             silence: BTreeMap::new(),
+            inherited: BTreeMap::new(),
+            adopted: Stamp::default(),
+            briefed_by: BTreeSet::new(),
+            voters: 0,
             heard: BTreeMap::new(),
+            deferred: Vec::new(),
             obstacles: BTreeMap::new(),
             halted: BTreeMap::new(),
             invited: None,
@@ -98,6 +119,35 @@ impl Steward {
 
     pub fn on_report(&mut self, node: NodeId, report: NodeReport) {
         self.diagnosis.on_report(node, report);
+    }
+
+    /// The leader of `term` has received a node's copy of a briefing. The latest one of an earlier leader replaces all others, since a
+    /// node may have returned in between.
+    pub fn on_briefing(&mut self, term: Term, from: NodeId, briefing: Briefing) {
+        self.briefed_by.insert(from);
+        self.voters = self.voters.max(briefing.voters);
+        let (author, _) = briefing.stamp;
+        if author >= term || briefing.stamp <= self.adopted {
+            return;
+        }
+        self.adopted = briefing.stamp;
+        self.diagnosis.records = briefing.records;
+        // A deposed leader may have counted the same intervals as this one.
+        let unheard = briefing.silences.into_iter().filter(|(node, _)| !self.heard.contains_key(node));
+        self.inherited =
+            unheard.map(|(node, silence)| (node, silence.saturating_sub(self.own_silence(node)))).collect();
+    }
+
+    /// What the leader of `term` passes on to its successors.
+    pub fn briefing(&self, term: Term, now: Time) -> Briefing {
+        let silent = self.silence.keys().filter(|node| self.is_silent(**node)).chain(self.inherited.keys());
+        Briefing {
+            stamp: (term, now.since(Time::ZERO)),
+            voters: self.voters,
+            silences: silent.map(|node| (*node, self.total_silence(*node))).collect(),
+            records: self.diagnosis.records.clone(),
+            leaderless: self.diagnosis.leaderless(&self.timing).collect(),
+        }
     }
 
     /// Stops the planner for `node`, which must repeat this in each report interval. A new leader knows nothing of the pause, so
@@ -128,6 +178,7 @@ impl Steward {
         if layout.node(node).is_some_and(|info| info.disk == disk) {
             self.halted.insert(node, halted);
             self.silence.insert(node, Duration::ZERO);
+            self.inherited.remove(&node);
             self.heard.insert(node, joining);
         }
     }
@@ -144,6 +195,12 @@ impl Steward {
         self.silence = layout.nodes().map(|(node, _)| (node, longer(node))).collect();
         self.heard.retain(|node, _| layout.node(*node).is_some());
         self.halted.retain(|node, _| layout.node(*node).is_some());
+        self.briefed_by.retain(|node| layout.node(*node).is_some());
+        self.inherited.retain(|node, _| layout.node(*node).is_some());
+        self.deferred.retain_mut(|(_, age)| {
+            *age = age.saturating_add(interval);
+            *age <= self.timing.stuck_after.saturating_mul(DEFERRAL_LIFE)
+        });
         self.obstacles.retain(|group, (_, age)| {
             *age = age.saturating_add(interval);
             *age <= self.timing.stuck_after.saturating_mul(OBSTACLE_LIFE) && layout.group(*group).is_some()
@@ -153,8 +210,13 @@ impl Steward {
     }
 
     /// The group gets its next move after `stuck_after`. Other groups have their turn meanwhile.
-    pub fn on_obstacle(&mut self, group: GroupId, obstacle: Obstacle) {
+    pub fn on_obstacle(&mut self, layout: &Layout, group: GroupId, obstacle: Obstacle) {
         self.obstacles.insert(group, (obstacle, Duration::ZERO));
+        let task = layout.group(group).and_then(|group| layout.shard_move(group.moving?));
+        if let Some(task) = task.filter(|_| is_of_one_shard(obstacle)) {
+            self.deferred.retain(|(range, _)| *range != task.range);
+            self.deferred.push((task.range.clone(), Duration::ZERO));
+        }
     }
 
     /// The changes that carry out the request of an operator. Apply them in order, and stop at a refusal.
@@ -168,14 +230,16 @@ impl Steward {
 
     /// Decides on the next steps. The agenda runs the planner, so that heartbeats need not wait for that.
     pub fn agenda(&mut self, layout: &Layout, members: &[(NodeId, Status)]) -> Agenda {
+        self.voters = self.voters.max(voters::lasting_count(layout, members));
         let joining_store = |node| self.heard.get(&node).copied().flatten();
         let basis = self.basis(layout);
-        // An unreliable voter loses its vote last. It may be this leader, whose successor would begin to count anew.
+        // An unreliable voter loses its vote last. It may be this leader.
         let is_empty = |node: &NodeId| layout.groups().all(|(_, group)| !group.members.contains(node));
         let emptied: Vec<_> = basis.unreliable.iter().copied().filter(is_empty).collect();
         let avoided = basis.outlook.avoided.iter().chain(&basis.unreliable).copied().collect();
-        let step =
-            voters::next_step(&drained(layout, &emptied), members, &self.goals, &avoided, joining_store);
+        let reliable = drained(layout, &emptied);
+        let wanted = voters::wanted(&reliable, &self.goals, self.voters);
+        let step = voters::next_step(&reliable, members, &self.goals, wanted, &avoided, joining_store);
         // Until the first shards exist, founders may be missing from the layout.
         let step = step.filter(|_| layout.shard_count() > 0);
         self.invited = if let Some(VoterStep::Invite(node)) = step { Some(node) } else { None };
@@ -185,6 +249,7 @@ impl Steward {
         Agenda {
             upkeep: self.upkeep(layout, members),
             step,
+            lacks_voter: voters::is_short(&reliable, members, wanted),
             silent,
             down,
             halted: self.halted(layout),
@@ -215,7 +280,12 @@ impl Steward {
         let blocked =
             self.diagnosis.leaderless(&self.timing).chain(obstructed.map(|(group, _)| *group)).collect();
         let spaces = self.diagnosis.spaces(layout, &self.goals);
-        PlanBasis { epoch: layout.epoch(), unreliable, outlook: Outlook { avoided, blocked, spaces } }
+        let deferred = self.deferred.iter().map(|(range, _)| range.clone()).collect();
+        PlanBasis {
+            epoch: layout.epoch(),
+            unreliable,
+            outlook: Outlook { avoided, blocked, spaces, deferred },
+        }
     }
 
     fn hindrances(&self, layout: &Layout, basis: &PlanBasis, founders: &[NodeId]) -> Vec<Hindrance> {
@@ -262,12 +332,25 @@ impl Steward {
         halted.filter(|(_, group)| *group == MAP || layout.group(*group).is_some()).collect()
     }
 
-    fn is_silent_for(&self, node: NodeId, duration: Duration) -> bool {
-        self.silence.get(&node).is_some_and(|silence| *silence > duration)
+    /// The silence of `node` under this leader and its predecessors.
+    fn total_silence(&self, node: NodeId) -> Duration {
+        self.own_silence(node).saturating_add(self.inherited.get(&node).copied().unwrap_or_default())
+    }
+
+    /// A minority may have missed the return of the node. So what it has passed on counts only once a majority could correct it.
+    fn is_overdue(&self, node: NodeId, voters: &[NodeId], delay: Duration) -> bool {
+        let is_confirmed =
+            voters.iter().filter(|voter| self.briefed_by.contains(voter)).count() > voters.len() / 2;
+        let silence = if is_confirmed { self.total_silence(node) } else { self.own_silence(node) };
+        self.is_silent(node) && silence > delay
+    }
+
+    fn own_silence(&self, node: NodeId) -> Duration {
+        self.silence.get(&node).copied().unwrap_or_default()
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
-        self.is_silent_for(node, self.timing.heartbeat_interval.saturating_mul(SILENT_AFTER))
+        self.own_silence(node) > self.timing.heartbeat_interval.saturating_mul(SILENT_AFTER)
     }
 
     /// The nodes that are down, or will be unless their heartbeats resume.
@@ -285,9 +368,11 @@ impl Steward {
             layout.groups().flat_map(|(_, group)| group.members.iter().copied()).collect();
         let delay = self.timing.repair_delay(layout);
         for (id, node) in layout.nodes() {
+            // The shards of a node that drains move anyway. If it were down too, a recovery would take it for a removed one.
+            let is_spared = node.is_draining || layout.is_in_maintenance(id);
             if node.is_draining && !voters.contains(&id) && !busy.contains(&id) && layout.shard_count() > 0 {
                 changes.push(Change::RemoveNode(id));
-            } else if !node.is_down && !layout.is_in_maintenance(id) && self.is_silent_for(id, delay) {
+            } else if !node.is_down && !is_spared && self.is_overdue(id, &voters, delay) {
                 changes.push(Change::SetDown { node: id, is_down: true });
             } else if node.is_down && self.heard.contains_key(&id) && !self.is_silent(id) {
                 changes.push(Change::SetDown { node: id, is_down: false });
@@ -328,7 +413,8 @@ impl Agenda {
         let (_, unplaced) = self.plan(&self.basis.outlook);
         self.hindrances.extend(unplaced.into_iter().map(Hindrance::NoDestination));
         // Changes that only wait for a node or a group count as planned, so the cluster is not at rest meanwhile.
-        let lasting = Outlook { spaces: self.basis.outlook.spaces.clone(), ..Outlook::default() };
+        let lasting =
+            Outlook { avoided: BTreeSet::new(), blocked: BTreeSet::new(), ..self.basis.outlook.clone() };
         let (Plan { changes, shortfalls }, _) = self.plan(&lasting);
         if shortfalls.iter().any(|it| matches!(it, Shortfall::Uneven { .. })) {
             let shard = indivisible(&self.layout, &self.goals);
@@ -339,7 +425,7 @@ impl Agenda {
             epoch: layout.epoch(),
             shards: layout.shard_count(),
             moves: layout.moves().count(),
-            planned: changes.len() + self.upkeep.len() + usize::from(self.step.is_some()),
+            planned: changes.len() + self.upkeep.len() + usize::from(self.step.is_some() || self.lacks_voter),
             leaving: layout.nodes().filter(|(_, node)| node.is_draining).map(|(id, _)| id).collect(),
             silent: self.silent,
             down: self.down,
@@ -380,7 +466,7 @@ fn unstick(layout: &Layout, task: &ShardMove, leaderless: &BTreeSet<GroupId>) ->
             may_be_unformed || groups.any(|group| !layout.is_available(group) || leaderless.contains(&group));
         return is_stuck.then_some(Change::Undo(task.id));
     }
-    if layout.awaits_rescue(task) {
+    if layout.needs_source(task) {
         return None;
     }
     let mut involved =

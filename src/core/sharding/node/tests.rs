@@ -294,8 +294,8 @@ fn an_earlier_release_gets_nothing_that_it_cannot_read() {
     assert_eq!(refusal, Err(Objection::Outdated(NodeId(3))));
 
     let mut steward = Steward::new(Goals::default(), Timing::default(), Partitioning::Order);
-    steward.on_obstacle(SOURCE, Obstacle::TooLarge);
-    steward.on_obstacle(DESTINATION, Obstacle::Archive);
+    steward.on_obstacle(&founded(), SOURCE, Obstacle::TooLarge);
+    steward.on_obstacle(&founded(), DESTINATION, Obstacle::Archive);
     let has_operations = false;
     let answer = Answer::of_progress(steward.agenda(&founded(), &[]).progress(), has_operations);
     assert!(matches!(answer, Answer::Progress(it) if it.obstacles == [(DESTINATION, Obstacle::Archive)]));

@@ -50,6 +50,11 @@ impl Timing {
         self.heartbeat_interval.saturating_mul(8)
     }
 
+    /// For how long a node must work until its failures are forgotten.
+    pub(super) fn longest_probation(&self, layout: &Layout) -> Duration {
+        self.stuck_after.saturating_mul(3).min(self.repair_delay(layout))
+    }
+
     /// For how long a statement holds that is repeated in each report interval. A few repetitions may be lost or late.
     pub(super) fn lease(&self) -> Duration {
         self.report_interval.saturating_add(self.attempt_timeout(0)).saturating_mul(4)

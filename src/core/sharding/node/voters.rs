@@ -20,13 +20,35 @@ pub(super) enum VoterStep {
     Wait,
 }
 
-/// A voter that drains or is down loses its vote after another node has got one. It remains a learner until it leaves the
-/// layout, so that it can vote again. `joining_store` is the store of a node's replica that waits to be added. The
-/// `avoided` nodes retain their vote, but get no new one.
+/// The number of voters that the map should have, if it once `had` so many.
+pub(super) fn wanted(layout: &Layout, goals: &Goals, had: usize) -> usize {
+    let nodes = || layout.nodes().filter(|(_, node)| is_fit(node));
+    let possible = had.min(nodes().count());
+    let domains: BTreeSet<_> =
+        nodes().map(|(id, node)| (&node.domain, node.domain.is_empty().then_some(id))).collect();
+    // Four voters in three domains do not survive the loss of each domain, as three do.
+    let has_surplus = possible.is_multiple_of(2) && domains.len() < possible;
+    (possible - usize::from(has_surplus)).max(least(goals))
+}
+
+/// The voters that the map has. An even number may be a step of a replacement, so it is rounded down.
+pub(super) fn lasting_count(layout: &Layout, members: &[(NodeId, Status)]) -> usize {
+    fit_voters(layout, members).saturating_sub(1) | 1
+}
+
+/// Whether the map has fewer voters than it could and should have.
+pub(super) fn is_short(layout: &Layout, members: &[(NodeId, Status)], wanted: usize) -> bool {
+    fit_voters(layout, members) < wanted.min(layout.nodes().filter(|(_, node)| is_fit(node)).count())
+}
+
+/// A voter that drains or is down loses its vote after another node has got one, or if enough voters remain and no node can. It
+/// remains a learner until it leaves the layout, so that it can vote again. `joining_store` is the store
+/// of a node's replica that waits to be added. The `avoided` nodes retain their vote, but get no new one.
 pub(super) fn next_step(
     layout: &Layout,
     members: &[(NodeId, Status)],
     goals: &Goals,
+    wanted: usize,
     avoided: &BTreeSet<NodeId>,
     joining_store: impl Fn(NodeId) -> Option<StoreId>,
 ) -> Option<VoterStep> {
@@ -54,7 +76,6 @@ pub(super) fn next_step(
         domains.iter().filter(|domain| !domain.is_empty() && ***domain == node.domain).count()
     };
     let candidate = candidates.min_by_key(|(id, node)| (crowd(node), !is_member(*id), *id));
-    let wanted = goals.replicas.max(VOTERS_MIN);
     let add = |(node, info): (NodeId, &NodeInfo)| {
         let store = joining_store(node)?;
         change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
@@ -73,7 +94,8 @@ pub(super) fn next_step(
         Some((node, info)) => add((node, info)).or(Some(VoterStep::Invite(node))),
         None => {
             let drains = |id| layout.node(id).is_some_and(|node| node.is_draining);
-            let may_go = |id: &NodeId| fit.len() >= if drains(*id) { goals.replicas.max(1) } else { wanted };
+            let may_go =
+                |id: &NodeId| fit.len() >= if drains(*id) { goals.replicas.max(1) } else { least(goals) };
             if let Some(node) = unfit.into_iter().find(may_go) {
                 return change(MemberChange::Demote { node });
             }
@@ -81,6 +103,17 @@ pub(super) fn next_step(
             layout.nodes().filter(|(id, node)| is_fit(node) && !is_member(*id)).find_map(add)
         }
     }
+}
+
+fn least(goals: &Goals) -> usize {
+    goals.replicas.max(VOTERS_MIN)
+}
+
+fn fit_voters(layout: &Layout, members: &[(NodeId, Status)]) -> usize {
+    members
+        .iter()
+        .filter(|(id, status)| *status == Status::Voter && layout.node(*id).is_some_and(is_fit))
+        .count()
 }
 
 const fn is_fit(node: &NodeInfo) -> bool {

@@ -1,9 +1,11 @@
 //! What the leader of the map knows beyond the layout, and the planner must respect.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
 use crate::id::{GroupId, NodeId};
 use crate::replicated::allowance::HostSpace;
+use crate::sharding::{KeyRange, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::sharding) struct Outlook {
@@ -13,6 +15,8 @@ pub(in crate::sharding) struct Outlook {
     pub(in crate::sharding) blocked: BTreeSet<GroupId>,
     /// The disks whose space is not ample.
     pub(in crate::sharding) spaces: BTreeMap<NodeId, HostSpace>,
+    /// The shards whose own content has obstructed their move, in the order of those attempts.
+    pub(in crate::sharding) deferred: Vec<KeyRange>,
 }
 
 /// Why a node would receive a shard.
@@ -33,6 +37,11 @@ impl Outlook {
             Need::Balance => !space.is_full && space.room.saturating_sub(bytes) > space.capacity / 4,
         };
         !self.avoided.contains(&node) && self.spaces.get(&node).is_none_or(fits)
+    }
+
+    /// Among the shards of a group, only those with the lowest turn may move.
+    pub(super) fn turn(&self, shard: &Shard) -> Option<usize> {
+        self.deferred.iter().rposition(|range| *range == shard.range)
     }
 
     pub(super) fn is_full(&self, node: NodeId) -> bool {

@@ -42,7 +42,7 @@ struct Group<'a> {
     id: GroupId,
     /// The members that are up, in ascending order.
     seats: Vec<Seat>,
-    /// `None` if the preferred leader is not up.
+    /// `None` if the preferred leader is not up, or is full beside a member with room. Redirects name it.
     leader: Option<Seat>,
     /// The size of any group that its shards move to.
     replicas: usize,
@@ -117,6 +117,10 @@ impl<'a> Placement<'a> {
                 group.max_bytes = run.iter().map(|shard| shard.weight).fold(group.max_bytes, u64::max);
             }
         }
+        for group in &mut self.groups {
+            let first = group.shards.iter().map(|(_, shard)| self.outlook.turn(shard)).min();
+            group.shards.retain(|(_, shard)| Some(self.outlook.turn(shard)) == first);
+        }
     }
 
     fn read_groups(&mut self, layout: &Layout) {
@@ -132,9 +136,10 @@ impl<'a> Placement<'a> {
                 self.shortfalls.extend((!is_available).then_some(Shortfall::NoMajority { group: id }));
             }
             let down = info.members.iter().filter_map(|node| layout.node(*node)).filter(|node| node.is_down);
+            let has_room = seats.iter().any(|seat| !self.is_full(*seat));
             self.groups.push(Group {
                 id,
-                leader: self.loads.seat(info.leader),
+                leader: self.loads.seat(info.leader).filter(|seat| !has_room || !self.is_full(*seat)),
                 replicas,
                 down: down.count(),
                 weight: info.weight.into(),
@@ -240,7 +245,7 @@ impl<'a> Placement<'a> {
     /// Chooses a full member of the group that other nodes can relieve. Returns whether there is one.
     fn find_relief(&mut self, source: Position) -> bool {
         let Group { ref seats, max_bytes, .. } = self.groups[source];
-        let is_full = |seat: &Seat| max_bytes > 0 && self.outlook.is_full(self.loads.id(*seat));
+        let is_full = |seat: &Seat| max_bytes > 0 && self.is_full(*seat);
         let mut full: Vec<_> = seats.iter().copied().filter(is_full).collect();
         full.sort_by_key(|seat| Reverse(self.loads.surplus(&[*seat])));
         for seat in full {
@@ -432,7 +437,11 @@ impl<'a> Placement<'a> {
     }
 
     fn least_leading(&self, seats: &[Seat]) -> Option<Seat> {
-        seats.iter().copied().min_by_key(|seat| self.led[*seat])
+        seats.iter().copied().min_by_key(|seat| (self.is_full(*seat), self.led[*seat]))
+    }
+
+    fn is_full(&self, seat: Seat) -> bool {
+        self.outlook.is_full(self.loads.id(seat))
     }
 
     fn led_by(&self, leader: Option<Seat>) -> Weight {

@@ -30,12 +30,13 @@ impl Budget {
     }
 
     /// `free` is the space of the volume.
-    pub(super) fn measure(&self, store: &GroupStore, free: Option<u64>) {
+    pub(super) fn measure(&self, store: &mut GroupStore, free: Option<u64>) {
         let used = store.used_bytes();
         let allowed = self.rules.max_bytes.map(|max| max.saturating_sub(used));
         let free = free.into_iter().chain(allowed).min();
         let space =
             free.map(|free| HostSpace::new(used, free, store.unsaved_bytes(), self.max_command_bytes));
+        store.set_short_of_room(space.is_some_and(|space| space.is_short()));
         *lock(&self.latest) = space.map(|space| (space, store.groups().count()));
     }
 
@@ -44,6 +45,6 @@ impl Budget {
         let Some((space, groups)) = *lock(&self.latest) else { return };
         let is_exempt = self.rules.exempt == Some(group);
         let room = if is_exempt { u64::MAX } else { space.room_of_group(writers, self.max_command_bytes) };
-        *lock(&running.share.allowance) = Some((room, space.trailing_bytes(groups)));
+        *lock(&running.share.allowance) = Some((room, space.trailing_bytes(groups), space.log_percent()));
     }
 }

@@ -82,9 +82,9 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) fn new(store: GroupStore, core: Arc<Core>) -> Self {
+    pub(super) fn new(mut store: GroupStore, core: Arc<Core>) -> Self {
         let free = store.free_bytes();
-        core.budget.measure(&store, free);
+        core.budget.measure(&mut store, free);
         Self {
             used: store.used_bytes(),
             free,
@@ -249,7 +249,7 @@ impl Keeper {
         if self.store.used_bytes().abs_diff(self.used) >= gauge::STEP_BYTES {
             self.free = self.store.free_bytes();
             self.used = self.store.used_bytes();
-            budget.measure(&self.store, self.free);
+            budget.measure(&mut self.store, self.free);
         }
         let mut calls = Calls::new();
         for (at, (batch, author)) in self.batches.drain(..).zip(self.authors.drain(..)).enumerate() {
@@ -290,7 +290,7 @@ impl Keeper {
         self.free = self.store.free_bytes();
         self.used = self.store.used_bytes();
         let survey = self.census.survey(running.len(), self.free);
-        self.core.budget.measure(&self.store, self.free);
+        self.core.budget.measure(&mut self.store, self.free);
         for (group, it) in running.iter() {
             self.core.budget.grant(*group, it, self.census.writers());
             it.share.sharers.store(survey.sharers(*group), Ordering::Relaxed);

@@ -29,7 +29,8 @@ pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 #[cfg(feature = "sharding")]
 const NOTES: Capabilities = crate::internal::sharding::OPERATIONS
     .union(crate::internal::sharding::SELF_REPAIR)
-    .union(crate::internal::sharding::SURVIVORS);
+    .union(crate::internal::sharding::SURVIVORS)
+    .union(crate::internal::sharding::BRIEFINGS);
 #[cfg(not(feature = "sharding"))]
 const NOTES: Capabilities = Capabilities::NONE;
 

@@ -15,7 +15,8 @@ use crate::driver::{lock, reply};
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::internal::replicated::{Application, Asked, HostSpace, Parcel, Vitals};
-use crate::internal::sharding::{Note, OPERATIONS, SELF_REPAIR, SURVIVORS};
+use crate::internal::sharding::{BRIEFINGS, Note, OPERATIONS, SELF_REPAIR, SURVIVORS};
+use crate::machine::Capabilities;
 use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
 use crate::time::Time;
@@ -74,16 +75,22 @@ impl Host {
         self.0.core.network.peers.announced(peer).map(|(capabilities, _)| capabilities.contains(OPERATIONS))
     }
 
-    /// Whether `peer` has announced [`SELF_REPAIR`] on its latest connection.
     pub(in crate::driver) fn has_self_repair(&self, peer: NodeId) -> bool {
-        let announced = self.0.core.network.peers.announced(peer);
-        peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(SELF_REPAIR))
+        self.has(peer, SELF_REPAIR)
     }
 
-    /// Whether `peer` has announced [`SURVIVORS`] on its latest connection. `None` before the first one.
-    pub(in crate::driver) fn has_survivors(&self, peer: NodeId) -> Option<bool> {
+    pub(in crate::driver) fn has_survivors(&self, peer: NodeId) -> bool {
+        self.has(peer, SURVIVORS)
+    }
+
+    pub(in crate::driver) fn has_briefings(&self, peer: NodeId) -> bool {
+        self.has(peer, BRIEFINGS)
+    }
+
+    /// Whether `peer` is this host, or has announced `wanted` on its latest connection.
+    fn has(&self, peer: NodeId, wanted: Capabilities) -> bool {
         let announced = self.0.core.network.peers.announced(peer);
-        announced.map(|(capabilities, _)| capabilities.contains(SURVIVORS))
+        peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(wanted))
     }
 
     /// Sends the letters for each of these peers to its relay, while the link to the peer is closed.
