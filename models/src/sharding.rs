@@ -78,7 +78,7 @@ pub fn protocol() -> Protocol {
                 .limits(|it| it.max_dropped_keys = 1)
                 .scope(|scope| scope.duplicates(by_level(level, 0, 1, 2)).goals(&[RETURNED]))
         });
-    node_worlds(more_worlds(protocol)).model_simulated::<Actors>()
+    steward_worlds(node_worlds(more_worlds(protocol))).model_simulated::<Actors>()
 }
 
 fn more_worlds(protocol: Protocol) -> Protocol {
@@ -158,6 +158,28 @@ fn node_worlds(protocol: Protocol) -> Protocol {
         .model_world("keeper", "a node follows two moves and leaves; it crashes, or loses its disk", |_| {
             keeper::world()
         })
+        .model_world("backup", "a backup while a shard moves away and back", |_| {
+            disasters::world(Plot::Backup)
+        })
+        .model_world("lost-map", "replicas of any age are all that is left", |_| {
+            disasters::world(Plot::LostMap)
+        })
+        .model_world("lost-group", "a group is lost at any step of a move; its recovery may fail", |_| {
+            disasters::world(Plot::LostGroup)
+        })
+        .model_world(
+            "old-backup",
+            "a group is lost at any step of a move, and restored from an older backup",
+            |_| disasters::world(Plot::OldBackup),
+        )
+        .model_world("silent-source", "a move is undone at any step, and ends without its source", |_| {
+            disasters::world(Plot::SilentSource)
+        })
+}
+
+/// The decisions of the leader of the map.
+fn steward_worlds(protocol: Protocol) -> Protocol {
+    protocol
         .model_world("dead-node", "a voter dies and returns, across two leaders of the map", |_| {
             let script = [Incident::Stop(NodeId(3)), Incident::NewLeader, Incident::Start(NodeId(3))];
             steward::world(&script, &[NEW_VOTER, RETURNS])
@@ -175,22 +197,21 @@ fn node_worlds(protocol: Protocol) -> Protocol {
             let set = |is_on| Incident::Operate(Request::SetMaintenance(NodeId(3), is_on));
             steward::world(&[set(true), Incident::Stop(NodeId(3)), set(false)], &[NEW_VOTER])
         })
-        .model_world("backup", "a backup while a shard moves away and back", |_| {
-            disasters::world(Plot::Backup)
-        })
-        .model_world("lost-map", "replicas of any age are all that is left", |_| {
-            disasters::world(Plot::LostMap)
-        })
-        .model_world("lost-group", "a group is lost at any step of a move; its recovery may fail", |_| {
-            disasters::world(Plot::LostGroup)
-        })
         .model_world(
-            "old-backup",
-            "a group is lost at any step of a move, and restored from an older backup",
-            |_| disasters::world(Plot::OldBackup),
+            "succession",
+            "a node dies under one leader, and returns for a moment under the next",
+            |_| {
+                let node = NodeId(4);
+                let script =
+                    [Incident::Stop(node), Incident::Succession, Incident::Start(node), Incident::Stop(node)];
+                steward::world(&script, &[RETURNS])
+            },
         )
-        .model_world("silent-source", "a move is undone at any step, and ends without its source", |_| {
-            disasters::world(Plot::SilentSource)
+        .model_world("dead-drain", "a voter dies during its drain", |_| {
+            steward::world(
+                &[Incident::Operate(Request::Drain(NodeId(3))), Incident::Stop(NodeId(3))],
+                &[FORGOTTEN],
+            )
         })
 }
 

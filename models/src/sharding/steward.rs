@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
 use quorate::internal::sharding::{PlanBasis, Request, Steward, Timing};
-use quorate::raft::{MemberChange, Status, StoreId};
+use quorate::raft::{MemberChange, Status, StoreId, Term};
 use quorate::sharding::{Change, Goals, Layout, MovePhase, NodeInfo, Partitioning, ShardMap};
 use quorate::time::Time;
 use quorate_check::simulate::Rng;
@@ -16,6 +16,8 @@ use quorate_check::spec::ensure;
 use quorate_check::state_machine::{Client, Model, Property, Reply, Scope, View};
 
 const DOWN_LATE: &str = "a node is marked down only after its silence has lasted for down_after";
+const DOWN_SOON: &str = "the wait for a dead node survives an election";
+const WRITTEN_OFF: &str = "only an operator writes a node off";
 const UP_HEARD: &str = "a node is marked up only after a heartbeat";
 const REPLACED_FIRST: &str = "a voter of the map loses its vote only after another node has got one";
 const NO_SILENT_MEMBER: &str = "no group is created with a silent node";
@@ -40,7 +42,10 @@ type Checked = Result<(), &'static str>;
 pub(super) enum Incident {
     Stop(NodeId),
     Start(NodeId),
+    /// An election after which no node has a briefing.
     NewLeader,
+    /// An election after which each running node returns the last briefing.
+    Succession,
     Operate(Request),
 }
 
@@ -68,6 +73,8 @@ pub(super) struct Office {
     joining: BTreeSet<NodeId>,
     /// The intervals since each node's last heartbeat to this leader, and whether there was one.
     missed: BTreeMap<NodeId, (u32, bool)>,
+    /// The intervals that nodes without such a heartbeat had missed before a succession.
+    missed_earlier: BTreeMap<NodeId, u32>,
     has_returned: bool,
 }
 
@@ -94,6 +101,7 @@ pub(super) fn world(script: &[Incident], goals: &[&'static str]) -> (Office, Sco
         stopped: BTreeSet::new(),
         joining: BTreeSet::new(),
         missed: NODES.map(|id| (id, (0, false))).into(),
+        missed_earlier: BTreeMap::new(),
         has_returned: false,
     };
     office.progress();
@@ -133,15 +141,30 @@ impl Office {
         match self.script.pop() {
             Some(Incident::Stop(node)) => _ = self.stopped.insert(node),
             Some(Incident::Start(node)) => _ = self.stopped.remove(&node),
-            Some(Incident::NewLeader) => {
-                self.steward = new_steward();
-                self.at_rest = None;
-                self.missed.values_mut().for_each(|missed| *missed = (0, false));
+            Some(Incident::NewLeader) => self.elect(),
+            Some(Incident::Succession) => {
+                let briefing = self.steward.briefing(Term(1), Time::ZERO);
+                self.missed_earlier =
+                    self.missed.iter().map(|(node, (missed, _))| (*node, *missed)).collect();
+                self.elect();
+                for node in NODES.into_iter().filter(|node| !self.stopped.contains(node)) {
+                    self.steward.on_briefing(Term(2), node, briefing.clone());
+                }
             }
             Some(Incident::Operate(request)) => return self.operate(&request),
             None => {}
         }
         Ok(())
+    }
+
+    fn elect(&mut self) {
+        self.steward = new_steward();
+        self.at_rest = None;
+        self.missed.values_mut().for_each(|missed| *missed = (0, false));
+    }
+
+    fn is_overdue(&self, node: NodeId) -> bool {
+        self.missed[&node].0 + self.missed_earlier.get(&node).unwrap_or(&0) > DOWN_AFTER
     }
 
     fn operate(&mut self, request: &Request) -> Checked {
@@ -171,6 +194,7 @@ impl Office {
             let joining = self.joining.contains(&node).then_some(StoreId(node.0));
             self.steward.on_heartbeat(&self.layout, node, node.0, joining, Vec::new());
             self.missed.insert(node, (0, true));
+            self.missed_earlier.remove(&node);
             let news = self.steward.news(&self.layout, node, Layout::default().into());
             self.joining.extend(news.is_invited.then_some(node));
         }
@@ -184,6 +208,8 @@ impl Office {
             self.has_returned |= matches!(change, Change::SetDown { is_down: false, .. });
             let _refused = self.layout.apply(&change);
         }
+        let mut silent = self.missed_earlier.keys().filter(|node| self.missed[*node].0 >= TICK);
+        ensure(silent.all(|node| !self.is_overdue(*node) || self.is_down(*node)), DOWN_SOON)?;
         match agenda.member_change() {
             Some(MemberChange::Add { node, .. }) => {
                 self.joining.remove(&node);
@@ -201,7 +227,10 @@ impl Office {
 
     fn check(&self, change: &Change) -> Checked {
         match change {
-            Change::SetDown { node, is_down: true } => ensure(self.missed[node].0 > DOWN_AFTER, DOWN_LATE),
+            Change::SetDown { node, is_down: true } => {
+                ensure(self.is_overdue(*node), DOWN_LATE)?;
+                ensure(self.layout.node(*node).is_some_and(|node| !node.is_draining), WRITTEN_OFF)
+            }
             Change::SetDown { node, is_down: false } => ensure(self.missed[node] == (0, true), UP_HEARD),
             Change::CreateGroup { members, .. } => {
                 ensure(members.iter().all(|node| self.missed[node].0 < TICK), NO_SILENT_MEMBER)
@@ -299,7 +328,16 @@ impl Model for Office {
     fn reply(&mut self, (): (), _: Reply<ShardMap>, _: &mut Client<'_, Self>) {}
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let observed = [DOWN_LATE, UP_HEARD, REPLACED_FIRST, NO_SILENT_MEMBER, REMOVED_DEAD, ENOUGH_NODES];
+        let observed = [
+            DOWN_LATE,
+            DOWN_SOON,
+            WRITTEN_OFF,
+            UP_HEARD,
+            REPLACED_FIRST,
+            NO_SILENT_MEMBER,
+            REMOVED_DEAD,
+            ENOUGH_NODES,
+        ];
         let mut properties = vec![
             Property::always(REPAIRS, |view: &View<'_, Self>| view.model.comes_to_rest()),
             Property::sometimes(RETURNS, |view: &View<'_, Self>| view.model.has_returned),

@@ -31,6 +31,9 @@ const RETRY_INTERVALS: u8 = 8;
 const MAX_PAUSE_INTERVALS: u8 = 32;
 /// A host asks for no early snapshot of a shorter log.
 const SMALL_LOG_BYTES: u64 = 64 << 10;
+/// A host is nearly full if it grants room for fewer commands of the largest size than this, and a smaller log than this.
+const NEARLY_FULL_COMMANDS: u64 = 16;
+const NEARLY_FULL_LOG_PERCENT: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -65,6 +68,8 @@ struct Disk {
     intervals: u8,
     /// The intervals until a command causes the next one. It doubles until there is room again.
     pause: u8,
+    /// Whether the host was nearly full since the last snapshot that followed up on that.
+    was_nearly_full: bool,
 }
 
 impl Disk {
@@ -78,6 +83,7 @@ impl Disk {
             is_changed: true,
             intervals: 0,
             pause: 1,
+            was_nearly_full: false,
         }
     }
 
@@ -242,13 +248,19 @@ impl<S: Application> Replica<S> {
             disk.pause = 1;
         }
         let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
+        // The first deletions of a series end the lack of room. One later snapshot frees the space of the others.
+        let is_nearly_full = room / NEARLY_FULL_COMMANDS < self.largest_command();
+        disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
+        let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;
         let allowed_log_bytes = self.stored_bytes().saturating_mul(self.quota.allowed_log_percent) / 100;
         let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
             || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES)
             || may_free
+            || follows_up
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
         if is_due && self.applier.compact() {
             (disk.is_changed, disk.intervals) = (false, 0);
+            disk.was_nearly_full &= !follows_up;
             if may_free {
                 disk.pause = disk.pause.saturating_mul(2).min(MAX_PAUSE_INTERVALS);
             }

@@ -15,6 +15,7 @@ use crate::sharding::{Epoch, Key, MapError};
 /// node's [`layout`](Self::layout) shows it. The work that follows ends with [`rest`](Self::rest).
 impl<S: Sharded> Node<S> {
     /// Moves all replicas away from `node`. The map then forgets the node, which stops by itself. Its id can never return.
+    /// For a node that is already down, this is a [removal](Self::remove). A node that dies later does not count as removed.
     ///
     /// Refused if fewer than [`replicas`](crate::sharding::Goals::replicas) nodes would remain.
     pub fn drain(&self, node: NodeId) -> Pending<(), Error> {

@@ -141,16 +141,16 @@ fn the_map_regains_its_voters() {
     long_scenario(|_| {
         let fixture = Fixture::new(5, |setup| setup.timing.down_after = DELAY);
         let node = fixture.node(1);
-        for id in [5, 4] {
+        for id in [4, 5] {
             fixture.kill(id);
             eventually("the node is replaced", || !is_used(&node.layout(), NodeId(id)));
         }
         (1..=3).for_each(|id| fixture.kill(id));
-        (1..=4).for_each(|id| fixture.start(id));
+        [1, 2, 3, 5].into_iter().for_each(|id| fixture.start(id));
         fixture.join();
-        node.await_progress("one node is down", |progress, _| progress.down == [NodeId(5)]);
+        node.await_progress("one node is down", |progress, _| progress.down == [NodeId(4)]);
         node.rest();
-        assert_eq!(node.layout().voters(), [1, 2, 3, 4, 6].map(NodeId));
+        assert_eq!(node.layout().voters(), [1, 2, 3, 5, 6].map(NodeId));
     });
 }
 
@@ -176,7 +176,9 @@ fn the_wait_for_a_dead_node_survives_a_rolling_restart() {
 
 #[test]
 fn a_node_returns_after_all_others_were_replaced() {
-    long_scenario(|_| {
+    long_scenario(|sim| {
+        // A drained node refuses to start again.
+        sim.tolerate_node_errors();
         let fixture = Fixture::new(3, |setup| {
             setup.goals.replicas = 1;
             setup.timing.request_timeout = DELAY;
@@ -185,6 +187,7 @@ fn a_node_returns_after_all_others_were_replaced() {
         fixture.join().stop_balancing();
         fixture.join();
         // Node 4 has no replica, and knows no node after 5.
+        sleep(DELAY);
         fixture.kill(4);
         let new = fixture.join();
         for old in [1, 2, 3, 5] {

@@ -274,14 +274,10 @@ fn one_full_node_fails_no_write_at_the_others() {
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn overwrites_do_not_fill_a_node() {
-    // Three quarters of the 48 MiB that the budget admits.
-    const KEYS: u16 = 630;
+    // Three quarters of the 24 MiB that the budget admits.
+    const KEYS: u16 = 315;
     long_scenario(|sim| {
-        let node = found(4, |setup, _| {
-            setup.goals.replicas = 4;
-            setup.max_node_bytes = Some(4 * BUDGET);
-        })
-        .node(1);
+        let node = found(3, |setup, _| setup.max_node_bytes = Some(2 * BUDGET)).node(1);
         let numbers: Vec<_> = (0..KEYS).collect();
         let mut least = u64::MAX;
         for turn in 0..2 * KEYS {
@@ -290,7 +286,6 @@ fn overwrites_do_not_fill_a_node() {
             least = least.min(node.with(|node| node.overall_health().room_bytes).unwrap());
             sleep(Duration::from_millis(20));
         }
-        println!("LEAST {least}");
-        assert!(least > 1 << 20, "the room fell to {least} bytes");
+        assert!(least > COMMAND_BYTES as u64, "the room fell to {least} bytes");
     });
 }

@@ -1,7 +1,8 @@
 //! What the leader of the map has counted survives an election, and a rolling restart, without an entry in its log.
 //!
 //! The leader answers each report with a [`Briefing`], and each report returns the last one. A new leader continues from the latest
-//! briefing of its predecessors. If all copies are lost, the wait for a dead node begins anew.
+//! briefing of its predecessors. If all copies are lost, the wait for a dead node begins anew. If no founder is left
+//! either, the goal of the map falls to the voters that it has then.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
