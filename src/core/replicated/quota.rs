@@ -31,6 +31,11 @@ const REPORT_INTERVALS: u8 = 3;
 const RETRY_INTERVALS: u8 = 8;
 /// The longest pause between the early snapshots of a node without room, in intervals.
 const MAX_PAUSE_INTERVALS: u8 = 32;
+/// A host asks for no early snapshot of a shorter log.
+const SMALL_LOG_BYTES: u64 = 64 << 10;
+/// A host is nearly full if it grants room for fewer commands of the largest size than this, and a smaller log than this.
+const NEARLY_FULL_COMMANDS: u64 = 16;
+const NEARLY_FULL_LOG_PERCENT: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -47,6 +52,8 @@ pub(super) struct Quota {
     /// The most room, and the most bytes of trailing entries, that a host grants to this group.
     allowed_room: u64,
     allowed_trailing_bytes: u64,
+    /// The percentage of the stored bytes that the host grants to the log.
+    allowed_log_percent: u64,
 }
 
 /// This node's disk. Sizes are in bytes.
@@ -65,6 +72,8 @@ struct Disk {
     intervals: u8,
     /// The intervals until a command causes the next one. It doubles until there is room again.
     pause: u8,
+    /// Whether the host was nearly full since the last snapshot that followed up on that.
+    was_nearly_full: bool,
 }
 
 impl Disk {
@@ -78,6 +87,7 @@ impl Disk {
             is_changed: true,
             intervals: 0,
             pause: 1,
+            was_nearly_full: false,
         }
     }
 
@@ -106,6 +116,7 @@ impl Quota {
             peers: BTreeMap::new(),
             allowed_room: u64::MAX,
             allowed_trailing_bytes: u64::MAX,
+            allowed_log_percent: 100,
         }
     }
 
@@ -145,9 +156,10 @@ impl<S: Application> Replica<S> {
     }
 
     #[cfg(feature = "std")]
-    pub(crate) const fn set_allowance(&mut self, room: u64, trailing_bytes: u64) {
+    pub(crate) const fn set_allowance(&mut self, room: u64, trailing_bytes: u64, log_percent: u64) {
         self.quota.allowed_room = room;
         self.quota.allowed_trailing_bytes = trailing_bytes;
+        self.quota.allowed_log_percent = log_percent;
     }
 
     /// Admits a write, or refuses it before it is in any log or message.
@@ -242,11 +254,19 @@ impl<S: Application> Replica<S> {
             disk.pause = 1;
         }
         let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
+        // The first deletions of a series end the lack of room. One later snapshot frees the space of the others.
+        let is_nearly_full = room / NEARLY_FULL_COMMANDS < self.largest_command();
+        disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
+        let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;
+        let allowed_log_bytes = self.stored_bytes().saturating_mul(self.quota.allowed_log_percent) / 100;
         let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
+            || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES)
             || may_free
+            || follows_up
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
         if is_due && self.applier.compact() {
             (disk.is_changed, disk.intervals) = (false, 0);
+            disk.was_nearly_full &= !follows_up;
             if may_free {
                 disk.pause = disk.pause.saturating_mul(2).min(MAX_PAUSE_INTERVALS);
             }
