@@ -177,13 +177,21 @@ impl<N: NodeOptions> Run<N> {
     /// # Errors
     /// The options are invalid, the store cannot be opened, or a port is in use.
     pub fn start<S: Served>(&self) -> Result<Server<S>, Error> {
+        let server = self.start_without_signals()?;
+        stop_on_signals(server.service())?;
+        Ok(server)
+    }
+
+    /// As [`start`](Self::start), for a program with work of its own before a stop. Pass that to [`on_stop_signal`](crate::on_stop_signal).
+    ///
+    /// # Errors
+    /// As `start`.
+    pub fn start_without_signals<S: Served>(&self) -> Result<Server<S>, Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
         let me = setup.options.identity.node;
         log_opening(me, directory);
         let service = setup.start::<S>(directory).map_err(|error| explain_start(error, me, directory))?;
-        let server = Server::mount(&service, directory, &self.monitoring)?;
-        stop_on_signals(&service)?;
-        Ok(server)
+        Server::mount(&service, directory, &self.monitoring)
     }
 }
 
