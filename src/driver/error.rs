@@ -88,6 +88,9 @@ pub enum NodeError {
         /// The number of unfinished requests whose replies were dropped. A reply that is still held has its own error.
         count: usize,
     },
+    /// `close` has waited in vain for the only thread of the node's runtime, usually because it was called on that thread. The stop
+    /// has begun, and continues when the runtime runs: await `join_async`.
+    RuntimeBlocked,
 }
 
 impl fmt::Display for NodeError {
@@ -97,6 +100,9 @@ impl fmt::Display for NodeError {
             Self::Panicked(thread) => write!(f, "the {thread} thread panicked"),
             Self::Halted(cause) => write!(f, "halted: {cause}"),
             Self::RuntimeStopped => f.write_str("the runtime was shut down before the node"),
+            Self::RuntimeBlocked => f.write_str(
+                "the only thread of the node's runtime is blocked: in place of close, call shutdown and await join_async",
+            ),
             Self::Unfinished { count } => write!(
                 f,
                 "the node stopped with {count} accepted requests unfinished, which may be lost: \
@@ -111,7 +117,7 @@ impl core::error::Error for NodeError {
         match self {
             Self::Store(error) => Some(error),
             Self::Halted(cause) => Some(cause.as_ref()),
-            Self::Panicked(_) | Self::RuntimeStopped | Self::Unfinished { .. } => None,
+            Self::Panicked(_) | Self::RuntimeStopped | Self::RuntimeBlocked | Self::Unfinished { .. } => None,
         }
     }
 }

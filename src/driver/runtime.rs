@@ -43,6 +43,7 @@ pub(super) mod monitor;
 #[cfg(feature = "driver-tokio")]
 pub(crate) mod on_tokio;
 mod pool;
+mod probe;
 mod random;
 #[cfg(feature = "testing")]
 pub(super) mod simulated;

@@ -197,7 +197,7 @@ impl<S: Served> Service<S> {
         self.exchange(query, Node::read_accepted)
     }
 
-    #[cfg(feature = "events")]
+    #[cfg(any(feature = "coordination", feature = "events"))]
     pub(super) fn runtime(&self) -> &super::Runtime {
         self.node().handle.runtime()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::coordination::keyspace::{Command, Get, KeyRange, Keyspace, LeaseId};
 use quorate::coordination::locks::{Claim, Contender, Move, Standing};
-use quorate::coordination::{Duty, Holder, LeaseTerms, RecipeError};
+use quorate::coordination::{Duty, Holder, Instance, LeaseTerms, RecipeError};
 use quorate::raft::Index;
 use quorate::replicated::{Cause, Error, StateMachine};
 use quorate::time::Time;
@@ -165,4 +165,48 @@ fn a_failed_deletion_under_the_callers_lease_is_repeated() {
     contender.written(Err(RecipeError::Unavailable(Error::Unknown(Cause::TimedOut))), at(0));
     assert_eq!([0, 1_000].map(|now| run(&mut contender, &mut keyspace, at(now))), [0, 1]);
     assert_eq!(keyspace.range(&Get::prefix("a/")).unwrap().count, 0);
+}
+
+#[test]
+fn a_caller_waits_behind_another_number_of_permits() {
+    let mut keyspace = Keyspace::default();
+    let [_holder, mut wrong, mut right] = [3, 5, 3].map(|permits| {
+        let mut contender = Contender::new(Claim::semaphore("a", permits)).unwrap();
+        run(&mut contender, &mut keyspace, at(0));
+        contender
+    });
+    assert_eq!(wrong.standing(at(0)), &Standing::Ended(RecipeError::PermitsDiffer { ours: 5, theirs: 3 }));
+    assert_eq!(right.standing(at(0)), &Standing::Waiting);
+    wrong.release();
+    run(&mut wrong, &mut keyspace, at(0));
+    right.changed();
+    run(&mut right, &mut keyspace, at(0));
+    assert_eq!(right.standing(at(0)), &Standing::Holding);
+}
+
+#[test]
+fn a_failed_update_retains_the_key_and_replaces_no_later_one() {
+    let unknown = RecipeError::Unavailable(Error::Unknown(Cause::TimedOut));
+    for is_applied_first in [false, true] {
+        let mut keyspace = Keyspace::default();
+        let mut instance = Contender::new(Claim::registration("a", &Instance::new("a:1")).unwrap()).unwrap();
+        run(&mut instance, &mut keyspace, at(0));
+        let entry = instance.entry().unwrap().clone();
+        instance.set_value("a:2".into());
+        let Move::Write(delayed) = instance.poll(at(0)) else { panic!("no write") };
+        instance.written(Err(unknown.clone()), at(0));
+        assert_eq!(instance.standing(at(0)), &Standing::Retrying(unknown.clone()));
+        assert_eq!(instance.poll(at(0)), Move::Wait(Some(at(250))));
+        if is_applied_first {
+            keyspace.apply(Index(1), delayed.clone()).unwrap();
+        }
+
+        instance.set_value(entry.value().into());
+        assert_eq!(instance.standing(at(0)), &Standing::Holding, "the new update has not failed");
+        assert!(!instance.is_published());
+        run(&mut instance, &mut keyspace, at(60_000));
+        assert!(instance.is_published());
+        keyspace.apply(Index(1), delayed).unwrap();
+        assert_eq!(keyspace.get(entry.key()).unwrap().value(), entry.value());
+    }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::coordination::UnixMillis;
 use quorate::coordination::jobs::{Job, JobError, JobState, Occurrence, Schedule};
-use quorate::coordination::keyspace::{Compare, Keyspace, Outcome, Put, Revision, Txn};
+use quorate::coordination::keyspace::{Compare, Delete, Keyspace, Outcome, Put, Revision, Txn};
 use quorate::raft::Index;
 use quorate::replicated::StateMachine;
 
@@ -87,6 +87,25 @@ fn a_new_schedule_retains_a_begun_occurrence() {
 }
 
 #[test]
+fn only_the_same_attempt_is_rescheduled() {
+    let mut calendar = Calendar::default();
+    let job = every(MINUTE);
+    calendar.declare(&job, minute(0));
+    let (run, claimed) = calendar.claim(&job, minute(1)).unwrap();
+    let rescheduled = |calendar: &Calendar| run.rescheduled(claimed, calendar.0.get(job.key().as_bytes())?);
+    assert_eq!(rescheduled(&calendar), None);
+    calendar.declare(&every(MINUTE * 10), minute(1));
+    assert_eq!(rescheduled(&calendar).unwrap().following, Some(minute(10)));
+    calendar.claim(&job, minute(2)).unwrap();
+    assert_eq!(rescheduled(&calendar), None, "another attempt has begun");
+
+    calendar.write(Txn::new().then(Delete::new(job.key())));
+    calendar.declare(&job, minute(0));
+    calendar.claim(&job, minute(1)).unwrap();
+    assert_eq!(rescheduled(&calendar), None, "another job has the same record");
+}
+
+#[test]
 fn failed_attempts_back_off_up_to_five_minutes() {
     let (mut calendar, job, mut now) = (Calendar::default(), every(MINUTE), minute(1));
     calendar.declare(&job, minute(0));
@@ -153,6 +172,7 @@ fn dialects_of_cron_are_stored_in_the_strict_syntax() {
         (Schedule::crontab("0 0 1 * MON"), "0 0 1 * MON"),
         (Schedule::crontab("0 0 1 * */2"), "0 0 1 * +*/2"),
         (Schedule::quartz("0 0 0 ? * 2/2,1,3-7"), "0 0 0 ? * 1-6/2,0,2-6"),
+        (Schedule::quartz("0 0 0 1 1 ? */3,/7"), "0 0 0 1 1 ? 1970-5000/3,1970-5000/7"),
         (Schedule::quartz("0 /5 1 * * ?"), "0 */5 1 * * ?"),
         (Schedule::quartz("0 0 0 ? * 6#3"), "0 0 0 ? * 5#3"),
         (Schedule::quartz("0 0 0 ? * 6L"), "0 0 0 ? * 5L"),

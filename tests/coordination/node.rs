@@ -358,6 +358,23 @@ fn leases_end_and_are_renewed_in_virtual_time() {
     });
 }
 
+#[cfg(feature = "tokio")]
+#[test]
+fn close_fails_on_the_only_thread_of_its_runtime() {
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.unwrap().block_on(async {
+        let setup = Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), "127.0.0.1:1")]).on_tokio();
+        let setup = setup.listen_on("127.0.0.1:0".parse().unwrap());
+        setup.create(&directory).unwrap();
+        let node = KeyspaceNode::start(setup, &directory).unwrap();
+        node.put("a", "").await.unwrap();
+        assert!(matches!(node.close(), Err(quorate::driver::NodeError::RuntimeBlocked)));
+        node.join_async().await.unwrap();
+        node.close().unwrap();
+    });
+}
+
 struct Panicking(AtomicUsize);
 
 impl Wake for Panicking {

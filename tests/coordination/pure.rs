@@ -4,3 +4,4 @@ mod contender;
 mod jobs;
 mod keyspace;
 mod shared_keys;
+mod watchers;

@@ -6,5 +6,6 @@ mod jobs;
 mod keys;
 mod locks;
 mod operators;
+mod recovery;
 mod registry;
 mod scenarios;

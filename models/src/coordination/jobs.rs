@@ -30,6 +30,7 @@ const AWAKE: &str = "a runner that waits misses neither its time nor a change";
 const REPEATED: &str = "an occurrence is attempted again";
 const TWICE: &str = "two occurrences are finished";
 const DEPOSED: &str = "a deposed runner fails to finish";
+const UNDISTURBED: &str = "a new schedule does not fail the run in progress";
 
 const LOCK: &str = "lock";
 const SECOND: Duration = Duration::from_secs(1);
@@ -57,6 +58,10 @@ pub fn protocol() -> Protocol {
             let model = Runners { declarations: 1, removals: 1, ..Runners::new(&[1]) };
             (model, Scope::new(1).ticks(1).goals(&[]))
         })
+        .model_world("new-schedule", "the schedule changes during a run", |_| {
+            let model = Runners { declarations: 1, declares_cron: true, ..Runners::new(&[2]) };
+            (model, Scope::new(1).ticks(1).goals(&[TWICE]))
+        })
         .model_simulated::<Runners>()
 }
 
@@ -69,6 +74,8 @@ struct Runners {
     polls_first: bool,
     steps_back: u32,
     declarations: u32,
+    /// Whether a declaration has another schedule: a cron expression for every second.
+    declares_cron: bool,
     removals: u32,
     /// The occurrences whose work was done.
     worked: BTreeSet<UnixMillis>,
@@ -104,7 +111,7 @@ enum Call {
     Lock,
     Read(Revision),
     Claim(JobClaim, Revision),
-    Finish(Revision),
+    Finish(ClaimedRun, Revision),
     Declare,
     Other,
 }
@@ -131,6 +138,11 @@ fn next_due(state: &Keyspace) -> Option<UnixMillis> {
     if let JobState::Due(occurrence) = state { Some(occurrence.due) } else { None }
 }
 
+fn finish(run: ClaimedRun, token: Revision, cx: &mut Client<'_, Runners>) {
+    let txn = run.finish();
+    cx.write(Call::Finish(run, token), txn.into());
+}
+
 impl Runners {
     /// A job of every second. Each runner has its number of `starts`.
     fn new(starts: &[u32]) -> Self {
@@ -141,6 +153,7 @@ impl Runners {
             polls_first: false,
             steps_back: 0,
             declarations: 0,
+            declares_cron: false,
             removals: 0,
             worked: BTreeSet::new(),
             following: BTreeSet::new(),
@@ -168,6 +181,11 @@ impl Runners {
     fn on_read(&self, call: &Call, found: &Found, cx: &mut Client<'_, Self>) -> Option<()> {
         let (job, wall) = (self.job()?, self.wall(cx.id(), cx.now()));
         if matches!(call, Call::Declare) {
+            let job = if self.declares_cron {
+                Job::new("j", Schedule::cron("* * * * * *").ok()?).ok()?
+            } else {
+                job
+            };
             cx.write(Call::Other, job.declare(Some(found.entries.first()?), wall).ok()??.into());
             return Some(());
         }
@@ -209,7 +227,11 @@ impl Runners {
                 self.was_repeated |= run.occurrence().attempt > 1;
                 self.runners[cx.id()].run = Some((run, token));
             }
-            (Call::Finish(token), Outcome::Txn(outcome)) => {
+            (Call::Finish(run, token), Outcome::Txn(outcome)) => {
+                if let Some(run) = run.rescheduled(outcome) {
+                    finish(run, token, cx);
+                    return Some(());
+                }
                 let is_finished = ClaimedRun::on_finished(outcome).is_ok();
                 self.accepted = is_finished.then_some((token, outcome.revision));
                 self.was_deposed |= !is_finished;
@@ -254,7 +276,7 @@ impl Model for Runners {
                 let Some((run, token)) = runner.run.take() else { return };
                 self.worked.insert(run.occurrence().due);
                 self.following.extend(run.occurrence().following);
-                cx.write(Call::Finish(token), run.finish().into());
+                finish(run, token, cx);
             }
             Action::StepBack => {
                 (self.steps_back, runner.behind) = (self.steps_back - 1, runner.behind + self.interval * 2);
@@ -314,7 +336,7 @@ impl Model for Runners {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::observed(NEVER_AGAIN),
             Property::observed(ON_TIME),
             Property::observed(REMOVED),
@@ -329,10 +351,15 @@ impl Model for Runners {
                     |(token, at)| view.ghost.tokens.iter().all(|other| *other <= token || *other > at);
                 view.model.accepted.is_none_or(is_latest)
             }),
-            Property::sometimes(REPEATED, |view| view.model.was_repeated),
+            Property::sometimes(REPEATED, |view: &View<'_, Self>| view.model.was_repeated),
             Property::sometimes(TWICE, |view: &View<'_, Self>| view.ghost.passed.len() > 1),
-            Property::sometimes(DEPOSED, |view| view.model.was_deposed),
-        ]
+            Property::sometimes(DEPOSED, |view: &View<'_, Self>| view.model.was_deposed),
+        ];
+        if self.declares_cron {
+            // That world has one runner, and no fault.
+            properties.push(Property::always(UNDISTURBED, |view: &View<'_, Self>| !view.model.was_deposed));
+        }
+        properties
     }
 
     fn sampled(rng: &mut Rng) -> (Self, Scope) {

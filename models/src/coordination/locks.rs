@@ -87,7 +87,27 @@ pub fn protocol() -> Protocol {
             let model = Recipes::new(vec![Claim::lock(NAME); 2], Budget::default());
             (model.in_turn().with_restores(), Scope::new(2).restores(1).goals(&[]))
         });
-    with_calls_of_a_server(protocol)
+    with_registry(with_calls_of_a_server(protocol))
+        .model_world("wrong-number", "the second of three contenders has another number of permits", |_| {
+            let claims = [3, 1, 3].map(|permits| Claim::semaphore(NAME, permits)).into();
+            let model = Recipes::new(claims, Budget { releases: 1, ..Budget::default() });
+            (model.in_turn(), Scope::new(3).goals(&[SHARED]))
+        })
+        .model_standard("faults", "two contenders, with an expiry, a failed call and a crash", |_| {
+            let claims = vec![timed(Claim::lock(NAME), 999, 0), Claim::lock(NAME)];
+            let scope = Scope::new(2).ticks(2).failures(1).crashes(1).in_flight(2);
+            (Recipes::new(claims, Budget::default()).in_turn(), scope.goals(&[HANDED_OVER]))
+        })
+        .model_simulated::<Recipes>()
+}
+
+/// The worlds of instances and their watchers.
+fn with_registry(protocol: Protocol) -> Protocol {
+    protocol
+        .model_world("outage", "the renewals of an instance are answered after its deadline", |_| {
+            let model = Recipes::new(vec![timed(registration(0), 1_999, 0)], Budget::default());
+            (model.without_watches(), Scope::new(1).ticks(3).in_flight(2).goals(&[]))
+        })
         .model_world("instance", "an instance changes, and its key is deleted", |_| {
             let budget = Budget { updates: 1, deletions: 1, ..Budget::default() };
             (Recipes::new(vec![registration(0)], budget), Scope::new(1).ticks(1).goals(&[AGAIN]))
@@ -101,12 +121,6 @@ pub fn protocol() -> Protocol {
             let model = Recipes::new(vec![registration(0)], budget).without_watches();
             (model.watched(), Scope::new(1).lag(1).in_flight(3).goals(&[RELISTED]))
         })
-        .model_standard("faults", "two contenders, with an expiry, a failed call and a crash", |_| {
-            let claims = vec![timed(Claim::lock(NAME), 999, 0), Claim::lock(NAME)];
-            let scope = Scope::new(2).ticks(2).failures(1).crashes(1).in_flight(2);
-            (Recipes::new(claims, Budget::default()).in_turn(), scope.goals(&[HANDED_OVER]))
-        })
-        .model_simulated::<Recipes>()
 }
 
 /// The worlds in which calls share a lease of the caller.

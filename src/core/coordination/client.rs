@@ -10,6 +10,7 @@
 // | `commands.rs` | what a node checks and chooses before it sends a command |
 // | `renewals.rs` | batches of renewals, and what their results mean |
 // | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
+// | `watchers/compaction.rs` | which watches a compaction ends |
 // | `tenure.rs` | what the application learns about a lock or a registration |
 // | `follower.rs` | observers and settings |
 // | `runs.rs` | the steps of a job's runner |
@@ -32,7 +33,7 @@ pub use dispenser::{Dispenser, granted_range};
 pub use follower::{Follower, decode_setting, encode_setting};
 pub use mark::WorkerMark;
 pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, renewal_result};
-pub use runs::{ClaimedRun, JobClaim, JobStep, pause_of_runner};
+pub use runs::{ClaimedRun, JobAbsence, JobClaim, JobStep, pause_of_runner};
 pub use tenure::{Report, Tenure};
 pub use watchers::{Unread, WatchId, Watchers};
 

@@ -115,18 +115,33 @@ impl Holder {
         let gives_up_at = self.confirmed.after(self.window - self.window / 10);
         self.has_ended |= now >= gives_up_at;
         if self.has_ended {
-            Duty::Lost
-        } else if now >= self.renew_at {
-            self.renew_at = now.after((self.window / 10).max(Duration::from_nanos(1)));
-            Duty::Renew
-        } else {
-            Duty::Sleep(self.renew_at.min(gives_up_at))
+            return Duty::Lost;
         }
+        match self.poll_without_deadline(now) {
+            Duty::Sleep(until) => Duty::Sleep(until.min(gives_up_at)),
+            duty => duty,
+        }
+    }
+
+    /// As [`poll`](Self::poll), but it never gives up.
+    pub(super) fn poll_without_deadline(&mut self, now: Time) -> Duty {
+        if now < self.renew_at {
+            return Duty::Sleep(self.renew_at);
+        }
+        self.renew_at = now.after((self.window / 10).max(Duration::from_nanos(1)));
+        Duty::Renew
     }
 
     /// Records that the renewal that was sent at `sent` has succeeded.
     pub fn renewed(&mut self, sent: Time, now: Time) {
-        if self.is_valid(now) && sent > self.confirmed {
+        if self.is_valid(now) {
+            self.extend(sent);
+        }
+    }
+
+    /// As [`renewed`](Self::renewed), also after the deadline.
+    pub(super) fn extend(&mut self, sent: Time) {
+        if sent > self.confirmed {
             self.confirmed = sent;
             self.renew_at = sent.after(self.window / 3);
         }

@@ -29,6 +29,7 @@
 //!   [`due`](Occurrence::due) as the key for idempotence, and pass the lock's fencing token to the resource.
 //! - **Missed runs.** The oldest unfinished occurrence always runs. It stands for the later ones that had passed when it began,
 //!   except for those within [`catch_up`](Job::catch_up).
+//! - **The latest declaration sets the schedule**, also that of an old release that restarts. A run in progress still finishes.
 //! - **Clocks.** An occurrence is due by the wall clock of the runner, in UTC. A clock that goes back repeats no finished occurrence.
 //! - **Restored backups** repeat the occurrences that were finished after the backup.
 

@@ -68,6 +68,7 @@ use leases::Leases;
 use store::Store;
 
 pub use error::KeyspaceError;
+pub(crate) use history::{Block, KeyOrder};
 pub use history::{EventPage, History, KeyEvent};
 pub use key::{KeyRange, KeyValue, LeaseId, Revision};
 pub use request::{
@@ -232,6 +233,13 @@ impl Keyspace {
         self.store.history.compact_to_fit(self.limits.max_history_bytes);
         self.store.sweep(max_events);
     }
+
+    /// Records `index` if its entry has moved the `oldest` retained revision.
+    fn note_compaction(&mut self, index: Index, oldest: Revision) {
+        if self.store.history.oldest() != oldest {
+            self.store.history.compacted_by = index;
+        }
+    }
 }
 
 impl StateMachine for Keyspace {
@@ -243,10 +251,12 @@ impl StateMachine for Keyspace {
 
     const APPLICATION: &'static str = "quorate-keyspace";
 
-    fn apply(&mut self, _: Index, command: Command) -> Self::Response {
+    fn apply(&mut self, index: Index, command: Command) -> Self::Response {
+        let oldest = self.store.history.oldest();
         let before = self.store.history.len();
         let response = self.execute(command);
         self.bound_history(self.store.history.len() - before + 16);
+        self.note_compaction(index, oldest);
         response
     }
 
@@ -262,7 +272,8 @@ impl StateMachine for Keyspace {
         }
     }
 
-    fn advance(&mut self, _: Index, elapsed: Duration) {
+    fn advance(&mut self, index: Index, elapsed: Duration) {
+        let oldest = self.store.history.oldest();
         self.leases.advance(elapsed, WORK_PER_ADVANCE);
         let mut work = 0;
         while work < WORK_PER_ADVANCE
@@ -271,6 +282,7 @@ impl StateMachine for Keyspace {
             work += 1 + self.end_lease(id);
         }
         self.bound_history(work + WORK_PER_ADVANCE);
+        self.note_compaction(index, oldest);
     }
 
     fn next_deadline(&self) -> Option<Duration> {
@@ -306,6 +318,7 @@ impl StateMachine for Keyspace {
         let revision = Revision(self.revision().0.saturating_add(lost)).next().max(Revision(to.0));
         self.store.history.revision = revision;
         self.store.history.compact(revision);
+        self.store.history.forget_compacted();
         self.restored = Some(revision);
         self.leases.issued = self.leases.issued.saturating_add(entries).max(to.0);
         self.leases.mark_restored();

@@ -8,6 +8,7 @@
 //!
 //! - **Each acquisition has its own lease.** To release or cancel, the contender revokes it. So a delayed request cannot
 //!   create a key that nobody owns, and a lost revocation delays the successor by at most one TTL.
+//! - **Nobody holds behind a key with another number of permits.** A contender fails if that key is the oldest. Otherwise it waits.
 //! - **Reads are local.** No older key can appear later. So a replica of any age that shows the own key at the front shows a
 //!   moment at which the contender held. The [`Holder`] decides whether it still does.
 //! - **A [lease of the caller](Claim::lease) has no deadline here**, so the log confirms the hold.
@@ -37,11 +38,12 @@
 //! ```
 
 // `shared.rs` and `challenge.rs` have the rules for several calls with one lease of the caller. `vigil.rs` decides which keys the
-// waiter of a semaphore watches.
+// waiter of a semaphore watches. `registration.rs` has the rules of an instance in the registry.
 
 mod challenge;
 mod claim;
 mod error;
+mod registration;
 mod shared;
 mod vigil;
 
@@ -56,6 +58,7 @@ use crate::config::ConfigError;
 use crate::replicated::Error;
 use crate::time::Time;
 use challenge::{replaced, rewrite_if};
+use registration::Publication;
 use shared::Sharing;
 use vigil::Vigil;
 
@@ -100,6 +103,7 @@ struct Attempt {
     entry: Option<KeyValue>,
     /// The value of the latest write.
     value: Vec<u8>,
+    publication: Publication,
     watch: Option<Vigil>,
     is_over: bool,
     /// The result of the clean-up.
@@ -133,6 +137,7 @@ enum Pending {
     Confirm,
     Answer,
     Update,
+    Register,
     Leave,
     Probe,
     Challenge,
@@ -148,6 +153,7 @@ pub enum Standing {
     /// It holds the lock, a permit, or the leadership. An instance is registered.
     Holding,
     /// It has lost its place for this reason, and starts again under a new lease. A lock that was held never does.
+    /// An instance also has this standing while a renewal is overdue or a write has failed. It then retains its lease and its key.
     Retrying(RecipeError),
     /// It has ended for this reason. This is final.
     Ended(RecipeError),
@@ -190,7 +196,9 @@ impl Contender {
 
     /// The progress at `now`. This is the check of validity.
     pub fn standing(&mut self, now: Time) -> &Standing {
-        if self.attempt.holder.as_mut().is_some_and(|holder| !holder.is_valid(now)) {
+        if self.claim.is_registration() {
+            self.review_registration(now);
+        } else if self.attempt.holder.as_mut().is_some_and(|holder| !holder.is_valid(now)) {
             self.fail(RecipeError::LeaseLost);
         }
         &self.standing
@@ -214,9 +222,11 @@ impl Contender {
         self.attempt.holder.as_ref().map(Holder::deadline)
     }
 
-    /// Replaces the value of the own key. If the write fails, the attempt ends, so a delayed write never replaces a later one.
+    /// Replaces the value of the own key. A delayed write never replaces a later one. If the write fails, a lock ends, and an instance
+    /// repeats it.
     pub fn set_value(&mut self, value: Vec<u8>) {
         self.claim.value = value;
+        self.attempt.publication.failure = None;
     }
 
     /// Whether the keyspace has confirmed the latest value.
@@ -225,6 +235,7 @@ impl Contender {
         self.standing == Standing::Holding
             && self.attempt.value == self.claim.value
             && self.pending != Some(Pending::Update)
+            && !self.attempt.publication.is_unconfirmed
     }
 
     /// Releases or cancels. Validity and renewals end at once. Continue to poll until [`Move::Done`].
@@ -248,9 +259,14 @@ impl Contender {
 impl Contender {
     /// The next move.
     pub fn poll(&mut self, now: Time) -> Move {
+        let is_registration = self.claim.is_registration();
+        if is_registration {
+            self.review_registration(now);
+        }
         let mut wake_at = None;
         if let Attempt { lease: Some(lease), holder: Some(holder), is_over: false, .. } = &mut self.attempt {
-            match holder.poll(now) {
+            let duty = if is_registration { holder.poll_without_deadline(now) } else { holder.poll(now) };
+            match duty {
                 Duty::Renew => return Move::Renew(*lease),
                 Duty::Sleep(until) => wake_at = Some(until),
                 Duty::Lost => self.fail(RecipeError::LeaseLost),
@@ -291,6 +307,7 @@ impl Contender {
             (Pending::Leave | Pending::Probe | Pending::Challenge | Pending::Withdraw, result) => {
                 self.cleaned_up(pending, result, now);
             }
+            (Pending::Register, result) => self.registered(result, now),
             (Pending::Confirm, Ok(Outcome::Txn(outcome))) => self.confirmed(&outcome),
             (Pending::Answer, Ok(Outcome::Txn(outcome))) => {
                 attempt.sharing.iter_mut().for_each(|sharing| sharing.rewrote(&outcome));
@@ -382,6 +399,7 @@ impl Contender {
     pub fn renewed(&mut self, lease: LeaseId, sent: Time, is_alive: bool, now: Time) {
         match &mut self.attempt.holder {
             _ if self.attempt.lease != Some(lease) => {}
+            Some(holder) if is_alive && self.claim.is_registration() => holder.extend(sent),
             Some(holder) if is_alive => holder.renewed(sent, now),
             _ => self.fail(RecipeError::LeaseLost),
         }
@@ -390,9 +408,13 @@ impl Contender {
     fn proceed(&mut self, now: Time) -> Option<Move> {
         let Self { claim, attempt, .. } = self;
         let put = |lease| Put::new(claim.key(lease), claim.value.clone()).lease(lease);
+        let is_outdated = attempt.value != claim.value || attempt.publication.is_unconfirmed;
         let (pending, next) = match (attempt.lease, attempt.place) {
             (None, _) => {
                 (Pending::Grant { sent: now }, Move::Write(Command::Grant { id: None, ttl: claim.terms.ttl }))
+            }
+            (Some(lease), place) if claim.is_registration() && (place.is_none() || is_outdated) => {
+                (Pending::Register, attempt.publication.write(put(lease)))
             }
             (Some(lease), None) => (Pending::Enter, Move::Write(enter(put(lease), attempt.entrance))),
             (Some(lease), Some(place)) if attempt.errand.is_some() => {
@@ -400,7 +422,7 @@ impl Contender {
                 self.pending = Some(pending);
                 return Some(next);
             }
-            (Some(lease), Some(_)) if attempt.value != claim.value => {
+            (Some(lease), Some(_)) if is_outdated => {
                 let update = Txn::new().when(has_lease(&claim.key(lease), Some(lease)));
                 (Pending::Update, Move::Write(update.then(put(lease).with_previous()).into()))
             }
@@ -440,10 +462,10 @@ impl Contender {
             sharing.observe(own);
         }
         let older: Vec<_> = queue().filter(|entry| entry.create_revision() < place).collect();
-        older.iter().try_for_each(|entry| claim.check_permits(entry.key()))?;
+        let conflict = claim.conflict_among(&older)?;
         let permits = claim.permits.map_or(usize::MAX, |permits| permits as usize);
         let from = found.revision.next();
-        let vigil = if older.len() < permits {
+        let vigil = if older.len() < permits && conflict.is_none() {
             if claim.lease.is_some() && attempt.confirmed_at.is_none() {
                 attempt.errand = Some(Errand::Confirm);
                 return Ok(());
@@ -453,6 +475,8 @@ impl Contender {
             Vigil::of_key(key, from)
         } else if !claim.waits {
             return Err(RecipeError::Busy);
+        } else if let Some(conflict) = conflict {
+            Vigil::behind(conflict, own, from)
         } else {
             Vigil::of_waiter(own, older, permits, from)
         };

@@ -2,9 +2,9 @@
 //!
 //! Applications call `register` and `discover` of `driver::coordination::KeyspaceNode`. This module is for an event loop of your own.
 //!
-//! An instance is a [`Contender`](super::locks::Contender) that waits for nobody, and that starts again after each loss. Its key
-//! is `services/SERVICE/LEASE`. So a delayed request of a former registration cannot touch the key of its successor. A
-//! client follows the keys with a [`Mirror`], and reads them as a [`Roster`].
+//! An instance is a [`Contender`](super::locks::Contender) that waits for nobody. It lasts as long as the keyspace retains its lease
+//! and its key, and then starts again. Its key is `services/SERVICE/LEASE`. So a delayed request of a former registration cannot touch
+//! the key of its successor. A client follows the keys with a [`Mirror`], and reads them as a [`Roster`].
 //!
 //! The value is text, so that any client of the keyspace can register an instance:
 //!

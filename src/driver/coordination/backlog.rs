@@ -1,8 +1,10 @@
 //! The work that a clean stop waits for before it stops the service, which does not know of that work yet.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::KeyspaceNode;
+use super::{KeyspaceNode, holder};
 use crate::driver::monitor::Monitor;
 
 /// The longest wait for unsent writes. Only its caller can send one, and that may be the thread that stops the node.
@@ -10,9 +12,12 @@ const UNSENT_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Revocations of dropped guards, registrations and leases.
+    /// Revocations of cancelled waiters, and of dropped guards, registrations and leases.
     clean_ups: usize,
     unsent: usize,
+    /// The running tenures, by their numbers.
+    tenures: BTreeMap<u64, Arc<holder::Shared>>,
+    last_tenure: u64,
     has_stop_begun: bool,
 }
 
@@ -35,6 +40,22 @@ impl KeyspaceNode {
         is_accepted.then(|| Unsent(&self.shared.backlog))
     }
 
+    /// Returns the number of a new tenure. `None` during a stop, which would leave its key behind.
+    pub(super) fn accept_tenure(&self, tenure: &Arc<holder::Shared>) -> Option<u64> {
+        self.shared.backlog.change(|backlog| {
+            if backlog.has_stop_begun {
+                return None;
+            }
+            backlog.last_tenure += 1;
+            backlog.tenures.insert(backlog.last_tenure, Arc::clone(tenure));
+            Some(backlog.last_tenure)
+        })
+    }
+
+    pub(super) fn forget_tenure(&self, number: u64) {
+        self.shared.backlog.change(|backlog| backlog.tenures.remove(&number));
+    }
+
     /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
     pub(super) fn clean_up(&self, job: impl Future + Send + 'static) {
         self.shared.backlog.change(|backlog| backlog.clean_ups += 1);
@@ -44,9 +65,13 @@ impl KeyspaceNode {
         );
     }
 
-    /// Begins a stop. Returns the longest wait for the unsent writes, and the longest wait in all.
+    /// Begins a stop, and cancels the waiters. Returns the longest wait for the unsent writes, and the longest wait in all.
     pub(super) fn begin_stop(&self) -> (Duration, Duration) {
-        self.shared.backlog.change(|backlog| backlog.has_stop_begun = true);
+        let tenures = self.shared.backlog.change(|backlog| {
+            backlog.has_stop_begun = true;
+            backlog.tenures.clone()
+        });
+        tenures.into_values().for_each(|tenure| tenure.cancel_waiter(self));
         let wait = if self.is_stopped() { Duration::ZERO } else { self.retry_timeout / 3 };
         (wait.min(UNSENT_WAIT), wait)
     }

@@ -12,7 +12,7 @@ use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::lock;
 use crate::driver::monitor::Monitor;
 use crate::driver::runtime::{Boxed, Sleep};
-use crate::internal::coordination::{Report, Tenure};
+use crate::internal::coordination::{Report, STOPPED, Tenure};
 use crate::time::Time;
 
 /// The application's end of a running tenure. Dropping it releases the contender.
@@ -22,8 +22,9 @@ pub(super) struct Holding {
     shared: Arc<Shared>,
 }
 
+/// What the application, the runner and a clean stop share of one tenure.
 #[derive(Debug)]
-struct Shared {
+pub(super) struct Shared {
     state: Mutex<State>,
     /// Changes with the standing, the published value, and the end of the release. Nothing else wakes the application.
     news: Monitor<()>,
@@ -35,11 +36,31 @@ struct State {
     runner: Option<Waker>,
 }
 
+impl Shared {
+    fn change<R>(&self, change: impl FnOnce(&mut Tenure) -> R) -> R {
+        let mut state = lock(&self.state);
+        let result = change(&mut state.tenure);
+        let runner = state.runner.take();
+        drop(state);
+        runner.into_iter().for_each(Waker::wake);
+        self.news.change(|()| ());
+        result
+    }
+
+    /// Removes a waiter from its queue. The stop of `node` waits for that.
+    pub(super) fn cancel_waiter(self: Arc<Self>, node: &KeyspaceNode) {
+        if self.change(Tenure::cancel_waiter) {
+            node.clean_up(async move { self.news.until(|()| lock(&self.state).tenure.released()).await });
+        }
+    }
+}
+
 impl Holding {
     pub(super) fn start(node: KeyspaceNode, claim: Claim) -> Result<Self, RecipeError> {
         let state = State { tenure: Tenure::new(claim)?, runner: None };
         let shared = Arc::new(Shared { state: Mutex::new(state), news: Monitor::default() });
         let mut runner = Runner {
+            number: node.accept_tenure(&shared).ok_or(RecipeError::Unavailable(STOPPED))?,
             node: node.background(),
             shared: Arc::clone(&shared),
             calls: Vec::new(),
@@ -57,12 +78,7 @@ impl Holding {
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Contender)) {
-        let mut state = lock(&self.shared.state);
-        change(&mut state.tenure.contender);
-        let runner = state.runner.take();
-        drop(state);
-        runner.into_iter().for_each(Waker::wake);
-        self.shared.news.change(|()| ());
+        self.shared.change(|tenure| change(&mut tenure.contender));
     }
 
     /// Waits until `check` has a result. The call does not delay the release.
@@ -100,6 +116,8 @@ impl Drop for Holding {
 }
 
 struct Runner {
+    /// The number of the tenure in the backlog of its node.
+    number: u64,
     node: KeyspaceNode,
     shared: Arc<Shared>,
     calls: Vec<Boxed<Report>>,
@@ -185,6 +203,7 @@ impl Runner {
 
 impl Drop for Runner {
     fn drop(&mut self) {
+        self.node.forget_tenure(self.number);
         lock(&self.shared.state).tenure.stop();
         self.shared.news.change(|()| ());
     }

@@ -7,7 +7,7 @@ use crate::coordination::LeaseTerms;
 use crate::coordination::jobs::{Job, JobError, Occurrence};
 use crate::coordination::keyspace::Get;
 use crate::driver::runtime::{Throttle, print_problem};
-use crate::internal::coordination::{ClaimedRun, JobStep, key_of_job, pause_of_runner};
+use crate::internal::coordination::{ClaimedRun, JobAbsence, JobStep, key_of_job, pause_of_runner};
 
 /// A waiting runner warns of a larger [lag](JobRunner::clock_lag).
 const HARMLESS_LAG: Duration = Duration::from_secs(60);
@@ -40,7 +40,9 @@ impl KeyspaceNode {
         })
     }
 
-    /// Removes a job with its record of finished occurrences, and returns whether it existed. Its runners end.
+    /// Removes a job with its record of finished occurrences, and returns whether it existed.
+    ///
+    /// Its runners end after 5 s, unless the job is [declared](Self::job) again by then. So these two calls reset a job.
     pub fn remove_job(&self, name: &str) -> KeyspaceCall<bool, JobError> {
         let (node, key) = (self.clone(), key_of_job(name));
         KeyspaceCall::lazy(async move { Ok(node.delete(key?).await? > 0) })
@@ -62,7 +64,7 @@ impl JobRunner {
         Self { terms, ..self }
     }
 
-    /// Waits until this runner has claimed an occurrence. `None` once the job has no further one, or was removed.
+    /// Waits until this runner has claimed an occurrence. `None` once the job has no further one, or was [removed](KeyspaceNode::remove_job).
     ///
     /// It waits through outages of the cluster, and fails when the node stops.
     pub fn next_run(&self) -> KeyspaceCall<Option<JobRun>, JobError> {
@@ -90,10 +92,13 @@ impl JobRunner {
     async fn attempt(&self) -> Result<Option<JobRun>, JobError> {
         let Self { node, job, terms } = self;
         let mut guard = None;
+        let mut absence = JobAbsence::default();
         let mut warnings = Throttle::new(WARNING_INTERVAL);
         loop {
             let found = node.range(Get::new(job.key())).await?;
-            match JobStep::after_read(job, &found, node.wall_time(), guard.as_ref().map(LockGuard::held))? {
+            let step =
+                JobStep::after_read(job, &found, node.wall_time(), guard.as_ref().map(LockGuard::held))?;
+            match absence.after_read(&found, node.now()).unwrap_or(step) {
                 JobStep::End => return Ok(None),
                 JobStep::Wait(from, timeout) => {
                     guard = None;
@@ -148,8 +153,14 @@ impl JobRun {
     /// Records that the occurrence is done, and releases the lock. After an error it may run again.
     pub fn finish(self) -> KeyspaceCall<(), JobError> {
         KeyspaceCall::lazy(async move {
-            let Self { node, run, guard: _held_until_the_end } = self;
-            ClaimedRun::on_finished(&node.txn(run.finish()).await?)
+            let Self { node, mut run, guard: _held_until_the_end } = self;
+            loop {
+                let outcome = node.txn(run.finish()).await?;
+                match run.rescheduled(&outcome) {
+                    Some(rescheduled) => run = rescheduled,
+                    None => return ClaimedRun::on_finished(&outcome),
+                }
+            }
         })
     }
 }

@@ -30,7 +30,8 @@ impl KeyspaceNode {
         self.lock(name).if_free()
     }
 
-    /// Acquires one of `permits` permits. A contender that finds another number gets [`RecipeError::PermitsDiffer`].
+    /// Acquires one of `permits` permits. Fails with [`RecipeError::PermitsDiffer`] if the oldest contender has another number.
+    /// Behind any other contender with another number, it waits until that one has left.
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: u32) -> Acquire {
         self.acquire(Claim::semaphore(name, permits))
     }

@@ -60,6 +60,8 @@ impl KeyspaceNode {
     /// The node has no socket. To add nodes later, [`start`](Self::start) it with an address, as node 1 of the cluster in
     /// [`Service::health`].
     ///
+    /// It uses real time. For a test on a paused tokio clock, pass `setup.on_tokio()` to `start`.
+    ///
     /// # Errors
     /// [`StartError`], for example if another process uses the directory.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
@@ -191,12 +193,18 @@ impl KeyspaceNode {
 
     /// Stops the node [gracefully](Service::shutdown_gracefully), and blocks until its directory is free. A drop does not wait.
     ///
-    /// First it lets the callers of begun writes send them, and releases the guards, registrations and leases that were dropped. That
-    /// takes at most a third of the [retry timeout](Self::with_retry_timeout). Those that still exist end after their TTL.
+    /// First it lets the callers of begun writes send them, and releases the guards, registrations and leases that were dropped. Those
+    /// that still exist end after their TTL. Calls that wait for a lock leave its queue as if they were dropped, and fail with
+    /// [`Stopped`](crate::replicated::Cause::Stopped). All this takes at most a third of the [retry timeout](Self::with_retry_timeout).
     ///
     /// # Errors
-    /// [`NodeError`], if the node had stopped because of a failure.
+    /// [`NodeError`], if the node had stopped because of a failure. [`NodeError::RuntimeBlocked`], if this call blocks the only thread of
+    /// the node's runtime: there, use [`shutdown`](Self::shutdown) and [`join_async`](Self::join_async).
     pub fn close(&self) -> Result<(), NodeError> {
+        if self.service().runtime().is_blocked(self.join_async()) {
+            self.shutdown();
+            return Err(NodeError::RuntimeBlocked);
+        }
         let (for_writes, in_all) = self.begin_stop();
         let deadline = self.now().after(in_all);
         block_for(for_writes, self.writes_sent());

@@ -36,7 +36,7 @@ impl KeyspaceNode {
             let mut claim = claim?;
             claim.terms = terms;
             let tenure = Holding::start(node, claim)?;
-            tenure.until(Tenure::verdict).await?;
+            tenure.until(Tenure::acquired).await?;
             Ok(Registration { tenure, instance: Mutex::new(instance) })
         })
     }
@@ -72,6 +72,8 @@ impl KeyspaceNode {
 }
 
 /// A registered instance. The node renews it, and registers it again after any loss. Dropping this deregisters it.
+///
+/// It stays listed as long as the keyspace retains its lease, so it outlasts an outage of the cluster.
 #[derive(Debug)]
 #[must_use = "dropping the registration removes the instance"]
 pub struct Registration {
@@ -81,7 +83,7 @@ pub struct Registration {
 
 impl Registration {
     /// Changes the instance. The write starts at once. After an error other than [`RecipeError::Invalid`], the node continues to
-    /// register the changed instance.
+    /// write the changed instance, and the previous one stays listed.
     pub fn update(&self, change: impl FnOnce(&mut Instance)) -> KeyspaceCall<(), RecipeError> {
         let mut current = lock(&self.instance);
         let mut changed = current.clone();
@@ -103,7 +105,8 @@ impl Registration {
     /// Checks that the instance is registered now.
     ///
     /// # Errors
-    /// The latest failure, while the node registers the instance again.
+    /// The latest failure, while the node registers the instance again or repeats an update. [`RecipeError::LeaseLost`] also if no
+    /// renewal has succeeded for a TTL. The instance may still be listed.
     pub fn check(&self) -> Result<(), RecipeError> {
         self.tenure.inspect(Tenure::trouble).map_or(Ok(()), Err)
     }

@@ -9,6 +9,7 @@ use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Answer, EventPage, KeyRange, Query, Revision};
 use crate::driver::monitor::{block_for, block_on};
+use crate::driver::runtime::reached;
 use crate::internal::coordination::{STOPPED, Unread, WatchId, Watchers};
 use crate::replicated::client::Attempts;
 
@@ -73,6 +74,9 @@ impl KeyspaceNode {
 ///
 /// It follows the replica of its node, and is silent while that node is cut off: see
 /// [`Service::health`](crate::driver::service::Service::health).
+///
+/// A compaction ends it only if it has an unread event before the compacted revision, or if the node cannot rule that out. That is so if
+/// the replica has skipped compacted events by a snapshot, or has applied and compacted over 8 MiB of keys at once.
 #[derive(Debug)]
 #[must_use]
 pub struct Watch {
@@ -106,7 +110,13 @@ impl Watch {
 
     /// As [`next`](Self::next), for streams.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<EventPage, CoordinationError>> {
-        let (page, left) = ready!(self.poll_unread(cx))?.read(&self.keys);
+        let mut unread = ready!(self.poll_unread(cx))?;
+        if unread.is_sorted() {
+            reached("watch: used a shared block");
+        } else if unread.sort() {
+            self.node.shared.watches.change(|watches| watches.watchers.share(&unread));
+        }
+        let (page, left) = unread.read(&self.keys);
         if let Some(left) = left {
             self.node.shared.watches.change(|watches| watches.watchers.put_back(self.id, left));
         }

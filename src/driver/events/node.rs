@@ -133,9 +133,13 @@ impl EventNode {
     ///
     /// # Errors
     /// [`NodeError::Unfinished`] counts the writes that may be lost, and whose replies were dropped. A write that had failed before
-    /// this call is not counted. Any other [`NodeError`] means that the node has stopped because of a failure.
+    /// this call is not counted. [`NodeError::RuntimeBlocked`] means that this call blocks the only thread of the node's runtime.
+    /// Any other [`NodeError`] means that the node has stopped because of a failure.
     pub fn close(&self) -> Result<(), NodeError> {
         self.service.shutdown();
+        if self.service.runtime().is_blocked(self.join_async()) {
+            return Err(NodeError::RuntimeBlocked);
+        }
         self.service.join()
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::driver::coordination::KeyspaceNode;
-use quorate::testing::simulation::{Sim, SimNode, SimNodes};
+use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes};
 
 pub type Cluster = SimNodes<KeyspaceNode>;
 pub type Node = SimNode<KeyspaceNode>;
@@ -62,6 +62,25 @@ pub async fn assert_recovered(sim: Sim, nodes: &Cluster) {
             async |node: &KeyspaceNode| node.put("probe", "").await.is_ok() && node.health().is_ready();
         eventually(sim, "each node writes and is ready", async || node.call(works).await == Ok(true)).await;
     }
+}
+
+/// After the faults and the end of all clients: no lease is left, the replicas agree, and the cluster can again lose its leader.
+pub async fn assert_margins(sim: Sim, nodes: &Cluster) {
+    let [leader, followers @ ..] = by_role(sim, nodes).await;
+    let status = async || nodes.retry(async |node| node.status().await).await;
+    eventually(sim, "all leases have ended", async || status().await.leases == 0).await;
+    for node in nodes.all() {
+        let local = async |node: &KeyspaceNode| node.view_local().await.map(|view| view.status());
+        eventually(sim, "each replica is current", async || node.call(local).await == Ok(Ok(status().await)))
+            .await;
+    }
+    sim.inject(Fault::Isolate(leader.host()));
+    for node in followers {
+        let writes = async |node: &KeyspaceNode| node.put("probe", "").await.is_ok();
+        eventually(sim, "two nodes write without the third", async || node.call(writes).await == Ok(true))
+            .await;
+    }
+    sim.heal_all();
 }
 
 /// The leader, and then its followers.

@@ -11,7 +11,7 @@ use quorate::replicated::Error;
 use quorate::testing::simulation::{Fault, Sim, Simulation};
 
 use super::fixture::{
-    MOMENT, NODES, PATIENCE, SECOND, assert_recovered, by_role, cluster, in_time, on_one_node,
+    MOMENT, NODES, PATIENCE, SECOND, assert_margins, by_role, cluster, in_time, on_one_node,
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +47,7 @@ fn workload_of_jobs() {
             }
         };
         in_time(sim, "each runner works again", sim.with_faults(sim.concurrently(NODES, client))).await;
-        assert_recovered(sim, &nodes).await;
+        assert_margins(sim, &nodes).await;
 
         let attempts: Vec<_> = attempts.take().into_values().collect();
         for (earlier, later) in attempts.iter().zip(&attempts[1..]) {

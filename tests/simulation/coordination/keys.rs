@@ -15,12 +15,12 @@ use quorate::replicated::Error;
 use quorate::testing::simulation::{Down, Sim, Simulation};
 
 use super::fixture::{
-    Cluster, MOMENT, Node, PATIENCE, SECOND, assert_recovered, cluster, has_short_history, in_time,
+    Cluster, MOMENT, Node, PATIENCE, SECOND, assert_margins, cluster, has_short_history, in_time,
 };
 
 const KEYS: [&str; 3] = ["key/a", "key/b", "key/c"];
 const CLIENTS: usize = 4;
-const WATCHERS: usize = 3;
+const WATCHERS: usize = 4;
 /// More requests than the tiny limits admit at once.
 const BURST: usize = 8;
 
@@ -40,10 +40,11 @@ fn workload_of_keys_and_watches() {
         sim.concurrently(1 + WATCHERS, async |role| match role {
             0 => run.run_clients().await,
             1 => in_time(sim, "the watch has the last write", run.watch(KEYS[0].into())).await,
+            2 => in_time(sim, "the idle watch is current", run.watch_in_vain()).await,
             _ => in_time(sim, "the watch has the last write", run.watch(KeyRange::prefix("key/"))).await,
         })
         .await;
-        assert_recovered(sim, &run.nodes).await;
+        assert_margins(sim, &run.nodes).await;
         let receipts = run.nodes.retry(async |node| node.range(Get::prefix("receipt/")).await).await;
         let changes = run.history.replay(sim, receipts.entries);
         run.history.check_reads(&changes);
@@ -206,6 +207,30 @@ impl Run {
                 Ok(Err(CoordinationError::Refused(error))) => panic!("a valid watch is refused: {error}"),
                 _ => self.sim.delay(SECOND).await,
             }
+        }
+    }
+
+    /// Watches a key that nobody writes. Only a snapshot from the leader may end that watch.
+    async fn watch_in_vain(&self) {
+        let follow = async |node: &KeyspaceNode| {
+            let snapshots = async || node.service().status().await.map(|status| status.snapshots_restored);
+            let before = snapshots().await?;
+            let mut watch = node.watch("idle").await?;
+            let mut has_begun = false;
+            while watch.progress().is_none_or(|progress| self.continues_at(progress.next())) {
+                has_begun |= watch.progress().is_some();
+                if let Some(result) = self.sim.timeout(SECOND, watch.next()).await {
+                    let error = result.unwrap_err();
+                    if has_begun && matches!(error, CoordinationError::Refused(_)) {
+                        assert!(snapshots().await? > before, "an idle watch has ended: {error}");
+                    }
+                    return Err(error);
+                }
+            }
+            Ok(())
+        };
+        while self.nodes.any().call(&follow).await != Ok(Ok(())) {
+            self.sim.delay(SECOND).await;
         }
     }
 

@@ -12,7 +12,7 @@ use quorate::coordination::{LeaseTerms, RecipeError};
 use quorate::driver::coordination::{KeyspaceNode, LockGuard};
 use quorate::testing::simulation::{FaultMix, Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually};
+use super::fixture::{NODES, Node, SECOND, assert_margins, assert_recovered, cluster, eventually, in_time};
 
 const LOCK: &str = "door";
 const CONTENDERS: usize = 4;
@@ -35,7 +35,10 @@ fn workload_of_locks_and_semaphores() {
         let nodes =
             if sim.vary("has the preset", false, &[true]) { sim.keyspace(NODES) } else { cluster(sim).await };
         let door = Door::new(sim);
-        let contender = async |_| {
+        let client = async |role| {
+            if role == CONTENDERS {
+                return in_time(sim, "the observer sees a free lock", observe(sim, &nodes.any())).await;
+            }
             while sim.faults_continue() {
                 if nodes.any().call(async |node| door.contend(node).await).await
                     == Ok(Err(RecipeError::TimedOut))
@@ -45,7 +48,7 @@ fn workload_of_locks_and_semaphores() {
                 sim.delay(2 * SECOND).await;
             }
         };
-        sim.with_faults(sim.concurrently(CONTENDERS, contender)).await;
+        sim.with_faults(sim.concurrently(CONTENDERS + 1, client)).await;
         let writes = door.writes.take();
         assert!(door.permits > 1 || writes.values().is_sorted(), "a deposed holder has written: {writes:?}");
 
@@ -61,7 +64,28 @@ fn workload_of_locks_and_semaphores() {
             let passed = node.call(pass).await;
             assert_eq!(passed, Ok(Ok(())));
         }
+        assert_margins(sim, &nodes).await;
     });
+}
+
+/// Follows the oldest contender through the faults, until none is left after them.
+async fn observe(sim: Sim, node: &Node) {
+    let latest = Cell::new(Revision(0));
+    let follow = async |node: &KeyspaceNode| {
+        let mut observer = node.observe(LOCK);
+        let mut oldest = observer.next().await?;
+        while sim.faults_continue() || oldest.is_some() {
+            if let Some(entry) = &oldest {
+                let token = entry.create_revision();
+                assert!(latest.replace(token) <= token, "an observer returns to the former holder {token}");
+            }
+            oldest = sim.timeout(SECOND, observer.next()).await.unwrap_or(Ok(oldest))?;
+        }
+        Ok::<_, RecipeError>(())
+    };
+    while node.call(&follow).await != Ok(Ok(())) {
+        sim.delay(SECOND).await;
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use quorate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_recovered, cluster, eventually, in_time};
+use super::fixture::{NODES, SECOND, assert_margins, assert_recovered, cluster, eventually, in_time};
 
 const SERVICE: &str = "shop";
 /// The weight of an instance counts its updates. It gets this one after the faults.
@@ -33,6 +33,7 @@ fn workload_of_the_registry() {
         assert_recovered(sim, &nodes).await;
         let roster = async || nodes.retry(async |node| node.discover(SERVICE).next().await).await;
         eventually(sim, "dropped instances are gone", async || roster().await.instances.is_empty()).await;
+        assert_margins(sim, &nodes).await;
     });
 }
 

@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_secs(5);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Runs a script in the process of a follower. It also gets that follower, the leader, and the other follower.
-fn at_a_follower(script: impl AsyncFn(Sim, &KeyspaceNode, [Node; NODES]) + Send + Sync + 'static) {
+pub fn at_a_follower(script: impl AsyncFn(Sim, &KeyspaceNode, [Node; NODES]) + Send + Sync + 'static) {
     crate::scenario(0..2).time_limit(PATIENCE).run(async move |sim| {
         let [leader, own, other] = by_role(sim, &sim.keyspace(NODES)).await;
         own.call(async |node| script(sim, node, [own.clone(), leader, other]).await).await.unwrap();

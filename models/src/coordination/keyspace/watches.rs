@@ -13,6 +13,7 @@ const IN_ORDER: &str = "a watch returns the events of its keys, without a gap or
 const NO_LOST_WAKE_UP: &str = "a task that waits for its watch has read all copied events";
 const CONCERNED: &str = "a write wakes only the watches that it concerns";
 const PROGRESS: &str = "the progress of a watch is neither ahead of its events nor before its creation";
+const SPARED: &str = "a compaction ends only a watch that has missed an event";
 const COMPLETE: &str = "a watch returns two events";
 const ENDED: &str = "a compaction ends a watch";
 
@@ -195,6 +196,11 @@ impl Model for NodeWatches {
                     }
                     _ => true,
                 })
+            }),
+            Property::<Self>::always(SPARED, |view| {
+                let compacted = view.state.status().compacted.unwrap_or(START);
+                let mut ended = view.model.tasks.iter().filter(|task| task.is_compacted);
+                ended.all(|task| events_of(view, task, Revision(compacted.0 - 1)).len() > task.events.len())
             }),
             Property::<Self>::sometimes(COMPLETE, |view| {
                 view.model.tasks.iter().any(|task| task.events.len() == 2)

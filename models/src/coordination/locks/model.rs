@@ -324,7 +324,7 @@ fn permits(claim: &Claim) -> usize {
         other.level = claim.level;
         other == *claim
     };
-    (1..=2).find(is_claimed).map_or(usize::MAX, |permits| permits as usize)
+    (1..=3).find(is_claimed).map_or(usize::MAX, |permits| permits as usize)
 }
 
 fn possible<const N: usize>(actions: [(bool, Action); N]) -> impl Iterator<Item = Action> {
@@ -345,9 +345,9 @@ impl Model for Recipes {
     fn actions(&self, client: usize, now: Time) -> Vec<Action> {
         let party = self.parties[client].as_ref();
         let has_turn = client.checked_sub(1).filter(|_| self.begins_in_turn).is_none_or(|before| {
-            self.parties[before]
-                .as_ref()
-                .is_some_and(|before| before.tenure.contender.watched().is_some() || before.held.is_some())
+            self.parties[before].as_ref().is_some_and(|before| {
+                before.tenure.contender.watched().is_some() || before.held.is_some() || before.is_refused()
+            })
         });
         let repeats = |party: &Party| {
             self.repeats

@@ -1,8 +1,10 @@
 //! Drives one tenure: sends its calls, polls its watches, and rings its alarm.
 
-use quorate::coordination::CoordinationError;
-use quorate::coordination::keyspace::{Answer, KeyRange, Keyspace, LeaseId, Outcome, Query, Revision};
+use quorate::coordination::keyspace::{
+    Answer, Command, KeyRange, Keyspace, LeaseId, Outcome, Query, Revision,
+};
 use quorate::coordination::locks::{Claim, Move, Standing};
+use quorate::coordination::{CoordinationError, RecipeError};
 use quorate::internal::coordination::{RenewalBatch, RenewalQueue, Report, Tenure, renewal_result};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Time;
@@ -25,6 +27,8 @@ pub(super) struct Party {
     pub has_waited: bool,
     /// The token of the latest hold.
     pub held: Option<Revision>,
+    /// The latest lease that it has revoked after a hold, and without a release.
+    pub given_up: Option<LeaseId>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -46,6 +50,7 @@ impl Party {
             is_released: false,
             has_waited: false,
             held: None,
+            given_up: None,
         }
     }
 
@@ -59,6 +64,11 @@ impl Party {
         self.tenure.clone().is_valid(now)
     }
 
+    /// Whether it has failed for its number of permits.
+    pub(super) fn is_refused(&self) -> bool {
+        matches!(self.standing(Time::ZERO), Standing::Ended(RecipeError::PermitsDiffer { .. }))
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.tenure.released().is_some()
     }
@@ -66,7 +76,12 @@ impl Party {
     pub(super) fn run(&mut self, cx: &mut Client<'_, Recipes>) {
         self.alarm = loop {
             match self.tenure.poll(cx.now()) {
-                Move::Write(command) => cx.write(Tag::Party(Call::Write), command),
+                Move::Write(command) => {
+                    if matches!(command, Command::Revoke(_)) && self.held.is_some() && !self.is_released {
+                        self.given_up = self.lease;
+                    }
+                    cx.write(Tag::Party(Call::Write), command);
+                }
                 Move::Read(get) => cx.read_local(Tag::Party(Call::Read), Query::Get(get)),
                 Move::Renew(lease) => {
                     cx.ensure(!self.is_released, STOPS_RENEWING);

@@ -20,6 +20,8 @@ pub(super) const NEVER_BACK: &str = "a view never goes back";
 pub(super) const NEWS: &str = "an observer returns its first value, and then exactly the changes";
 const EXCLUSIVE: &str = "no more clients believe to hold than there are permits";
 const ABANDONED: &str = "calls that are cancelled while they wait leave no key";
+const AGREED: &str = "nobody holds behind a key with another number of permits";
+const RETAINED: &str = "an instance gives up no lease that the keyspace retains";
 const LATEST: &str = "the registry shows the latest confirmed state of an instance";
 pub(super) const HANDED_OVER: &str = "a waiter acquires";
 pub(super) const SHARED: &str = "two hold permits at once";
@@ -41,6 +43,7 @@ fn claims(model: &Recipes) -> Vec<(bool, Property<Recipes>)> {
     let owns_lease = !model.shares_lease();
     let is_guarded = owns_lease && model.keeps_keys;
     let competes = model.parties.len() > 1 && !model.is_registry();
+    let disagrees = model.permits.iter().any(|permits| *permits != model.permits[0]);
     let is_watched = model.mirror().is_some();
     vec![
         (model.budget.writes > 0, Property::observed(IN_ORDER)),
@@ -60,6 +63,8 @@ fn claims(model: &Recipes) -> Vec<(bool, Property<Recipes>)> {
         (model.is_taken, Property::always("no call overtakes the holder", overtakes_nobody)),
         (model.is_registry(), Property::always("a registered instance never gives up", persists)),
         (model.is_registry(), Property::always(LATEST, shows_latest)),
+        (model.is_registry() && is_guarded, Property::always(RETAINED, retains_its_lease)),
+        (disagrees, Property::always(AGREED, holds_behind_no_conflict)),
     ]
 }
 
@@ -118,6 +123,28 @@ fn persists(view: &Moment<'_>) -> bool {
     })
 }
 
+fn retains_its_lease(view: &Moment<'_>) -> bool {
+    parties(view)
+        .filter_map(|(_, party, _)| party.given_up)
+        .all(|lease| view.state.lease(lease, false).is_err())
+}
+
+fn holds_behind_no_conflict(view: &Moment<'_>) -> bool {
+    working(view)
+        .filter_map(|(_, party)| own_key(view.state, party))
+        .all(|own| !has_conflict(view.state, &own))
+}
+
+/// Whether a key before `own` has another number of permits.
+fn has_conflict(state: &Keyspace, own: &KeyValue) -> bool {
+    fn permits(entry: &KeyValue) -> Option<&[u8]> {
+        entry.key().split(|byte| *byte == b'.').nth(1)
+    }
+    all_keys(state)
+        .iter()
+        .any(|it| it.create_revision() < own.create_revision() && permits(it) != permits(own))
+}
+
 fn is_true_view(view: &Moment<'_>) -> bool {
     view.model.mirror().is_none_or(|mirror| {
         let then = view.ghost.iter().rfind(|(revision, _)| *revision <= mirror.revision());
@@ -167,7 +194,7 @@ fn misses_nothing(view: &Moment<'_>) -> bool {
                 let older = all_keys(view.state)
                     .into_iter()
                     .filter(|it| it.create_revision() < own.create_revision());
-                older.count() >= view.model.permits[client]
+                older.count() >= view.model.permits[client] || has_conflict(view.state, &own)
             }
             Some(_) => true,
         }

@@ -3,13 +3,16 @@
 use core::time::Duration;
 
 use crate::coordination::jobs::{Job, JobError, JobState, Occurrence};
-use crate::coordination::keyspace::{Compare, Found, Revision, Txn, TxnOutcome};
+use crate::coordination::keyspace::{Compare, Found, Get, Revision, Txn, TxnOutcome};
 use crate::coordination::{RecipeError, UnixMillis};
+use crate::time::Time;
 
 /// Timers are monotonic, so a runner looks at the wall clock at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 /// The pause after the cluster has failed to answer.
 const BACKOFF: Duration = Duration::from_millis(250);
+/// A runner ends once its job has been missing for this time. So a removal and a new declaration reset a job, and retain its runners.
+const REMOVAL_GRACE: Duration = Duration::from_secs(5);
 
 /// What a runner does after a read of its job. Unless the step ends the search, the runner then reads again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,6 +39,19 @@ pub struct JobClaim {
 pub struct ClaimedRun {
     claim: JobClaim,
     claimed: Revision,
+}
+
+/// Since when the reads of a runner have not found its job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct JobAbsence(Option<Time>);
+
+impl JobAbsence {
+    /// Receives each read. Returns the step that replaces [`JobStep::End`] while the job may still be declared again.
+    pub fn after_read(&mut self, found: &Found, now: Time) -> Option<JobStep> {
+        self.0 = found.entries.is_empty().then(|| self.0.unwrap_or(now));
+        let end = self.0?.after(REMOVAL_GRACE);
+        (now < end).then(|| JobStep::Wait(found.revision.next(), end.since(now)))
+    }
 }
 
 impl JobStep {
@@ -87,10 +103,19 @@ impl ClaimedRun {
     /// The transaction to send after the work.
     #[must_use]
     pub fn finish(&self) -> Txn {
-        self.claim.occurrence.finish(self.claimed, self.claim.held.clone())
+        let JobClaim { occurrence, held } = &self.claim;
+        occurrence.finish(self.claimed, held.clone()).otherwise(Get::new(occurrence.key()))
     }
 
-    /// What the outcome of [`finish`](Self::finish) means to the application.
+    /// The run to finish instead, if [`finish`](Self::finish) has met a new schedule.
+    #[must_use]
+    pub fn rescheduled(self, outcome: &TxnOutcome) -> Option<Self> {
+        let entry = outcome.found(0)?.entries.first()?;
+        let occurrence = self.claim.occurrence.rescheduled(self.claimed, entry)?;
+        Some(Self { claim: JobClaim { occurrence, ..self.claim }, claimed: entry.mod_revision() })
+    }
+
+    /// What the outcome of the last [`finish`](Self::finish) means to the application.
     pub fn on_finished(outcome: &TxnOutcome) -> Result<(), JobError> {
         outcome.succeeded.then_some(()).ok_or(JobError::Superseded)
     }

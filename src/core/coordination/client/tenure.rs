@@ -17,6 +17,17 @@ pub struct Tenure {
     pub contender: Contender,
     /// The result of the release, once the node makes no further calls.
     done: Option<Result<(), RecipeError>>,
+    caller: Caller,
+}
+
+/// The state of the call that acquires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Caller {
+    Waiting,
+    /// It has succeeded, so the application may rely on the key.
+    Served,
+    /// A clean stop has cancelled it.
+    Cancelled,
 }
 
 /// The result of a [`Move`], or an event.
@@ -38,7 +49,7 @@ pub enum Report {
 impl Tenure {
     /// A tenure that has not sent anything yet.
     pub fn new(claim: Claim) -> Result<Self, ConfigError> {
-        Ok(Self { contender: Contender::new(claim)?, done: None })
+        Ok(Self { contender: Contender::new(claim)?, done: None, caller: Caller::Waiting })
     }
 
     /// The next move.
@@ -63,6 +74,16 @@ impl Tenure {
             Report::Events(keys, from, page) => self.contender.notified(&keys, from, &page),
             Report::Changed => self.contender.changed(),
         }
+    }
+
+    /// A clean stop begins. Cancels the acquisition, unless the application has received it. Returns whether it is cancelled.
+    pub fn cancel_waiter(&mut self) -> bool {
+        if self.caller == Caller::Served {
+            return false;
+        }
+        self.caller = Caller::Cancelled;
+        self.contender.release();
+        true
     }
 
     /// The node makes no further calls.
@@ -95,8 +116,15 @@ impl Tenure {
 
     /// The result of the acquisition: the own key.
     pub fn acquired(&mut self, now: Time) -> Option<Result<KeyValue, RecipeError>> {
+        if self.caller == Caller::Cancelled {
+            // A process may exit at this error, so the key is deleted first.
+            return self.done.is_some().then_some(Err(RecipeError::Unavailable(STOPPED)));
+        }
         match self.verdict(now)? {
-            Ok(()) => self.contender.entry().cloned().map(Ok),
+            Ok(()) => {
+                self.caller = Caller::Served;
+                self.contender.entry().cloned().map(Ok)
+            }
             Err(reason) => Some(Err(reason)),
         }
     }

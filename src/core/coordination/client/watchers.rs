@@ -2,13 +2,15 @@
 //!
 //! After entries were applied, the node [publishes](Watchers::publish) a copy of the replica's [`History`]. That marks the new
 //! revisions at the watchers of the changed keys. Each watcher then reads its events from the copy. It has no queue, so a slow
-//! watcher retains nothing.
+//! watcher retains nothing. Watchers that are far behind [share](Watchers::share) an index of the copy.
+
+mod compaction;
 
 use alloc::collections::BTreeMap;
 use core::ops::RangeInclusive;
 
 use super::range_index::RangeIndex;
-use crate::coordination::keyspace::{EventPage, History, KeyRange, KeyspaceError, Revision};
+use crate::coordination::keyspace::{Block, EventPage, History, KeyOrder, KeyRange, KeyspaceError, Revision};
 use crate::raft::Index;
 
 /// A watcher of one node.
@@ -24,6 +26,8 @@ pub struct Watchers {
     /// The watchers that wait for a copy with the index that was applied at their creation.
     starting: BTreeMap<WatchId, Index>,
     index: RangeIndex,
+    /// The blocks that were sorted since the last compaction. A retained event is in at most one of each size.
+    sorted: BTreeMap<Block, KeyOrder>,
     last_id: WatchId,
 }
 
@@ -40,6 +44,9 @@ struct Watcher {
 pub struct Unread {
     history: History,
     revisions: RangeInclusive<Revision>,
+    /// The block in which they begin, if they have many events.
+    block: Option<Block>,
+    order: Option<KeyOrder>,
 }
 
 impl Watchers {
@@ -77,6 +84,10 @@ impl Watchers {
         applied: Index,
         mut wake: impl FnMut(WatchId),
     ) -> Option<History> {
+        if self.latest.as_ref().is_none_or(|(old, _)| old.oldest() != history.oldest()) {
+            self.sorted.clear();
+            self.pass_compaction(&history);
+        }
         let last = history.revision();
         let first = self.latest.as_ref().map_or(last, |(old, _)| old.revision()).next();
         let mut mark = |id, watcher: &mut Watcher, revisions| {
@@ -86,7 +97,7 @@ impl Watchers {
         };
 
         if history.check_retained(first).is_err() {
-            // Events were compacted before this node saw them, so any watcher may have lost some.
+            // Events were compacted before this node saw them, so each watcher that has not passed the compaction ends.
             self.all.iter_mut().for_each(|(id, watcher)| mark(*id, watcher, first..=last));
         } else {
             for event in history.since(first) {
@@ -111,19 +122,30 @@ impl Watchers {
 
     /// Gives up the copy if there is no watcher. It would grow old, and retain compacted events.
     pub fn take_unused_copy(&mut self) -> Option<History> {
-        self.latest.take_if(|_| self.all.is_empty()).map(|(history, _)| history)
+        let (history, _) = self.latest.take_if(|_| self.all.is_empty())?;
+        self.sorted.clear();
+        Some(history)
     }
 
     /// Takes the revisions that may have unread events. After `None`, wait until [`publish`](Self::publish) wakes the watcher.
     pub fn take_unread(&mut self, id: WatchId) -> Option<Unread> {
         let (history, _) = self.latest.as_ref().filter(|_| !self.starting.contains_key(&id))?;
         let revisions = self.all.get_mut(&id)?.unread.take()?;
-        Some(Unread { history: history.clone(), revisions })
+        let block = history.block_at(*revisions.start(), *revisions.end());
+        let order = block.and_then(|block| self.sorted.get(&block).cloned());
+        Some(Unread { history: history.clone(), revisions, block, order })
+    }
+
+    /// Retains the result of [`Unread::sort`] for the other watchers.
+    pub fn share(&mut self, unread: &Unread) {
+        self.sorted.extend(unread.block.zip(unread.order.clone()));
     }
 
     /// Returns the revisions that [`Unread::read`] has left.
     pub fn put_back(&mut self, id: WatchId, revisions: RangeInclusive<Revision>) {
         if let Some(watcher) = self.all.get_mut(&id) {
+            // The watcher may have passed a compaction during its read. That did not examine these revisions.
+            watcher.from = watcher.from.min(*revisions.start());
             watcher.mark(revisions);
         }
     }
@@ -153,6 +175,19 @@ impl Watcher {
 }
 
 impl Unread {
+    /// Whether the next block of the history is sorted.
+    #[must_use]
+    pub const fn is_sorted(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// Sorts the next block of the history, if this watcher is the first that needs it. After `true`, call [`Watchers::share`].
+    pub fn sort(&mut self) -> bool {
+        let Some(block) = self.block.filter(|_| self.order.is_none()) else { return false };
+        self.order = Some(self.history.sort(block));
+        true
+    }
+
     /// The next page, which may be empty, and the revisions to [put back](Watchers::put_back). After an error all of them are left,
     /// so the watcher never continues behind a gap.
     pub fn read(
@@ -160,7 +195,11 @@ impl Unread {
         keys: &KeyRange,
     ) -> (Result<EventPage, KeyspaceError>, Option<RangeInclusive<Revision>>) {
         let (first, last) = self.revisions.into_inner();
-        match self.history.events_until(keys, first, last) {
+        let page = match self.block.zip(self.order) {
+            Some((block, order)) => Ok(self.history.events_in(block, &order, keys, first, last)),
+            None => self.history.events_until(keys, first, last),
+        };
+        match page {
             // The later revisions of the copy have no event of these keys.
             Ok(page) if page.next > last => {
                 (Ok(EventPage { next: self.history.revision().next(), ..page }), None)

@@ -13,6 +13,7 @@ use crate::config::{ConfigError, require};
 const HIGHEST: [i32; 7] = [59, 59, 23, 31, 12, 7, croner::YEAR_UPPER_LIMIT];
 const DAY: usize = 3;
 const WEEKDAY: usize = 5;
+const YEAR: usize = 6;
 /// The last weekday of Quartz, as croner numbers it.
 const SATURDAY: i32 = 6;
 
@@ -46,6 +47,10 @@ impl Dialect {
             has_starred_day |= matches!(position, DAY | WEEKDAY) && field.starts_with('*');
             translated.push(match (self, position) {
                 (Self::Quartz, WEEKDAY) => close_steps(&from_quartz_weekdays(field)?, SATURDAY),
+                // Quartz counts a step over all years from 1970, and croner from 0.
+                (Self::Quartz, YEAR) => {
+                    close_steps(field, highest).replace("*/", &format!("1970-{highest}/"))
+                }
                 // To croner, a plus means that the day and the weekday must both match.
                 (Self::Crontab, WEEKDAY) if has_starred_day => format!("+{}", close_steps(field, highest)),
                 _ => close_steps(field, highest),

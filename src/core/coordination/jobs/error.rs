@@ -19,7 +19,7 @@ pub enum JobError {
     ClockAhead(Duration),
     /// The job was last changed by a clock that is this far ahead, which exceeds [`max_clock_error`](super::Job::max_clock_error).
     ClockBehind(Duration),
-    /// The run was not finished: its runner has lost the lock, or the job was changed or removed.
+    /// The run was not finished: its runner has lost the lock, or the job was removed or overwritten.
     Superseded,
     /// The keyspace or the lock has failed.
     Keyspace(RecipeError),

@@ -32,7 +32,7 @@ pub struct Job {
     pub max_clock_error: Duration,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Record {
     rule: Rule,
     /// The oldest unfinished occurrence.
@@ -69,6 +69,8 @@ pub struct Occurrence {
     pub following: Option<UnixMillis>,
     key: String,
     read: Revision,
+    /// The run stands for the occurrences up to this time.
+    missed: UnixMillis,
     claimed: Vec<u8>,
     finished: Vec<u8>,
 }
@@ -151,6 +153,7 @@ impl Job {
             following,
             key: self.key.clone(),
             read: entry.mod_revision(),
+            missed,
             claimed: encode(&claimed),
             finished: encode(&finished),
         }))
@@ -183,9 +186,29 @@ impl Occurrence {
     }
 
     /// The transaction that finishes the occurrence, after the work. `claimed` is the revision of the claim.
+    /// If it fails, read the key: the job may only have been [rescheduled](Self::rescheduled).
     #[must_use]
     pub fn finish(&self, claimed: Revision, held: Compare) -> Txn {
         self.replace(claimed, held, &self.finished)
+    }
+
+    /// This attempt under the schedule in `entry`, if only declarations have changed the job since the revision `claimed`.
+    /// [Finish](Self::finish) it with the modification revision of `entry`.
+    #[must_use]
+    pub fn rescheduled(&self, claimed: Revision, entry: &KeyValue) -> Option<Self> {
+        let stored: Record = decode(entry.value())?;
+        let expected = Record { rule: stored.rule.clone(), ..decode(&self.claimed)? };
+        let is_same_attempt = entry.create_revision() <= self.read && stored == expected;
+        if !is_same_attempt || entry.mod_revision() <= claimed {
+            return None;
+        }
+        let following = stored.rule.next(Some(self.due), self.missed).ok()?;
+        let record = Record { rule: stored.rule, next: following, ..decode(&self.finished)? };
+        Some(Self { following, finished: encode(&record), ..self.clone() })
+    }
+
+    pub(crate) fn key(&self) -> &str {
+        &self.key
     }
 
     fn replace(&self, revision: Revision, held: Compare, record: &[u8]) -> Txn {

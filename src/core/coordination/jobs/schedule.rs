@@ -64,6 +64,10 @@ impl Schedule {
     }
 
     /// As [`cron`](Self::cron), with the weekdays of Quartz: Sunday is 1, and Saturday 7. So `"0 0 12 ? * 2"` means Monday at noon.
+    /// A step over all years counts from 1970.
+    ///
+    /// Two forms differ from Quartz 2.3. A step after a name, as in `JAN/3`, counts here, while Quartz ignores it. And `31W` matches
+    /// only in months with 31 days.
     ///
     /// # Errors
     /// The expression is invalid, or matches no date. Write a range that wraps around, such as `FRI-MON`, as a list. An offset from

@@ -1,10 +1,18 @@
 //! The events since the last compaction. A watch is a cursor over them.
 
+mod blocks;
+mod trail;
+
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::sequence::Sequence;
 use super::{KeyRange, KeyValue, KeyspaceError, OVERHEAD_BYTES, Revision};
+use crate::raft::Index;
+use trail::Trail;
+
+pub(crate) use blocks::{Block, KeyOrder};
 
 /// A page ends with the revision in which it has examined so many events, or has collected so many bytes.
 const PAGE_EVENTS: usize = 4096;
@@ -59,6 +67,9 @@ pub struct History {
     /// The size of all events so far, and of the compacted ones.
     bytes: u64,
     compacted_bytes: u64,
+    trail: Arc<Trail>,
+    /// The entry of the last compaction that this replica has applied itself. It is local, as the trail is.
+    pub(crate) compacted_by: Index,
 }
 
 impl History {
@@ -85,9 +96,20 @@ impl History {
         last: Revision,
     ) -> Result<EventPage, KeyspaceError> {
         self.check_retained(from)?;
+        Ok(self.page_of(self.since(from), keys, from, last))
+    }
+
+    /// `candidates` are in order, and include each event of `keys` from `from` to `last`.
+    fn page_of<'a>(
+        &self,
+        candidates: impl Iterator<Item = &'a KeyEvent>,
+        keys: &KeyRange,
+        from: Revision,
+        last: Revision,
+    ) -> EventPage {
         let (mut events, mut bytes, mut current) = (Vec::new(), 0, from);
         let mut next = from.max(last.next());
-        for (examined, event) in self.since(from).take_while(|event| event.revision() <= last).enumerate() {
+        for (examined, event) in candidates.take_while(|event| event.revision() <= last).enumerate() {
             let is_full = examined >= PAGE_EVENTS || bytes >= PAGE_BYTES;
             if is_full && event.revision() > current {
                 next = event.revision();
@@ -100,7 +122,7 @@ impl History {
                 events.push(event.clone());
             }
         }
-        Ok(EventPage { events, next, revision: self.revision, compacted: self.compacted })
+        EventPage { events, next, revision: self.revision, compacted: self.compacted }
     }
 
     pub(crate) fn check_retained(&self, requested: Revision) -> Result<(), KeyspaceError> {
@@ -123,6 +145,21 @@ impl History {
         self.log.iter(self.rank(from)..self.log.len()).map(|(_, event)| event)
     }
 
+    /// The revision and the key of each event, also of compacted ones. They are complete from [`known_from`](Self::known_from) on.
+    pub(crate) fn changes_since(&self, from: Revision) -> impl Iterator<Item = (Revision, &[u8])> {
+        self.trail.since(from).chain(self.since(from).map(|event| (event.revision(), event.entry.key())))
+    }
+
+    pub(crate) fn known_from(&self) -> Revision {
+        self.trail.complete_from
+    }
+
+    /// Records that this replica has not applied all compacted events itself.
+    pub(super) fn forget_compacted(&mut self) {
+        let oldest = self.oldest();
+        Arc::make_mut(&mut self.trail).forget_before(oldest);
+    }
+
     /// The number of events, including those that are not swept yet.
     pub(super) const fn len(&self) -> usize {
         self.log.len()
@@ -141,7 +178,7 @@ impl History {
     }
 
     /// The oldest revision whose events are retained.
-    pub(super) fn oldest(&self) -> Revision {
+    pub(crate) fn oldest(&self) -> Revision {
         self.compacted.unwrap_or_default()
     }
 
@@ -177,7 +214,9 @@ impl History {
 
     /// Removes the oldest event, if it is compacted.
     pub(super) fn sweep_one(&mut self) -> Option<KeyEvent> {
-        self.needs_sweep().then(|| self.log.remove(0).1)
+        let event = self.needs_sweep().then(|| self.log.remove(0).1)?;
+        Arc::make_mut(&mut self.trail).push(event.revision(), event.entry.key());
+        Some(event)
     }
 }
 
@@ -189,6 +228,8 @@ impl Default for History {
             compacted: None,
             bytes: 0,
             compacted_bytes: 0,
+            trail: Arc::default(),
+            compacted_by: Index(0),
         }
     }
 }

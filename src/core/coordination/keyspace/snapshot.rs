@@ -119,6 +119,7 @@ impl Keyspace {
         match part {
             Part::Header(Header { revision, compacted, restored, limits, now, issued_leases }) => {
                 (self.store.history.revision, self.store.history.compacted) = (revision, compacted);
+                self.store.history.forget_compacted();
                 (self.restored, self.limits) = (restored, limits);
                 (self.leases.now, self.leases.issued) = (now, issued_leases);
             }

@@ -56,6 +56,11 @@ impl Claim {
         self.lease.is_some() && self.level >= 2
     }
 
+    /// Whether it is an instance with a lease of its own.
+    pub(super) const fn is_registration(&self) -> bool {
+        self.permits.is_none() && self.lease.is_none()
+    }
+
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         require!(self.prefix != b"/", "name", "is empty: name the lock or the election");
         require!(self.permits != Some(0), "permits", "is 0: nobody could ever hold one");
@@ -71,8 +76,22 @@ impl Claim {
         [&self.prefix, last.as_bytes()].concat()
     }
 
+    /// The nearest of the `older` keys with another number of permits. Fails if the oldest key has another number.
+    ///
+    /// Its contender will usually fail. But it may read the queue only when it has become the oldest, and then holds by its own number.
+    pub(super) fn conflict_among<'a>(
+        &self,
+        older: &[&'a KeyValue],
+    ) -> Result<Option<&'a KeyValue>, RecipeError> {
+        if let Some(oldest) = older.iter().min_by_key(|entry| entry.create_revision()) {
+            self.check_permits(oldest.key())?;
+        }
+        let conflicts = older.iter().copied().filter(|entry| self.check_permits(entry.key()).is_err());
+        Ok(conflicts.max_by_key(|entry| entry.create_revision()))
+    }
+
     /// Checks that the contender with the key `other` has the same number of permits.
-    pub(super) fn check_permits(&self, other: &[u8]) -> Result<(), RecipeError> {
+    fn check_permits(&self, other: &[u8]) -> Result<(), RecipeError> {
         let suffix = other.get(self.prefix.len()..).and_then(|last| last.split(|byte| *byte == b'.').nth(1));
         let theirs = suffix.and_then(|digits| core::str::from_utf8(digits).ok()?.parse().ok()).unwrap_or(1);
         match self.permits {

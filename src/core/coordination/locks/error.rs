@@ -22,7 +22,7 @@ pub enum RecipeError {
     Busy,
     /// The lock was not acquired within the timeout.
     TimedOut,
-    /// An earlier contender for this name has another number of permits.
+    /// The oldest contender for this name has another number of permits.
     PermitsDiffer {
         /// The number of this contender.
         ours: u32,

@@ -33,6 +33,11 @@ impl Vigil {
         Self { keys: vec![KeyRange::key(key)], from, countdown: None }
     }
 
+    /// For a waiter that cannot hold while `blocker` exists.
+    pub(super) fn behind(blocker: &KeyValue, own: &KeyValue, from: Revision) -> Self {
+        Self { keys: vec![KeyRange::key(blocker.key()), KeyRange::key(own.key())], from, countdown: None }
+    }
+
     /// `older` has at least `permits` entries.
     pub(super) fn of_waiter(
         own: &KeyValue,
