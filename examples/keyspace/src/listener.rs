@@ -1,6 +1,7 @@
 //! The port for clients: TLS, HTTP/1.1 and HTTP/2.
 
 use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate::driver::service::Condition;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -26,6 +28,9 @@ const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(250);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause between two requests of HTTP/1.1.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// TCP probes a silent client this often, and disconnects it after so many probes without an answer.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const PROBES: u32 = 4;
 
 trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
@@ -82,11 +87,22 @@ async fn serve_client(stream: TcpStream, tls: Option<TlsAcceptor>, api: Arc<Api>
 
 async fn handshake(stream: TcpStream, tls: Option<TlsAcceptor>) -> Option<Box<dyn Connection>> {
     stream.set_nodelay(true).ok()?;
+    enable_keep_alive(&stream).ok()?;
     stream.readable().await.ok()?;
     Some(match tls {
         Some(tls) => Box::new(tls.accept(stream).await.ok()?),
         None => Box::new(stream),
     })
+}
+
+/// HTTP/1.1 has no pings. So during a watch or a wait for a lock, only TCP notices that the client's machine has vanished.
+fn enable_keep_alive(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    // TCP sends no probe while data, such as a notice of progress, is unacknowledged.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(PROBE_INTERVAL * (PROBES + 1)))?;
+    let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
+    socket.set_tcp_keepalive(&probes.with_retries(PROBES))
 }
 
 async fn converse(connection: Box<dyn Connection>, api: Arc<Api>) {

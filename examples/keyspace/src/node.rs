@@ -11,7 +11,7 @@ use quorate::driver::Runtime;
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::service::Setup;
 use quorate::id::NodeId;
-use quorate_operator::{Error, NodeArgs, NodeOptions, Run};
+use quorate_operator::{Error, NodeArgs, NodeOptions, Run, on_stop_signal};
 
 use crate::api::Api;
 use crate::limits::{ClientLimits, ClusterLimits, RequestLimit};
@@ -95,10 +95,13 @@ impl Node {
         let url = self.advertise.unwrap_or_else(|| format!("{scheme}://{address}"));
         self.run.node.client_url = Some(url.clone());
 
-        let server = self.run.start::<Keyspace>()?;
+        let server = self.run.start_without_signals::<Keyspace>()?;
         let service = server.service().clone();
         let me = service.health().node;
         let node = KeyspaceNode::new(service.clone(), Runtime::Tokio(runtime.handle().clone()))?;
+        // A stop of the service alone would leave the waiting calls of Lock and Campaign in their queues.
+        let stopping = node.clone();
+        on_stop_signal(move || stopping.shutdown())?;
 
         log(format_args!("node {}: serves clients at {url}", me.0));
         let mut client_urls = BTreeMap::from_iter(self.peer_clients);

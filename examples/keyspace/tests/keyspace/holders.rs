@@ -131,3 +131,23 @@ async fn a_node_serves_no_local_read_before_it_has_caught_up() {
     fixture.await_ready(1);
     assert_eq!(soon(client.call(&request)).await.unwrap().count, 0);
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_stopped_server_leaves_no_waiter_in_the_queue() {
+    let fixture = Fixture::start(1);
+    let client = fixture.client(1).await;
+    grant(&client, 1).await;
+    grant(&client, 2).await;
+    campaign(&client, "door", 1).await;
+    let waiter = client.clone();
+    tokio::spawn(async move { waiter.call(&LockRequest { name: "door".into(), lease: 2 }).await.is_ok() });
+    soon(await_key(&client, "door/2")).await;
+
+    fixture.processes.stop(1).unwrap();
+    fixture.run(1, &[]);
+    fixture.await_ready(1);
+    let queue = RangeRequest { key: "door/".into(), range_end: "door0".into(), ..Default::default() };
+    let found = fixture.client(1).await.call(&queue).await.unwrap();
+    assert_eq!(Vec::from_iter(found.kvs.iter().map(|entry| entry.lease)), [1]);
+}

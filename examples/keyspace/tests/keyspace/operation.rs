@@ -177,3 +177,18 @@ fn is_signed_by(fixture: &Fixture, authority: &str) -> bool {
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     client.complete_io(&mut socket).is_ok()
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_socket_of_a_client_has_tcp_keep_alive() {
+    let fixture = Fixture::start(1);
+    let client = std::net::TcpStream::connect(fixture.address(1)).unwrap();
+    let ports = [client.peer_addr(), client.local_addr()].map(|it| format!(":{:04X}", it.unwrap().port()));
+    // A row has the local address, the remote one, and later the kind of its timer.
+    let has_timer = |row: &str| {
+        let fields: Vec<_> = row.split_whitespace().collect();
+        fields[1].ends_with(&ports[0]) && fields[2].ends_with(&ports[1]) && fields[5].starts_with("02")
+    };
+    let is_probed = || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer).then_some(());
+    fixture.processes.wait("the timer of keep-alive", is_probed).unwrap();
+}
