@@ -16,8 +16,7 @@ use tokio::task::{JoinSet, LocalSet};
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Latencies = Result<Vec<Duration>>;
 
-const USAGE: &str =
-    "usage: keyspace-load put|idle|lock|watch ADDRESS CLIENTS SECONDS, or fill ADDRESS CLIENTS KEYS";
+const USAGE: &str = "usage: keyspace-load put|idle|lock|watch ADDRESS CLIENTS SECONDS, fill ADDRESS CLIENTS KEYS, or resume ADDRESS CLIENTS WATCHES";
 const KEYS: usize = 10_000;
 const VALUE: [u8; 256] = [b'v'; 256];
 const PUTS_PER_TRANSACTION: usize = 100;
@@ -58,21 +57,26 @@ async fn run(work: &str, address: &str, clients: usize, amount: f64) -> Result<(
         match work {
             "put" | "idle" => tasks.spawn_local(put(client, numbers, end)),
             "fill" => tasks.spawn_local(fill(client, numbers, amount as usize)),
+            "resume" => tasks.spawn_local(resume(client, numbers, amount as usize)),
             "lock" => tasks.spawn_local(lock(client, Rc::clone(&is_held), end)),
             _ => return Err(USAGE.into()),
         };
     }
     let latencies = tasks.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    if work == "fill" && count_keys(&connections[0]).await? != amount as usize {
+        return Err("keys are missing".into());
+    }
+    Ok((start, latencies))
+}
+
+async fn count_keys(client: &Client) -> Result<usize> {
     let count = RangeRequest {
         key: b"key-".into(),
         range_end: b"key.".into(),
         count_only: true,
         ..Default::default()
     };
-    if work == "fill" && connections[0].call(&count).await?.count != amount as i64 {
-        return Err("keys are missing".into());
-    }
-    Ok((start, latencies))
+    Ok(client.call(&count).await?.count.try_into()?)
 }
 
 fn entry(number: usize) -> PutRequest {
@@ -102,6 +106,30 @@ async fn watch_in_vain(client: &Client) -> Result<impl Sized + use<>> {
         }
     }
     Ok(stream)
+}
+
+/// Resumes watches from the first revision, after `fill`. Each has one of the last keys, so its event follows most of the history.
+async fn resume(client: Client, numbers: impl Iterator<Item = usize>, watches: usize) -> Latencies {
+    let mut stream = client.stream(&[]).await?;
+    let keys = count_keys(&client).await?;
+    let first = keys.checked_sub(watches).ok_or("there are more watches than keys")?;
+    let sent = Instant::now();
+    let mut count = 0;
+    for number in numbers.take_while(|number| *number < watches) {
+        let create_request =
+            Some(WatchCreate { key: entry(first + number).key, start_revision: 1, ..Default::default() });
+        stream.send(&WatchRequest { create_request, ..Default::default() })?;
+        count += 1;
+    }
+    let mut latencies = Vec::new();
+    while latencies.len() < count {
+        let response = stream.next().await?;
+        if response.canceled {
+            return Err("a watch was refused".into());
+        }
+        latencies.extend(response.events.iter().map(|_| sent.elapsed()));
+    }
+    Ok(latencies)
 }
 
 /// Writes each key once.
