@@ -156,21 +156,23 @@ fn a_compaction_during_a_read_leaves_no_silent_gap() {
 }
 
 #[test]
-fn a_watch_ends_if_the_compacted_keys_are_unknown() {
+fn a_watch_ends_if_its_next_event_is_compacted_or_forgotten() {
     let by_snapshot: fn(&mut Fixture) = |fixture| {
         fixture.compact();
         let parts = std::mem::take(&mut fixture.keyspace).snapshot();
         parts.for_each(|part| fixture.keyspace.restore(part));
     };
     let by_many_keys: fn(&mut Fixture) = |fixture| {
-        (0..9).for_each(|_| _ = fixture.put(&"k".repeat(1 << 20)));
+        // The trail drops only the key before these.
+        (0..7).for_each(|_| _ = fixture.put(&"k".repeat(1 << 20)));
         fixture.compact();
     };
-    for forget in [by_snapshot, by_many_keys] {
+    let key = "a".repeat(1 << 20);
+    for forget in [Fixture::compact, by_snapshot, by_many_keys] {
         let mut fixture = Fixture::default();
-        let watches = [fixture.watch("a", Revision(2))];
+        let watches = [fixture.watch(key.as_str(), Revision(2))];
         fixture.publish();
-        fixture.put("a");
+        fixture.put(&key);
         forget(&mut fixture);
         assert_eq!(fixture.counts(&watches), [None]);
     }

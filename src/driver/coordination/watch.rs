@@ -76,7 +76,8 @@ impl KeyspaceNode {
 /// [`Service::health`](crate::driver::service::Service::health).
 ///
 /// A compaction ends it only if it has an unread event before the compacted revision, or if the node cannot rule that out. That is so if
-/// the replica has skipped compacted events by a snapshot, or has applied and compacted over 8 MiB of keys at once.
+/// the replica has skipped compacted events by a snapshot, or has applied and compacted over 8 MiB of keys at once. It may also be so
+/// while the watch is catching up.
 #[derive(Debug)]
 #[must_use]
 pub struct Watch {
