@@ -180,6 +180,7 @@
 //! - `driver-tower`: admission control as a `tower::Layer`. Enables `resilience` and `driver-tokio`.
 //! - `driver-http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `driver-tower`.
 //! - `driver-tracing`, `driver-metrics`: events and counters for the crates of these names.
+//! - `saga-json`: results of stuck steps as JSON, for tools of operators. Enables `saga` and `driver`.
 //! - `redb`: `driver::RedbStore`, and the migration of stores of the formats 1 and 2.
 //! - `std`: `driver`, `redb` and `raft`. Likewise `tokio`, `tls`, `tower`, `http`, `tracing` and `metrics` each enable `std` and
 //!   the `driver-` feature of their name. The documentation names these shorter features; an item that needs one of them is also

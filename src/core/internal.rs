@@ -30,6 +30,7 @@ pub fn nanos(duration: core::time::Duration) -> u64 {
 pub mod on_raft {
     pub use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Forwarder, Porter, Target};
     pub use crate::on_raft::health::PULSE;
+    pub use crate::on_raft::stored::stored_image;
 }
 
 #[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
@@ -85,7 +86,12 @@ pub mod wire {
 #[cfg(feature = "saga")]
 pub mod saga {
     pub use crate::saga::workflow::calls::{CallTable, Sequel};
+    pub use crate::saga::workflow::failures::shortened;
     pub use crate::saga::workflow::lanes::LaneId;
+
+    pub fn retrying_sagas(engine: &crate::saga::workflow::Engine) -> impl Iterator<Item = (LaneId, usize)> {
+        engine.retrying_sagas()
+    }
 
     #[cfg(feature = "cbor")]
     pub const fn set_adaptive_values(config: &mut crate::saga::workflow::Config) {

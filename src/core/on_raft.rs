@@ -77,6 +77,7 @@
 // | `forwarding.rs` | for adapters: requests reach the leader through any replica |
 // | `health.rs` | for adapters: the health of a replica |
 // | `yielding.rs` | for adapters: a leader whose calls keep failing hands over |
+// | `stored.rs` | for adapters: the records on the disk of a stopped replica |
 // | `permute.rs` | a replica with its nodes renamed: for checks |
 
 mod api;
@@ -94,7 +95,8 @@ mod permute;
 mod repair;
 mod replica;
 mod retirement;
-#[cfg(feature = "commit")]
+pub(crate) mod stored;
+#[cfg(any(feature = "commit", feature = "saga"))]
 pub(crate) mod yielding;
 
 use crate::durable::{Image, Recover};

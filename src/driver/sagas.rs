@@ -12,7 +12,7 @@
 //! |---|---|
 //! | set the timeout and the retries of a step | [`Policy`] |
 //! | find and resolve stuck sagas | [`Sagas::list`], [`Filter`], [`StepReport`], [`Resolution`] |
-//! | monitor a node | [`SagaStatistics`] |
+//! | monitor a node | [`SagaStatistics`], [`StepStatistics`] |
 //!
 //! # Example
 //! ```
@@ -48,14 +48,18 @@
 // | `report.rs`, `error.rs` | what a caller receives |
 // | `setup.rs` | the configuration; opens the store, and starts the node |
 // | `replica.rs` | the same for a replicated store, and the notices of its replica |
-// | `encoded.rs` | the values in requests |
-// | `statistics.rs` | metrics |
+// | `encoded.rs`, `json.rs` | the values in requests |
+// | `statistics.rs`, `failures.rs` | metrics, and the first error of a step |
+// | `stopped.rs` | reads the store of a stopped node |
 // | `router.rs` | passes notices to the callers and the workers |
 // | `workers.rs` | runs functions on threads or on tokio, with timeouts |
 
 mod definition;
 mod encoded;
 mod error;
+mod failures;
+#[cfg(feature = "saga-json")]
+mod json;
 #[cfg(feature = "raft")]
 mod replica;
 mod report;
@@ -63,6 +67,7 @@ mod router;
 mod setup;
 mod statistics;
 mod step;
+mod stopped;
 mod workers;
 
 use core::any::{TypeId, type_name};
@@ -84,6 +89,7 @@ pub use crate::saga::{Cause, Policy, Resolution};
 pub use crate::time::Delay;
 pub use definition::Saga;
 pub use error::Error;
+pub use failures::StepStatistics;
 pub use report::{Report, StepReport, StepStatus};
 pub use setup::Setup;
 pub use statistics::SagaStatistics;

@@ -2,7 +2,7 @@
 
 use quorate::id::RequestId;
 use quorate::saga::workflow::{Command, Engine, Filter, Refusal, Remedy};
-use quorate::saga::{SagaId, Version};
+use quorate::saga::{Action, SagaId, StepId, Version};
 use quorate::wire::Encoding;
 use quorate::{on_raft, raft};
 use quorate_core::internal::gateway::{Message, SagaCopy, Verdict};
@@ -49,6 +49,14 @@ fn forwarded_requests() {
         ("interrupted", reply(Verdict::Interrupted)),
         ("moving", reply(Verdict::Moving(SagaId(300)))),
         ("renew", Message::Renew { attempt, key: key() }),
+        (
+            "survived",
+            Message::Survived {
+                term: raft::Term(300),
+                lost: raft::Term(7),
+                calls: vec![(SagaId(300), StepId(2), Action::Undo)],
+            },
+        ),
         ("draining", Message::Draining),
         ("settled", Message::Settled { attempt, saga: copy() }),
     ];

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate::durable::Recover;
 use quorate::id::{ClusterId, NodeId, RequestId};
-use quorate::machine::{Input, Machine};
+use quorate::machine::{Capabilities, Input, Machine};
 use quorate::on_raft::{self, Member};
 use quorate::raft;
 use quorate::saga::workflow::{self, Command, Plan, PlanStep, Remedy, Returned, Status, WallTime, Work};
-use quorate::saga::{Kind, Version};
+use quorate::saga::{Action, Kind, SagaId, StepId, Version};
 use quorate::saga_on_raft::EngineOnRaft;
 use quorate::testing::{Application, Cluster, Node, Random};
 use quorate_core::internal::gateway::{
@@ -55,7 +56,10 @@ fn waiting_group() -> Group {
             config: workflow::Config::new(ClusterId(1), vec![plan], 7).into(),
         };
         let member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine);
-        group.add(me, Config { member, run: 1, request_timeout: TIMEOUT, forwards: true });
+        group.add(
+            me,
+            Config { member, run: 1, request_timeout: TIMEOUT, forwards: true, drain_time: TIMEOUT },
+        );
     }
     group.advance(TIMEOUT);
     submit(
@@ -208,4 +212,45 @@ fn an_engine_begins_again_after_a_failed_transfer() {
     assert_eq!(answer_calls(&mut group, &Returned::Done([2].into())), 1);
     group.advance(2 * TIMEOUT);
     assert_eq!(ended_wait(&mut group), Some(Status::Completed));
+}
+
+fn running_step(group: &Group) -> &workflow::StepState {
+    &group.machine(LEADER).replica().machine().unwrap().sagas().next().unwrap().steps[0]
+}
+
+#[test]
+fn a_report_of_survived_calls_counts_once() {
+    let mut group = waiting_group();
+    for _ in 0..3 {
+        group.crash(LEADER, usize::MAX);
+        group.restart(LEADER);
+        group.advance(TIMEOUT);
+        if running_step(&group).restarts >= 2 {
+            break;
+        }
+    }
+    let restarts = running_step(&group).restarts;
+    let now = group.machine(LEADER).replica().raft().term();
+    let report = |term, lost, action| Message::Survived {
+        term,
+        lost: raft::Term(lost),
+        calls: vec![(SagaId(1), StepId(0), action)],
+    };
+    let reports = [
+        (FOLLOWER, report(raft::Term(now.0 - 1), 1, Action::Do), 0),
+        (NodeId(9), report(now, 1, Action::Do), 0),
+        (FOLLOWER, report(now, 1, Action::Undo), 0),
+        (FOLLOWER, report(now, 2, Action::Do), 1),
+        (FOLLOWER, report(now, 2, Action::Do), 1),
+    ];
+    for (from, message, spared) in reports {
+        let of_0423ce6b = EngineOnRaft::CAPABILITIES.union(Capabilities::bit(21));
+        assert_eq!(Gateway::for_peer(message.clone(), of_0423ce6b), None);
+        group.step(LEADER, Input::Message { from, message });
+        group.deliver_all();
+        assert_eq!(running_step(&group).restarts, restarts - spared);
+        assert!(running_step(&group).may_have_effect);
+    }
+    let replica = group.machine(LEADER).replica();
+    assert_eq!(replica.machine().unwrap().check_durable_state(replica.committed()), Ok(()));
 }

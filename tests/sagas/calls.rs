@@ -32,7 +32,7 @@ fn a_step_cannot_read_the_result_of_a_parallel_one() {
         saga.blocking_step("second", |step| Ok(step.result::<()>("first")?), undone).after(&[]).policy(twice);
     let directory = tempdir().unwrap();
     let sagas = Setup::new().with(&saga).open(&directory).unwrap();
-    let report = ok(sagas.run(&saga, "a", &()));
+    let report = needs_operator(sagas.run(&saga, "a", &()));
     assert!(report.error("second").unwrap().contains("\"first\" has no result here"), "{report}");
 }
 

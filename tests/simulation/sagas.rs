@@ -2,13 +2,17 @@
 
 mod archive;
 mod cluster;
+mod elections;
+mod failures;
 #[path = "../sagas/fixture.rs"]
 mod fixture;
+mod handover;
 mod isolation;
 mod outages;
 mod plans;
 mod replicated;
 mod shop;
+mod stopped;
 mod timeouts;
 mod waits;
 mod workload;

@@ -139,6 +139,9 @@ impl<W: Work> Replica<W> {
             Request::ChangeMembers { id, changes } => {
                 self.step_group(Input::Request(on_raft::Request::ChangeMembers { id, changes }), cx);
             }
+            Request::TransferLeadership { id, to } => {
+                self.step_group(Input::Request(on_raft::Request::TransferLeadership { id, to }), cx);
+            }
             Request::Damaged { log, index } => {
                 self.step_group(Input::Request(on_raft::Request::Damaged { log, index }), cx);
             }
@@ -174,6 +177,7 @@ impl<W: Work> Replica<W> {
     /// Steps Raft and the host. Their notices are committed, so the dispatcher may take them at once. Its calls still wait for
     /// this node's disk, as the notices would.
     fn step_group<C: Context<Self>>(&mut self, input: InputOf<Group>, cx: &mut C) {
+        self.group.set_yielded(self.yielding.has_yielded(cx.now()));
         let notices = &mut self.notices;
         let emit = |effect: EffectOf<Group>, cx: &mut C| match effect {
             Effect::Persist(record) => cx.persist(record),

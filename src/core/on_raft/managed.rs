@@ -105,6 +105,18 @@ impl<M: Replicated> Managed<OnRaft<M>> {
     pub(crate) fn admit_replica(&mut self, from: NodeId, origin: Option<Origin>) -> bool {
         self.0.applier.raft.admit_sender(from, origin, None)
     }
+
+    /// The machine, while this replica leads. Change only what is not durable.
+    #[cfg(feature = "saga")]
+    pub(crate) fn machine_mut(&mut self) -> Option<&mut M> {
+        self.0.leadership.as_mut().map(|life| &mut life.machine)
+    }
+
+    /// Sets whether this replica has yielded, and so reports no priority.
+    #[cfg(any(feature = "commit", feature = "saga"))]
+    pub(crate) fn set_yielded(&mut self, has_yielded: bool) {
+        self.0.applier.hides_priority = has_yielded || self.0.corrupt || self.0.is_retiring();
+    }
 }
 
 /// The items of [`Machine`] that a wrapper shares with `$node`.

@@ -142,7 +142,7 @@ impl<M: Replicated> OnRaft<M> {
         }
     }
 
-    fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.pending_steps() >= self.config.max_pending_steps
     }
 

@@ -13,7 +13,7 @@ use crate::time::Time;
 /// The id of the transfer. The requests of operators count from 1.
 pub(crate) const YIELD: RequestId = RequestId(0);
 /// The least time between two leaderships that one replica gives up.
-const PAUSE: Duration = Duration::from_secs(600);
+pub(crate) const PAUSE: Duration = Duration::from_secs(600);
 
 /// Decides when a replica yields, and to whom. `K` names what it calls. The adapter finishes its running work, and requests the transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -57,6 +57,11 @@ impl<K: Ord> Yielding<K> {
         // After a failed transfer, the rest of the ring is tried without a pause.
         let (_, failed) = self.last_transfer.filter(|(at, _)| *at == term)?;
         successors.filter(|node| distance(node) > distance(&failed)).min_by_key(distance)
+    }
+
+    /// Whether this replica has yielded lately. Its priority must not bring the leadership back meanwhile.
+    pub(crate) fn has_yielded(&self, now: Time) -> bool {
+        now < self.paused_until
     }
 
     /// The transfer to a [target](Self::target) is requested.

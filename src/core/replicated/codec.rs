@@ -107,7 +107,7 @@ impl<I: PartSource> Encoder<I> {
 }
 
 /// Passes each complete part in `bytes` to `restore`, and removes it. Returns false as soon as `restore` does.
-pub(super) fn take_parts(bytes: &mut Vec<u8>, mut restore: impl FnMut(&[u8]) -> bool) -> bool {
+pub(crate) fn take_parts(bytes: &mut Vec<u8>, mut restore: impl FnMut(&[u8]) -> bool) -> bool {
     let mut rest = bytes.as_slice();
     while let Some((length, after)) = rest.split_first_chunk()
         && let Some((part, after)) = after.split_at_checked(u32::from_le_bytes(*length) as usize)

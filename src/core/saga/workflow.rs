@@ -52,6 +52,8 @@
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and alarms |
 // | `lanes.rs` | which waiting step is called next |
+// | `failures.rs` | the errors of steps, and the sagas that retry them |
+// | `succession.rs` | on Raft: calls during a hand-over, and after an election |
 // | `clock.rs` | a wall clock that is set back |
 // | `archive.rs`, `block.rs` | ended sagas during their retention |
 // | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
@@ -66,6 +68,7 @@ mod clock;
 mod config;
 mod decide;
 mod execution;
+pub(crate) mod failures;
 mod items;
 pub(crate) mod lanes;
 mod plan;
@@ -74,9 +77,11 @@ mod request;
 #[cfg(feature = "serde")]
 mod serial;
 mod state;
+pub(crate) mod succession;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{SagaId, StepSet};
@@ -150,6 +155,8 @@ pub struct Engine {
     /// Below [`LEVEL`], an earlier release may continue the records.
     level: u8,
     drain: Drain,
+    /// The calls whose restarts the next request takes back.
+    survived: Vec<succession::SurvivedCall>,
 }
 
 /// How far a [`Command::Drain`] is.
@@ -172,11 +179,23 @@ struct Retained {
     alarm: Option<WallTime>,
     /// Its steps that are in their lanes.
     queued: StepSet,
+    /// The steps for which their lanes count it as retrying.
+    retried: StepSet,
+    /// Whether a mistake in a step has paused it. That is no reason to withhold its compensations.
+    is_mistaken: bool,
 }
 
 impl Retained {
     const fn new(state: Arc<Workflow>, plan: Option<RunPlan>, log_index: u64) -> Self {
-        Self { state, plan, log_index, alarm: None, queued: StepSet::EMPTY }
+        Self {
+            state,
+            plan,
+            log_index,
+            alarm: None,
+            queued: StepSet::EMPTY,
+            retried: StepSet::EMPTY,
+            is_mistaken: false,
+        }
     }
 
     fn needs_operator(&self) -> bool {
@@ -212,6 +231,7 @@ impl Engine {
             recorded_time: WallTime(0),
             level: LEVEL,
             drain: Drain::NotRequested,
+            survived: Vec::new(),
         })
     }
 
@@ -252,6 +272,7 @@ impl Engine {
         if !core::mem::replace(&mut self.resumed, true) {
             self.resume(cx);
         }
+        self.spare_survived_calls(cx);
         self.discard_expired_blocks(cx);
         self.on_command(command, cx);
         self.ring_alarms(now, cx);

@@ -10,10 +10,14 @@
 // | `api.rs` | requests, messages and notices |
 // | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
 // | `leader.rs` | passes attempts to the engine, and its replies back |
+// | `handover.rs` | the leadership moves, on request or because a step keeps failing |
+// | `survival.rs` | a deposed leader reports that its calls have not crashed it |
 
 mod api;
+mod handover;
 mod leader;
 mod origin;
+mod survival;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -26,8 +30,9 @@ use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin, Release,
 };
 use crate::on_raft::forwarding::{Attempt, Forwarder, Porter};
+use crate::on_raft::yielding::Yielding;
 use crate::on_raft::{self, Managed};
-use crate::raft::Term;
+use crate::raft::{Refusal, Term};
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Status, WallTime, Workflow};
 use crate::time::{Delay, Time};
@@ -39,6 +44,8 @@ pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Sub
 const FORWARDING: Capabilities = Capabilities::bit(21);
 /// From this level of the engine on, every leader has that capability.
 const FORWARDING_LEVEL: u8 = 2;
+/// The node decodes [`Message::Survived`].
+const SURVIVAL: Capabilities = Capabilities::bit(29);
 /// The precision of deadlines, and the pause after a declined attempt.
 const TICK: Duration = Duration::from_millis(100);
 /// The wall clock may jump, so a reading is renewed at this age.
@@ -78,6 +85,17 @@ pub struct Gateway {
     served: BTreeMap<RequestId, leader::Served>,
     /// The origins that wait for the end of each open saga, with their latest attempt.
     subscribers: BTreeMap<SagaId, BTreeMap<NodeId, Attempt>>,
+
+    drain_time: Duration,
+    handover: Option<handover::Handover>,
+    yielding: Yielding<handover::Callee>,
+    /// The last yield for each step that has not succeeded here since.
+    yields: BTreeMap<handover::Callee, handover::LastYield>,
+    /// Before this time, a yield does not wait for calls that run at most once.
+    waits_again_at: Time,
+    survival: survival::Survival,
+    /// Whether the engine needs a tick that it could not get yet.
+    owes_tick: bool,
 }
 
 /// How far a graceful stop is.
@@ -117,9 +135,16 @@ impl Gateway {
                 self.clock = Some((submission.request.now, cx.now()));
                 self.submit(submission, cx.now());
             }
-            Request::Replica(request) => self.step_replica(Input::Request(request), cx),
+            Request::Replica(request) => {
+                if let on_raft::Request::Inner(request) = &request {
+                    self.follow_answer(&request.command, cx);
+                }
+                self.step_replica(Input::Request(request), cx);
+            }
+            Request::HandOver { id, to } => self.on_order(id, to, cx),
             Request::Clock(now) => self.clock = Some((now, cx.now())),
             Request::Stop(drain) => {
+                self.abandon_handover(Refusal::Transferring);
                 if self.stop == Stop::NotRequested {
                     self.stop = Stop::Begun;
                     self.stay_for_leader(cx.now());
@@ -136,10 +161,29 @@ impl Gateway {
         }
         self.expire(cx);
         self.renew_waits(cx.now());
+        self.report_survival(cx);
+        if self.owes_tick {
+            self.tick_engine(cx);
+        }
         if self.stop == Stop::Begun && self.replica().machine().is_some() {
             for voter in self.replica().raft().successors(cx.now()) {
                 cx.send_immediate(voter, Message::Draining);
             }
+        }
+    }
+
+    /// Lets the engine act on what this gateway has asked of it.
+    fn tick_engine(&mut self, cx: &mut impl Context<Self>) {
+        let replica = self.replica.node();
+        let has_engine = replica.machine().is_some();
+        let clock = self.clock.filter(|_| has_engine && !replica.is_busy());
+        self.owes_tick = has_engine && clock.is_none();
+        if let Some((reading, at)) = clock {
+            let tick = workflow::Request {
+                now: reading.after(cx.now().since(at)),
+                command: workflow::Command::Tick,
+            };
+            self.step_replica(Input::Request(on_raft::Request::Inner(tick)), cx);
         }
     }
 
@@ -152,7 +196,7 @@ impl Gateway {
 
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
         let message = match message {
-            Message::Raft(message) => on_raft::Message::Raft(message),
+            Message::Raft(message) => on_raft::Message::Raft(self.defer_priority(message)),
             Message::ChunkSaved => on_raft::Message::ChunkSaved,
             Message::Ask { attempt, command, awaits } => {
                 let interest = if awaits { Interest::StateAndEnd } else { Interest::State };
@@ -162,6 +206,8 @@ impl Gateway {
                 let command = workflow::Command::Get { id: RequestId(0), key };
                 return self.on_ask(from, attempt, command, Interest::End, cx);
             }
+            Message::Survived { term, .. } if term != self.replica().raft().term() => return,
+            Message::Survived { lost, calls, .. } => return self.on_survived(from, lost, &calls, cx),
             Message::Draining => return self.stay_for_leader(cx.now()),
             Message::Reply { attempt, verdict } => return self.on_verdict(attempt, verdict, cx),
             Message::Settled { attempt, saga } => return self.on_news(attempt, saga.into_saga(), cx),
@@ -179,6 +225,8 @@ impl Gateway {
     }
 
     fn step_replica(&mut self, input: InputOf<Replica>, cx: &mut impl Context<Self>) {
+        self.forget_ended_calls();
+        self.replica.set_yielded(self.yielding.has_yielded(cx.now()));
         let notices = &mut self.notices;
         let mut inner = InnerContext::new(cx, |effect: EffectOf<Replica>, cx| {
             cx.emit(match effect {
@@ -202,11 +250,13 @@ impl Gateway {
     fn settle(&mut self, cx: &mut impl Context<Self>) {
         loop {
             if let Some((notice, release)) = self.notices.pop_front() {
+                self.follow_calls(&notice, cx.now());
+                self.follow_handover(&notice, cx);
                 self.continue_stop(&notice, cx);
                 if let Some(notice) = self.on_notice(notice, cx) {
                     cx.emit(Effect::Notify { notice: Notice::Replica(notice), release });
                 }
-            } else if !self.dispatch(cx) && !self.resubscribe(cx.now()) {
+            } else if !self.dispatch(cx) && !self.resubscribe(cx.now()) && !self.continue_handover(cx) {
                 break;
             }
         }
@@ -221,6 +271,8 @@ impl Gateway {
 
         match notice {
             _ if self.stop != Stop::Begun => {}
+            // This is the end of an earlier drain, for a hand-over that has failed.
+            Inner(_) if self.replica().machine().is_some_and(|engine| engine.running_calls() > 0) => {}
             // No result of a step remains to be recorded here.
             Inner(workflow::Notice::Drained) | NotLeader { .. } | LeadershipLost { .. } => {
                 self.step_replica(Input::Request(on_raft::Request::Retire), cx);
@@ -240,13 +292,14 @@ impl Machine for Gateway {
     type Entry = <Replica as Machine>::Entry;
     type Notice = Notice;
 
-    const CAPABILITIES: Capabilities = Replica::CAPABILITIES.union(FORWARDING);
+    const CAPABILITIES: Capabilities = Replica::CAPABILITIES.union(FORWARDING).union(SURVIVAL);
 
     fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
         match message {
             Message::Raft(message) => {
                 Replica::for_peer(on_raft::Message::Raft(message), peer).map(Message::from)
             }
+            Message::Survived { .. } => peer.contains(SURVIVAL).then_some(message),
             _ => peer.contains(FORWARDING).then_some(message),
         }
     }
@@ -300,6 +353,7 @@ impl Recover for Gateway {
         Ok(Self {
             engine: Arc::clone(&config.member.machine.config),
             forwarder: Forwarder::new(config.member.raft.me, config.run),
+            yielding: Yielding::new(config.member.raft.me, handover::PATIENCE),
             replica: Replica::recover(config.member, stored, applied)?,
             notices: VecDeque::new(),
             request_timeout: config.request_timeout,
@@ -314,6 +368,12 @@ impl Recover for Gateway {
             last_id: RequestId(0),
             served: BTreeMap::new(),
             subscribers: BTreeMap::new(),
+            drain_time: config.drain_time,
+            handover: None,
+            yields: BTreeMap::new(),
+            waits_again_at: Time::ZERO,
+            survival: survival::Survival::default(),
+            owes_tick: false,
         })
     }
 

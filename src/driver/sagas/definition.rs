@@ -50,6 +50,8 @@ pub(super) struct DefinedStep {
     pub(super) forward: Option<Function>,
     pub(super) undo: Option<Function>,
     count_items: Option<CountItems>,
+    #[cfg(feature = "saga-json")]
+    pub(super) complete: super::json::Complete,
 }
 
 /// Receives the input of a saga.
@@ -87,6 +89,8 @@ impl<I: Value> Saga<I> {
     }
 
     /// Compensates a saga that has not called its pivot (or, without one, ended) this long after its start.
+    ///
+    /// The deadline bounds the decision, and not the end: a compensation waits for a service that is down.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.defined.deadline = Some(deadline);
@@ -285,7 +289,15 @@ impl<I: Value> Saga<I> {
         plan.policy.max_attempts = ATTEMPTS;
         plan.policy.max_undo_attempts = ATTEMPTS;
         plan.lacks_undo = undo.is_none();
-        steps.push(DefinedStep { plan, result: TypeId::of::<T>(), forward, undo, count_items: None });
+        steps.push(DefinedStep {
+            plan,
+            result: TypeId::of::<T>(),
+            forward,
+            undo,
+            count_items: None,
+            #[cfg(feature = "saga-json")]
+            complete: super::json::complete::<T>,
+        });
         self
     }
 }
@@ -364,6 +376,8 @@ pub(super) struct Catalog {
     /// The most bytes that the names in one value may take.
     pub(super) name_bytes: usize,
     pub(super) format: Mutex<Format>,
+    /// False while a stopped store is read. A missing definition then pauses nothing.
+    pub(super) runs_sagas: bool,
 }
 
 /// The format of new values. A group uses [`Encoding::Adaptive`] only from level 1 on.
@@ -395,7 +409,7 @@ impl Catalog {
     }
 
     /// The definition of the step `name`, as long as the saga's definition is registered.
-    fn step_named(&self, saga: &Workflow, name: &str) -> Option<&DefinedStep> {
+    pub(super) fn step_named(&self, saga: &Workflow, name: &str) -> Option<&DefinedStep> {
         let at = self.config.plan_of(saga)?;
         let (origin, _) = self.config.plans.get(at)?.origin_of(name)?;
         self.definitions.get(at)?.step(origin)

@@ -66,6 +66,17 @@ pub enum Error {
         /// The cause.
         cause: DecodeError,
     },
+    /// The JSON for a result does not fit the type of its step.
+    #[cfg(feature = "saga-json")]
+    #[non_exhaustive]
+    Json {
+        /// The step.
+        step: String,
+        /// Its type.
+        expected: &'static str,
+        /// The error of the parser.
+        problem: String,
+    },
 }
 
 impl fmt::Display for Error {
@@ -97,6 +108,15 @@ impl fmt::Display for Error {
             Self::WrongType { name, found } => {
                 write!(f, "{name:?} is not defined with {found}: use its own type")
             }
+            #[cfg(feature = "saga-json")]
+            Self::Json { step, expected, problem } => {
+                write!(f, "{step:?} returns {expected}: {problem}; give its result as the JSON of that type")
+            }
+            Self::Encode { found, cause: EncodeError::Unreadable } => write!(
+                f,
+                "{found} cannot be stored: it does not read back; under serde's tag, untagged or flatten, store an IpAddr or Uuid \
+                 as a String; check other attributes and Setup::encoding; in a group, upgrade all nodes"
+            ),
             Self::Encode { found, cause } => {
                 write!(
                     f,

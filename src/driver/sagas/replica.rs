@@ -26,7 +26,7 @@ use crate::time::Delay;
 
 impl Setup {
     /// The id of the engine on the group.
-    const ENGINE: NodeId = NodeId(u64::MAX);
+    pub(super) const ENGINE: NodeId = NodeId(u64::MAX);
     const ELECTION_TIMEOUT: Delay = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
     /// An upper bound for the record of a saga without its input and results: 64 steps with their names and errors, and
     /// the room for the names in its values.
@@ -40,6 +40,10 @@ impl Setup {
     ///
     /// A new leader reads all sagas outside the archive in one step, which must take less than an election timeout. So the defaults become
     /// 100,000 sagas, 4 log entries for each, and an election timeout of 1 to 2 s. Raise that timeout with the number of sagas.
+    ///
+    /// A new leader counts a [restart](Config::max_restarts) for each interrupted call, and takes it back once the deposed leader
+    /// reports that it has lived on for 5 s. That is too late for a step that has reached the limit with this restart. The restart also
+    /// remains if the report is lost, and after 1,000 calls of one step.
     #[must_use]
     pub fn replicated(
         mut self,
@@ -174,6 +178,7 @@ impl Setup {
         directory: &Path,
         member: on_raft::Member<Member<Config>>,
         mut router: Router,
+        drain_time: Duration,
     ) -> Result<(Running, Cluster), StartError> {
         self.own.listen(&mut self.options)?;
         let store = open(directory, self.options.identity)?;
@@ -182,6 +187,7 @@ impl Setup {
             run: random(),
             request_timeout: self.request_timeout,
             forwards: self.forwards_requests,
+            drain_time,
         };
         let (watched, desk) = Watched::new(Gateway::recover(config, &store, 0)?, self.nodes, &self.options);
         let cluster = desk.handle();
@@ -239,7 +245,8 @@ impl ReplicaRouter {
         match notice {
             // The gateway decides when a wait or a stop ends.
             on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),
-            on_raft::Notice::Inner(Notice::Drained) => {}
+            // If a hand-over fails, the calls that it has withdrawn must not hold up their repetitions.
+            on_raft::Notice::Inner(Notice::Drained) => router.workers.cancel_all(),
             on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
                 router.requests.catalog.raise_format(Format::Postcard);
                 router.route(notice, node, for_engine);
@@ -291,5 +298,9 @@ impl Clustered for Gateway {
 
     fn change_members(id: RequestId, changes: Vec<MemberChange>) -> gateway::Request {
         gateway::Request::Replica(on_raft::Request::ChangeMembers { id, changes })
+    }
+
+    fn transfer_leadership(id: RequestId, to: NodeId) -> gateway::Request {
+        gateway::Request::HandOver { id, to }
     }
 }

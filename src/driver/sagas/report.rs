@@ -73,7 +73,7 @@ impl Report {
     /// How far the saga is.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.saga.status(self.catalog.definition_of(&self.saga).is_some())
+        self.saga.status(!self.catalog.runs_sagas || self.catalog.definition_of(&self.saga).is_some())
     }
 
     /// Why the saga is compensated, if it is. Steps count from 0, in the order of the definition.
@@ -124,6 +124,9 @@ impl Report {
 
     /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes. The success of
     /// the step clears it.
+    ///
+    /// A step that has never succeeded retains its own error before that of its compensation:
+    /// `sold out; its compensation: connection reset`.
     #[must_use]
     pub fn error(&self, name: &str) -> Option<&str> {
         self.saga.step(self.saga.step_named(name)?)?.error.as_deref()

@@ -224,6 +224,13 @@ impl Router {
 
     pub(super) fn measure(&self, engine: Option<&Engine>) {
         lock(&self.requests.statistics).measure(engine);
+        let errors = lock(&self.workers.failures).measure(engine);
+        for error in errors {
+            #[cfg(feature = "raft")]
+            self.desk.report(Event::StepFailed { key: error.key, description: error.description });
+            #[cfg(not(feature = "raft"))]
+            event!(warn, "a step has failed: {}", error.description);
+        }
     }
 
     fn report(&self, saga: Arc<Workflow>) -> Report {

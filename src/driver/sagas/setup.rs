@@ -137,7 +137,7 @@ impl Setup {
         let drain_time = self.options.limits.stop_timeout / 5 * 4;
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
-            let (running, cluster) = self.launch_replica(directory, member, router)?;
+            let (running, cluster) = self.launch_replica(directory, member, router, drain_time)?;
             return Ok(Sagas(Arc::new(Node { cluster, running, requests, workers, drain_time })));
         }
         if let Some(socket) = self.own.listen_on {
@@ -192,6 +192,7 @@ impl Setup {
             definitions: self.definitions.clone(),
             encoding: self.encoding,
             name_bytes: self.name_bytes(),
+            runs_sagas: true,
         })
     }
 

@@ -54,7 +54,7 @@ impl Sagas {
     }
 
     /// The text for a `/metrics` route: the [health of the node](crate::driver::service::Health::to_prometheus), and the
-    /// [statistics](Self::statistics) as `quorate_sagas_*`.
+    /// statistics of the [node](Self::statistics) and of its [steps](Self::step_statistics) as `quorate_sagas_*`.
     #[cfg(feature = "raft")]
     #[must_use]
     pub fn to_prometheus(&self) -> String {
@@ -70,6 +70,20 @@ impl Sagas {
             ("sagas_compensated_total", "The sagas that were compensated.", Some(own.compensated)),
             ("sagas_given_up_total", "The sagas that were given up.", Some(own.given_up)),
         ];
-        health.to_prometheus() + &health.samples(&samples)
+        let steps = self.step_statistics();
+        let by_step = |name, help, value: fn(&super::StepStatistics) -> Option<u64>| {
+            let samples =
+                steps.iter().filter_map(|it| Some(([("saga", &*it.saga), ("step", &*it.step)], value(it)?)));
+            health.labelled_samples(name, help, samples)
+        };
+        [
+            health.to_prometheus(),
+            health.samples(&samples),
+            by_step("sagas_failed_attempts_total", "The calls that have failed.", |step| {
+                Some(step.failed_attempts)
+            }),
+            by_step("sagas_retrying", "The sagas that try a failed step again.", |step| step.retrying),
+        ]
+        .concat()
     }
 }

@@ -1,12 +1,13 @@
 //! What a step or a compensation receives, and how it fails.
 
 use core::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::definition::{Catalog, decode, name_of};
 use super::{Error, Value};
-use crate::saga::SagaId;
+use crate::driver::lock;
 use crate::saga::workflow::{Call, ItemOrder, Returned};
+use crate::saga::{MAX_STEPS, SagaId};
 
 /// The argument of a step, and of its compensation.
 pub struct Step<I> {
@@ -19,8 +20,41 @@ pub struct Step<I> {
 pub(super) struct Invocation {
     pub(super) call: Call,
     pub(super) catalog: Arc<Catalog>,
+    pub(super) reads: Arc<FailedReads>,
+}
+
+/// The errors that a function has received for values of its saga. Another call would receive them again.
+#[derive(Default)]
+pub(super) struct FailedReads {
     /// The answer to the call if the function does not succeed: set once a stored value was unreadable.
-    pub(super) unreadable: Arc<OnceLock<Returned>>,
+    unreadable: OnceLock<Returned>,
+    /// The errors for wrong names and wrong types.
+    mistakes: Mutex<Vec<Error>>,
+}
+
+impl FailedReads {
+    /// The answer of a function that has not succeeded.
+    pub(super) fn answer(&self, Failure { reason, is_refusal }: Failure) -> Returned {
+        // A function may handle a missing result, and then fail for another reason. Only the text shows which error it has passed
+        // on, through a type of its own or through `unwrap`.
+        let is_cause =
+            |error: &Error| reason.contains(&error.to_string()) || reason.contains(&format!("{error:?}"));
+        if let Some(unreadable) = self.unreadable.get() {
+            unreadable.clone()
+        } else if is_refusal {
+            Returned::Refused(reason)
+        } else if lock(&self.mistakes).iter().any(is_cause) {
+            Returned::Mistaken(reason)
+        } else {
+            Returned::Failed(reason)
+        }
+    }
+
+    fn note_mistake(&self, error: &Error) {
+        let mut mistakes = lock(&self.mistakes);
+        mistakes.truncate(MAX_STEPS);
+        mistakes.push(error.clone());
+    }
 }
 
 impl Invocation {
@@ -35,14 +69,23 @@ impl Invocation {
             }
             Some(defined.step(own)?.plan.items == Some(ItemOrder::Sequential) && other_item? < own_item?)
         };
-        if is_earlier() == Some(true) { Ok(()) } else { Err(Error::NoResult { step: name.to_owned() }) }
+        if is_earlier() == Some(true) { Ok(()) } else { Err(self.no_result(name)) }
     }
 
-    /// Remembers an unreadable value, whatever the function then does with the error.
+    fn no_result(&self, name: &str) -> Error {
+        let error = Error::NoResult { step: name.to_owned() };
+        self.reads.note_mistake(&error);
+        error
+    }
+
+    /// Remembers the error of a read, whatever the function then does with it.
     fn watch<T>(&self, read: Result<T, Error>, has_begun: bool) -> Result<T, Error> {
         if let Err(error @ Error::Decode { .. }) = &read {
-            self.unreadable
+            self.reads
+                .unreadable
                 .get_or_init(|| Returned::Unreadable { reason: error.to_string().into(), has_begun });
+        } else if let Err(error) = &read {
+            self.reads.note_mistake(error);
         }
         read
     }
@@ -111,9 +154,10 @@ impl<I: Value> Step<I> {
     /// The recorded result of the earlier step or signal `name`.
     ///
     /// # Errors
-    /// This step does not depend on `name`, or `name` has no result of type `T`.
+    /// This step does not depend on `name`, or `name` has no result of type `T`. No retry would help, so a function that fails or panics
+    /// with the text of this error [pauses](super::Status::Paused) its saga. The same holds for the other methods that read results.
     pub fn result<T: Value>(&self, name: &str) -> Result<T, Error> {
-        self.optional_result(name)?.ok_or_else(|| Error::NoResult { step: name.to_owned() })
+        self.optional_result(name)?.ok_or_else(|| self.invocation.no_result(name))
     }
 
     /// As [`result`](Self::result), but `None` for a skipped step, and for an optional signal that did not arrive.
@@ -159,10 +203,6 @@ impl Failure {
     #[must_use]
     pub fn refused(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string().into(), is_refusal: true }
-    }
-
-    pub(super) fn into_returned(self) -> Returned {
-        if self.is_refusal { Returned::Refused(self.reason) } else { Returned::Failed(self.reason) }
     }
 }
 

@@ -7,7 +7,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::definition::{Catalog, Function, Outcome};
-use super::step::Invocation;
+use super::failures::Failures;
+use super::step::{FailedReads, Invocation};
 use crate::driver::monitor::Monitor;
 use crate::driver::runtime::{Abort, Pool, Tasks, catch_unwind, reached};
 use crate::driver::{Runtime, StartError, lock};
@@ -28,6 +29,7 @@ pub(super) struct Workers {
     pools: BTreeMap<LaneId, Arc<Pool>>,
     answers: OnceLock<Answers>,
     state: Mutex<State>,
+    pub(super) failures: Mutex<Failures>,
     /// Changes when the timeouts need an earlier check, when the node stops, and when a function ends after that.
     news: Monitor<()>,
 }
@@ -48,6 +50,7 @@ impl Workers {
             #[cfg(feature = "driver-tokio")]
             tokio: tokio_for(&catalog, runtime).map_err(StartError::Options)?,
             pools: pools(&catalog, runtime),
+            failures: Mutex::new(Failures::new(&catalog.config)),
             catalog,
             runtime: runtime.clone(),
             answers: OnceLock::new(),
@@ -99,16 +102,16 @@ impl Workers {
             None => {}
             Some(Function::Blocking(function)) => self.run_on_thread(&call, move || {
                 let Some(invocation) = turn.begin() else { return };
-                let unreadable = Arc::clone(&invocation.unreadable);
+                let reads = Arc::clone(&invocation.reads);
                 let outcome = catch_unwind(AssertUnwindSafe(|| function(invocation)));
-                turn.end(outcome.unwrap_or_else(panicked), unreadable.get());
+                turn.end(outcome.unwrap_or_else(panicked), &reads);
             }),
             #[cfg(feature = "driver-tokio")]
             Some(Function::Async(function)) => self.spawn(&call, async move {
                 let Some(invocation) = turn.begin() else { return };
-                let unreadable = Arc::clone(&invocation.unreadable);
+                let reads = Arc::clone(&invocation.reads);
                 let outcome = crate::driver::runtime::catching(function(invocation)).await;
-                turn.end(outcome.unwrap_or_else(panicked), unreadable.get());
+                turn.end(outcome.unwrap_or_else(panicked), &reads);
             }),
         }
     }
@@ -170,6 +173,10 @@ impl Workers {
     }
 
     fn answer(&self, call: &Call, returned: Returned) {
+        if let Returned::Failed(reason) | Returned::Mistaken(reason) = &returned {
+            let now = self.runtime.now();
+            lock(&self.failures).count(&self.catalog.config, call, reason, now);
+        }
         if let Some(answers) = self.answers.get() {
             answers(call.answer(returned));
         }
@@ -223,14 +230,12 @@ impl Turn {
         is_open.then(|| Invocation {
             call: self.call.clone(),
             catalog: Arc::clone(&self.workers.catalog),
-            unreadable: Arc::default(),
+            reads: Arc::default(),
         })
     }
 
-    fn end(&mut self, outcome: Outcome, unreadable: Option<&Returned>) {
-        let returned =
-            |failure: super::Failure| unreadable.cloned().unwrap_or_else(|| failure.into_returned());
-        self.result = Some(outcome.unwrap_or_else(returned));
+    fn end(&mut self, outcome: Outcome, reads: &FailedReads) {
+        self.result = Some(outcome.unwrap_or_else(|failure| reads.answer(failure)));
     }
 }
 

@@ -42,7 +42,13 @@ pub struct Cluster {
     change: Arc<Change>,
 }
 
-type Change = dyn Fn(RequestId, Vec<MemberChange>) -> Result<(), Cause> + Send + Sync;
+type Change = dyn Fn(RequestId, Order) -> Result<(), Cause> + Send + Sync;
+
+/// The request of an operator.
+enum Order {
+    Members(Vec<MemberChange>),
+    Leader(NodeId),
+}
 
 /// What the driver knows about a node.
 struct Activity {
@@ -91,18 +97,30 @@ impl Cluster {
     /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]. The reply arrives once the first entry is
     /// committed; [`members`](Self::members) shows the progress of a promotion.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
-        let submitted = self.submit(changes.into_iter().collect());
-        submitted.unwrap_or_else(|cause| Untyped::ready(Err(Error::NotApplied(cause)))).typed()
+        self.order(Order::Members(changes.into_iter().collect()))
     }
 
-    fn submit(&self, mut changes: Vec<MemberChange>) -> Result<Untyped, Cause> {
-        if let Some(view) = &self.state.view {
-            changes = lock(view).with_addresses(changes).map_err(Cause::Refused)?;
+    /// Transfers the leadership of this node to another voter. The reply arrives once `to` leads.
+    ///
+    /// A leader of sagas first waits for its running steps, as in a graceful stop. It never interrupts one that runs at most once:
+    /// after 30 s of waiting for such a step, it refuses with [`Refusal::TimedOut`]. A coordinator of transactions does not wait, so
+    /// its undecided transactions abort.
+    pub fn transfer_leadership(&self, to: NodeId) -> Reply<()> {
+        self.order(Order::Leader(to))
+    }
+
+    fn order(&self, order: Order) -> Reply<()> {
+        self.submit(order).unwrap_or_else(|cause| Untyped::ready(Err(Error::NotApplied(cause)))).typed()
+    }
+
+    fn submit(&self, mut order: Order) -> Result<Untyped, Cause> {
+        if let (Some(view), Order::Members(changes)) = (&self.state.view, &mut order) {
+            *changes = lock(view).with_addresses(core::mem::take(changes)).map_err(Cause::Refused)?;
         }
         let (promise, reply) = Untyped::new(None, true);
         let inserted = lock(&self.state.changes).insert(promise);
         let id = inserted.map_err(|(_, reason)| reason.pick(Cause::Full, Cause::Stopped))?;
-        if let Err(cause) = (self.change)(id, changes) {
+        if let Err(cause) = (self.change)(id, order) {
             self.state.reply(id, Err(Error::NotApplied(cause)));
         }
         Ok(reply)
@@ -230,8 +248,12 @@ pub(in crate::driver) struct Unattached(Arc<State>);
 impl Unattached {
     pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> Cluster {
         let node = handle.clone();
-        let change = move |id, changes| {
-            node.request(N::change_members(id, changes)).map_err(|error| match error {
+        let change = move |id, order| {
+            let request = match order {
+                Order::Members(changes) => N::change_members(id, changes),
+                Order::Leader(to) => N::transfer_leadership(id, to),
+            };
+            node.request(request).map_err(|error| match error {
                 RequestError::Full(_) => Cause::Full,
                 RequestError::Stopped(_) => Cause::Stopped,
             })
@@ -262,6 +284,8 @@ pub(in crate::driver) trait Clustered: Driven {
     fn raft_message(message: &Self::Message) -> Option<&raft::Message<ChangeOf<Self::Inner>>>;
 
     fn change_members(id: RequestId, changes: Vec<MemberChange>) -> Self::Request;
+
+    fn transfer_leadership(id: RequestId, to: NodeId) -> Self::Request;
 }
 
 /// Runs `N` unchanged, and publishes its health.

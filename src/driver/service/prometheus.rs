@@ -127,6 +127,23 @@ impl Health {
         page.into_text()
     }
 
+    /// One further metric, whose samples have labels with texts of the application.
+    #[cfg(feature = "saga")]
+    pub(in crate::driver) fn labelled_samples<'a, const N: usize>(
+        &self,
+        name: &str,
+        help: &str,
+        samples: impl Iterator<Item = ([(&'a str, &'a str); N], u64)>,
+    ) -> String {
+        let label = |(name, text): (&str, &str)| {
+            format!(",{name}=\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+        };
+        let mut page = Page { labels: self.node_labels(), ..Page::default() };
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        page.family(name, kind, help, samples.map(|(labels, value)| (labels.map(label).concat(), value)));
+        page.into_text()
+    }
+
     fn node_labels(&self) -> String {
         format!("cluster=\"{}\",node=\"{}\"", self.cluster.0, self.node.0)
     }
@@ -136,7 +153,7 @@ impl Health {
     }
 }
 
-/// No label contains text of the application, so nothing needs escaping.
+/// It escapes no label.
 #[derive(Default)]
 struct Page {
     /// The name and the lines of each metric.

@@ -61,6 +61,14 @@ pub enum Event {
         /// A line for people, with the last errors.
         description: String,
     },
+    /// A step of a saga, or its compensation, has failed for the first time. The leader reports each step at most once a minute.
+    #[non_exhaustive]
+    StepFailed {
+        /// The key of the saga.
+        key: String,
+        /// A line for people, with the step and its error.
+        description: String,
+    },
 }
 
 impl Event {
@@ -71,6 +79,7 @@ impl Event {
             | Self::Diverged { .. }
             | Self::Outdated { .. }
             | Self::NeedsOperator { .. }
+            | Self::StepFailed { .. }
             | Self::Raft(LostEntries { .. } | NotRegistered { .. } | Rejected { .. }) => {
                 event!(warn, "{self:?}");
             }

@@ -16,7 +16,7 @@ use crate::driver::reply::Promise;
 use crate::driver::service::Cluster;
 use crate::driver::service::cluster::{Clustered, Desk, Watched};
 use crate::driver::stepper::Application;
-use crate::id::RequestId;
+use crate::id::{NodeId, RequestId};
 use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
 use crate::internal::commit_on_raft::{
     Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost, Tenure,
@@ -193,5 +193,9 @@ impl<W: Work> Clustered for Replica<W> {
 
     fn change_members(id: RequestId, changes: Vec<MemberChange>) -> Request {
         Request::ChangeMembers { id, changes }
+    }
+
+    fn transfer_leadership(id: RequestId, to: NodeId) -> Request {
+        Request::TransferLeadership { id, to }
     }
 }

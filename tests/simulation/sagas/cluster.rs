@@ -15,7 +15,7 @@ use super::{once, scripted};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Three nodes in the process of the test. The leader comes first.
-fn open_all<I>(saga: &Saga<I>, adjust: fn(usize, &mut Setup)) -> [Sagas; 3] {
+pub(super) fn open_all<I>(saga: &Saga<I>, adjust: fn(usize, &mut Setup)) -> [Sagas; 3] {
     create_stores();
     let mut nodes = [0, 1, 2].map(|at| {
         let mut setup = replica(at).with(saga);
@@ -28,13 +28,13 @@ fn open_all<I>(saga: &Saga<I>, adjust: fn(usize, &mut Setup)) -> [Sagas; 3] {
 }
 
 /// The leader, and a follower.
-async fn roles(nodes: &SimNodes<Sagas>) -> (SimNode<Sagas>, SimNode<Sagas>) {
+pub(super) async fn roles(nodes: &SimNodes<Sagas>) -> (SimNode<Sagas>, SimNode<Sagas>) {
     let leader = nodes.retry(async |sagas| sagas.leader().ok_or("no leader")).await;
     (nodes.get(leader), nodes.get(NodeId(leader.0 % 3 + 1)))
 }
 
 /// A saga whose only step takes as many seconds as its input, and returns the number of its call.
-fn slow(sim: Sim, log: &Log) -> Saga<u32> {
+pub(super) fn slow(sim: Sim, log: &Log) -> Saga<u32> {
     let log = log.clone();
     Saga::new("slow").pivot("a", move |step: Step<u32>| {
         log.add("called");

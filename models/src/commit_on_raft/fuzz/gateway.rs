@@ -184,7 +184,13 @@ impl Workload for Callers {
         member.compact_after_bytes = if is_set(1) { 300 } else { 1 << 20 };
         member.max_pending_steps = if is_set(2) { 2 } else { 1024 };
         member.max_level = if is_set(3) && is_set(4) { u8::from(is_set(5)) } else { u8::MAX };
-        Ok(Config { member, run: self.boots, request_timeout: TIMEOUT, forwards: !(is_set(6) && is_set(7)) })
+        Ok(Config {
+            member,
+            run: self.boots,
+            request_timeout: TIMEOUT,
+            forwards: !(is_set(6) && is_set(7)),
+            drain_time: TIMEOUT,
+        })
     }
 
     fn act(&mut self, node: NodeId, _: &Gateway, u: &mut Unstructured<'_>, now: Time) -> Drawn<()> {

@@ -67,6 +67,10 @@ pub enum Request {
         id: RequestId,
         changes: Vec<MemberChange>,
     },
+    TransferLeadership {
+        id: RequestId,
+        to: NodeId,
+    },
     /// As [`on_raft::Request::Damaged`].
     Damaged {
         log: LogId,

@@ -239,7 +239,8 @@ pub enum Returned {
     /// It failed or timed out, for this reason. It may have had an effect.
     Failed(Arc<str>),
     /// It cannot read the input or a result of its saga. The saga is [paused](super::Status::Paused): it makes no call until the
-    /// engine restarts, perhaps as a release that can read the value. This costs no attempt.
+    /// engine restarts, perhaps as a release that can read the value. This costs no attempt, unless the function of a step that runs
+    /// [at most once](super::PlanStep::is_at_most_once) had begun: that was its one call.
     Unreadable {
         /// Which value, and why.
         reason: Arc<str>,
@@ -252,6 +253,10 @@ pub enum Returned {
     Unstorable(Arc<str>),
     /// The function has not begun and never will, for this reason. The step waits for its next turn, which costs no attempt.
     NotBegun(Arc<str>),
+    /// It failed because of this mistake in the program, which no retry would mend. The saga is paused as by
+    /// [`Unreadable`](Self::Unreadable), but only until its compensation starts. For a call that would not be repeated anyway,
+    /// such as one that runs [at most once](super::PlanStep::is_at_most_once), it equals [`Failed`](Self::Failed).
+    Mistaken(Arc<str>),
 }
 
 /// A call of a step or of its compensation.

@@ -6,9 +6,7 @@ use alloc::vec::Vec;
 
 use super::decide::Due;
 use super::lanes::Waiting;
-use super::{
-    Call, Drain, Engine, Event, MAX_NAME_BYTES, Notice, Plan, PlanStep, Returned, WallTime, Workflow,
-};
+use super::{Call, Drain, Engine, Event, Notice, Plan, PlanStep, Returned, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
 
@@ -21,7 +19,7 @@ impl Engine {
         self.complete_move(cx);
         let running = |saga: &Workflow| (saga.id, saga.steps_where(|step| step.running.is_some()));
         for (id, interrupted) in self.sagas().map(running).collect::<Vec<_>>() {
-            interrupted.iter().for_each(|step| self.record(id, Event::Interrupted(step), cx));
+            interrupted.iter().for_each(|step| self.interrupt(id, step, cx));
             self.advance(id, cx);
         }
     }
@@ -75,6 +73,8 @@ impl Engine {
             }
             self.record(id, event, cx);
         }
+        self.end_pause_for_compensation(id);
+        self.count_retries(id);
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         if has_settled {
             cx.notify(Notice::Settled(Arc::clone(&saga.state)));
@@ -182,23 +182,24 @@ impl Engine {
         let failed = |reason: &str| {
             let backoff =
                 defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
-            Event::Failed(step, shortened(reason), now.after(backoff.at(jitter(id, number))))
+            Event::Failed(step, saga.error_after(step, reason), now.after(backoff.at(jitter(id, number))))
         };
+        let is_repeatable = action == saga.progress.direction()
+            && (action == Action::Undo || !self.is_at_most_once(id, step));
         let event = match returned {
             Returned::Done(_) | Returned::Unstorable(_) if action == Action::Undo => {
                 Ok(Event::Progress(Progress::Undone(step)))
             }
             Returned::Done(result) => match self.check_size(Some(saga), &result) {
                 Ok(()) => Ok(Event::Done(step, result)),
-                Err(refusal) => Err(Withdrawal::Unstorable(shortened(&refusal.to_string()))),
+                Err(refusal) => Err(Withdrawal::Unstorable(refusal.to_string().into())),
             },
-            Returned::Refused(reason) => Ok(Event::Refused(step, shortened(&reason))),
-            Returned::Failed(reason) => Ok(failed(&reason)),
-            Returned::Unreadable { reason, has_begun } => {
-                Err(Withdrawal::Unreadable { reason: shortened(&reason), has_begun })
-            }
-            Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(shortened(&reason))),
-            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(shortened(&reason))),
+            Returned::Refused(reason) => Ok(Event::Refused(step, saga.error_after(step, &reason))),
+            Returned::Mistaken(reason) if is_repeatable => Err(Withdrawal::Mistaken(reason)),
+            Returned::Failed(reason) | Returned::Mistaken(reason) => Ok(failed(&reason)),
+            Returned::Unreadable { reason, has_begun } => Err(Withdrawal::Unreadable { reason, has_begun }),
+            Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(reason)),
+            Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(reason)),
         };
         self.lanes.end((id, step), now);
         // A deadline that has passed must start the compensation before this answer completes the saga.
@@ -230,22 +231,23 @@ impl Engine {
         if is_at_most_once && has_begun && runs_forward {
             saga.apply(&Event::Progress(Progress::AttemptFailed(step, 1)));
         }
+        retained.is_mistaken |= runs_forward && matches!(withdrawal, Withdrawal::Mistaken(_));
         let needs_operator = match withdrawal {
             Withdrawal::NotBegun(reason) => {
-                saga.withdraw_call(step, reason, has_begun);
+                saga.withdraw_call(step, &reason, has_begun);
                 false
             }
             Withdrawal::Stopped => {
-                saga.withdraw_call(step, "the call outlasted a graceful stop".into(), has_begun);
+                saga.withdraw_call(step, "the call outlasted a graceful stop or a hand-over", has_begun);
                 false
             }
-            Withdrawal::Unreadable { reason, .. } => {
-                saga.withdraw_call(step, reason, has_begun);
+            Withdrawal::Unreadable { reason, .. } | Withdrawal::Mistaken(reason) => {
+                saga.withdraw_call(step, &reason, has_begun);
                 saga.is_paused = true;
                 true
             }
             Withdrawal::Unstorable(reason) => {
-                saga.withdraw_call(step, reason, has_begun);
+                saga.withdraw_call(step, &reason, has_begun);
                 if runs_forward && kind == Kind::Compensatable && self.level == 0 {
                     // An engine of level 0 does not expect such a step to be stuck: it would cancel the saga after its end.
                     saga.is_paused = true;
@@ -266,6 +268,7 @@ impl Engine {
 enum Withdrawal {
     NotBegun(Arc<str>),
     Stopped,
+    Mistaken(Arc<str>),
     Unreadable { reason: Arc<str>, has_begun: bool },
     Unstorable(Arc<str>),
 }
@@ -274,8 +277,4 @@ enum Withdrawal {
 fn jitter(saga: SagaId, number: u32) -> u32 {
     let mixed = (saga.0 ^ (u64::from(number) << 20)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     u32::try_from(mixed >> 32).unwrap_or(0)
-}
-
-fn shortened(reason: &str) -> Arc<str> {
-    (0..=reason.len().min(MAX_NAME_BYTES)).rev().find_map(|end| reason.get(..end)).unwrap_or_default().into()
 }

@@ -41,6 +41,12 @@ impl LaneId {
         Self::named(config, &saga.outline.name, saga.outline.steps.get(usize::from(step.0))?)
     }
 
+    /// The lanes of all plans.
+    #[must_use]
+    pub fn all(config: &Config) -> BTreeSet<Self> {
+        Lanes::new(config).lanes.into_keys().collect()
+    }
+
     fn named(config: &Config, saga: &str, step: &str) -> Option<Self> {
         let versions = config.plans.iter().enumerate().filter(|(_, plan)| *plan.outline.name == *saga);
         let lanes = versions.filter_map(|(at, plan)| {
@@ -61,6 +67,8 @@ pub(super) struct Lanes {
     /// The number of lanes that have such a call.
     busy_lanes: usize,
     probations: BTreeMap<Key, Probation>,
+    /// Whether the steps that run at most once wait, with their compensations.
+    pub(super) holds_single_calls: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -71,6 +79,10 @@ struct Lane {
     ready: VecDeque<Waiting>,
     suspects: VecDeque<Waiting>,
     calls: usize,
+    /// Whether its step runs at most once in any version.
+    is_at_most_once: bool,
+    /// The number of sagas that retry its step.
+    retrying: usize,
     /// The times of the last calls: as many as the rate allows in one period.
     recent: VecDeque<WallTime>,
     /// The calls that may still wait for the disk or for a thread. They count against the rate, because all may begin at once.
@@ -108,7 +120,23 @@ impl Lanes {
                 }
             }
         }
+        for plan in &config.plans {
+            let single = plan.steps().iter().filter(|step| step.is_at_most_once);
+            let names = single
+                .map(|step| if step.items.is_some() { step.name_of(0) } else { Arc::clone(&step.name) });
+            for id in names.filter_map(|name| LaneId::named(config, &plan.outline.name, &name)) {
+                lanes.entry(id).and_modify(|lane| lane.is_at_most_once = true);
+            }
+        }
         Self { lanes, ..Self::default() }
+    }
+
+    pub(super) fn retrying(&self) -> impl Iterator<Item = (LaneId, usize)> {
+        self.lanes.iter().map(|(id, lane)| (*id, lane.retrying))
+    }
+
+    pub(super) fn add_retrying(&mut self, id: LaneId, sagas: isize) {
+        self.lanes.entry(id).and_modify(|lane| lane.retrying = lane.retrying.saturating_add_signed(sagas));
     }
 
     /// The calls without an answer.
@@ -162,6 +190,9 @@ impl Lanes {
             self.probations.values().map(|probation| probation.limit).fold(usize::MAX, usize::min);
         let (turn, id, waiting) = self.turns.iter().enumerate().find_map(|(turn, id)| {
             let lane = self.lanes.get_mut(id).filter(|lane| has_room(lane))?;
+            if self.holds_single_calls && lane.is_at_most_once {
+                return None;
+            }
             // The limit also holds for later lanes. Otherwise their suspects could keep this one from ever running alone.
             if let Some(probation) = lane.suspects.front().and_then(|first| first.probation(now)) {
                 max_suspects = max_suspects.min(probation.limit);

@@ -8,6 +8,9 @@ use alloc::{format, vec};
 use super::{Plan, WallTime};
 use crate::saga::{Action, Cause, Event as Progress, SagaId, SagaState, StepId, StepSet};
 
+/// The error of a step after [`Event::Interrupted`].
+pub(super) const INTERRUPTED: &str = "the process stopped, or lost its leadership, during the call";
+
 /// The names of a plan. Each saga stores them, so that it can be reported after its plan was removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -60,7 +63,8 @@ pub struct StepState {
     /// What it returned, or its signal. An early signal is removed when its step is skipped.
     #[cfg_attr(feature = "serde", serde(default, with = "super::serial"))]
     pub result: Option<Arc<[u8]>>,
-    /// The reason of its last refusal or failure, unless it succeeded afterwards.
+    /// The reason of its last refusal or failure, unless it succeeded afterwards. If it has no result, the last error of its
+    /// compensation follows its own.
     pub error: Option<Arc<str>>,
     /// The end of its sleep, of its wait for a signal, or of its backoff.
     pub wakes_at: Option<WallTime>,
@@ -115,8 +119,8 @@ pub enum Status {
     Compensating,
     /// A step can be neither finished nor undone, and needs an operator.
     Stuck,
-    /// Its definition is missing or has changed, or cannot read a stored value. It continues after a restart with the original
-    /// definition, or can be given up.
+    /// Its definition is missing or has changed, cannot read a stored value, or asks for a result by a wrong name or type. It continues
+    /// after a restart with the right definition, or can be given up.
     Paused,
     /// An end: every step is done.
     Completed,
@@ -246,7 +250,7 @@ impl Workflow {
                 let counts = u16::from(self.end_in_doubt(*id));
                 self.change(*id, |step| {
                     step.restarts = step.restarts.saturating_add(counts);
-                    step.error = Some("the process stopped, or lost its leadership, during the call".into());
+                    step.error = Some(INTERRUPTED.into());
                 });
             }
             Event::WaitsUntil(id, at) => self.change(*id, |step| step.wakes_at = Some(*at)),
@@ -263,7 +267,8 @@ impl Workflow {
     }
 
     /// Ends a call without counting an attempt or a restart.
-    pub(super) fn withdraw_call(&mut self, id: StepId, reason: Arc<str>, has_begun: bool) {
+    pub(super) fn withdraw_call(&mut self, id: StepId, reason: &str, has_begun: bool) {
+        let reason = self.error_after(id, reason);
         self.change(id, |step| {
             step.running = None;
             step.error = Some(reason);
@@ -315,7 +320,7 @@ impl Workflow {
         action == Some(self.progress.direction())
     }
 
-    fn change(&mut self, id: StepId, change: impl FnOnce(&mut StepState)) {
+    pub(super) fn change(&mut self, id: StepId, change: impl FnOnce(&mut StepState)) {
         if let Some(step) = self.steps.get_mut(usize::from(id.0)) {
             change(step);
         }

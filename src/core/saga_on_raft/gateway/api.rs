@@ -18,8 +18,8 @@ use crate::machine::Never;
 use crate::on_raft::forwarding::Attempt;
 use crate::on_raft::{self, ChangeOf, MessageOf};
 use crate::raft;
-use crate::saga::SagaId;
 use crate::saga::workflow::{self, Command, Engine, Refusal, WallTime, Workflow};
+use crate::saga::{Action, SagaId, StepId};
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -30,6 +30,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// Whether requests wait for a leader, and go to another node.
     pub forwards: bool,
+    /// How long a hand-over waits for running steps.
+    pub drain_time: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -42,6 +44,8 @@ pub enum Request {
     Clock(WallTime),
     /// Begins a graceful stop with this request to drain. [`Notice::Stopped`] follows.
     Stop(workflow::Request),
+    /// As [`on_raft::Request::TransferLeadership`], after the running steps. The id is not 0.
+    HandOver { id: RequestId, to: NodeId },
 }
 
 /// The request of a caller. Its command has an id.
@@ -123,6 +127,12 @@ pub enum Message {
     },
     /// The leader stops, and needs a majority until it has recorded its running steps. Repeated at each tick.
     Draining,
+    /// For the leader of `term`: the sender has outlived its leadership of the term `lost`, which has interrupted these calls.
+    Survived {
+        term: raft::Term,
+        lost: raft::Term,
+        calls: Vec<(SagaId, StepId, Action)>,
+    },
 }
 
 /// The leader's reply to an attempt.

@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::take;
 
+use super::handover::Handover;
 use super::{Gateway, Message, ReplicaNotice, SagaCopy, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Context, Input};
@@ -62,6 +63,9 @@ impl Gateway {
 
     /// Whether the engine runs here, and Raft accepts its records.
     pub(super) fn is_serving(&self) -> bool {
+        if self.handover.is_some_and(Handover::declines_requests) {
+            return false;
+        }
         let replica = self.replica();
         replica.machine().is_some() && !replica.is_retiring() && replica.raft().transfer_target().is_none()
     }
