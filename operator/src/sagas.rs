@@ -5,13 +5,17 @@ mod node;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use quorate::driver::sagas::{Filter, Sagas, Setup};
+use quorate::driver::sagas::{Filter, Resolution, Sagas, Setup};
+use quorate::driver::{StartError, StoreError};
 
 use crate::error::cannot;
 use crate::node::{explain_start, log_opening};
 use crate::output::log;
 use crate::{Error, Init, Members, Mounted, NodeArgs, NodeOptions, Run, Status, ask_node, on_stop_signal};
 use node::{SagaRequest, SagaView};
+
+/// The most sagas that a running node lists by default.
+const DEFAULT_LIMIT: usize = 100;
 
 /// All operator commands for sagas, for `#[command(flatten)]`. To run a node, add [`Run`], and call [`Run::start_sagas`].
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
@@ -37,7 +41,7 @@ impl<N: NodeOptions> SagaCommand<N> {
             Self::Init(init) => init.create(|node, directory| setup.replicated_as(node).create(directory)),
             Self::Status(status) => status.run(),
             Self::Members(members) => members.run(),
-            Self::Sagas(sagas) => sagas.run(),
+            Self::Sagas(sagas) => sagas.run_with(&setup),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }
@@ -72,10 +76,10 @@ impl<N: NodeOptions> Run<N> {
     }
 }
 
-/// Lists, shows, retries, cancels and gives up sagas, through any running node.
+/// Lists, shows, retries, resolves, cancels and gives up sagas, through any running node.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct SagaAdmin {
-    /// The directory of a running node. It is required.
+    /// The directory of a running node, or for `list` of a stopped one. It is required.
     #[arg(long, global = true)]
     dir: Option<PathBuf>,
     /// Prints one JSON object for each saga.
@@ -87,7 +91,7 @@ pub struct SagaAdmin {
 
 #[derive(Clone, Debug, PartialEq, Eq, clap::Subcommand)]
 enum Action {
-    /// Lists the sagas that have not ended, oldest first.
+    /// Lists the sagas that have not ended, oldest first. If the node is stopped, it reads them from its store, and prints JSON.
     List {
         /// Only those that need an operator: stuck or paused ones.
         #[arg(long, conflicts_with = "all")]
@@ -98,9 +102,9 @@ enum Action {
         /// Begins after the saga with this number.
         #[arg(long, value_name = "NUMBER", default_value_t = 0)]
         after: u64,
-        /// The most sagas to list.
-        #[arg(long, default_value_t = 100)]
-        limit: usize,
+        /// The most sagas to list. By default 100, and all those of a stopped node.
+        #[arg(long)]
+        limit: Option<usize>,
     },
     /// Shows each step of a saga, with its calls and its last error.
     Show {
@@ -113,6 +117,26 @@ enum Action {
         key: String,
         /// The step. By default, each one that is stuck.
         step: Option<String>,
+    },
+    /// Records what the other system knows about a stuck step. The step is not called again.
+    #[command(group = clap::ArgGroup::new("finding").required(true))]
+    Resolve {
+        /// The key of the saga.
+        key: String,
+        /// The stuck step.
+        step: String,
+        /// The step has happened. The saga continues.
+        #[arg(long, group = "finding")]
+        done: bool,
+        /// The result of the step that is done, unless it returns `()`.
+        #[arg(long, value_name = "JSON", allow_negative_numbers = true, conflicts_with_all = ["without_effect", "undone"])]
+        result: Option<String>,
+        /// The pivot has no effect, and never will have one. The saga is compensated.
+        #[arg(long, group = "finding")]
+        without_effect: bool,
+        /// The compensation was done by hand.
+        #[arg(long, group = "finding")]
+        undone: bool,
     },
     /// Compensates a saga, unless its pivot has been called.
     Cancel {
@@ -134,54 +158,124 @@ impl SagaAdmin {
     /// # Errors
     /// The node does not answer or reaches no leader, or the saga refuses the request.
     pub fn run(&self) -> Result<(), Error> {
+        self.run_with(&Setup::new())
+    }
+
+    fn run_with(&self, setup: &Setup) -> Result<(), Error> {
         let request = match self.action.clone() {
-            Action::List { stuck: true, after, limit, .. } => {
-                return self.list(Filter::NeedsOperator, after, limit);
+            Action::List { stuck, all, after, limit } => {
+                let unless_stuck = if all { Filter::All } else { Filter::Open };
+                return self.list(
+                    setup,
+                    if stuck { Filter::NeedsOperator } else { unless_stuck },
+                    after,
+                    limit,
+                );
             }
-            Action::List { all: true, after, limit, .. } => return self.list(Filter::All, after, limit),
-            Action::List { after, limit, .. } => return self.list(Filter::Open, after, limit),
+            Action::Resolve { key, step, done: true, result, .. } => {
+                SagaRequest::Complete { key, step, result: result.unwrap_or_else(|| "null".to_owned()) }
+            }
+            Action::Resolve { key, step, without_effect: true, .. } => {
+                SagaRequest::Resolve { key, step, resolution: Resolution::WithoutEffect }
+            }
+            Action::Resolve { key, step, .. } => {
+                SagaRequest::Resolve { key, step, resolution: Resolution::Succeeded }
+            }
             Action::Show { key } => SagaRequest::Show { key },
             Action::Retry { key, step } => SagaRequest::Retry { key, step },
             Action::Cancel { key } => SagaRequest::Cancel { key },
             Action::GiveUp { key, step } => SagaRequest::GiveUp { key, step },
         };
-        self.ask(&request)?.iter().try_for_each(|saga| self.print(saga, with_steps))
+        self.ask(&request)?.iter().try_for_each(|saga| print(saga, self.form(with_steps)))
     }
 
-    fn list(&self, filter: Filter, mut after: u64, limit: usize) -> Result<(), Error> {
-        let mut listed = 0;
-        loop {
-            let page = self.ask(&SagaRequest::List { filter, after })?;
-            if page.is_empty() {
-                return Ok(());
-            }
-            for saga in &page {
-                if listed == limit {
-                    log(format_args!("there are more: continue with --after {after}, or raise --limit"));
-                    return Ok(());
-                }
-                match self.print(saga, headline) {
-                    // A reader such as `head` has all that it wants.
-                    Err(Error::Io(_, error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
-                    printed => printed?,
-                }
-                after = saga.id;
-                listed += 1;
-            }
-        }
+    fn list(&self, setup: &Setup, filter: Filter, after: u64, limit: Option<usize>) -> Result<(), Error> {
+        let ask = |after| self.ask(&SagaRequest::List { filter, after });
+        let mut first = match ask(after) {
+            Err(Error::NotRunning(directory)) => return list_stored(setup, directory, filter, after, limit),
+            first => Some(first),
+        };
+        let next_page = |after| first.take().unwrap_or_else(|| ask(after));
+        print_pages(next_page, after, limit.unwrap_or(DEFAULT_LIMIT), self.form(headline))
     }
 
     fn ask(&self, request: &SagaRequest) -> Result<Vec<SagaView>, Error> {
         ask_node::<Sagas>(crate::members::required(self.dir.as_ref())?, request)
     }
 
-    fn print(&self, saga: &SagaView, for_people: fn(&SagaView) -> String) -> Result<(), Error> {
-        let write = || {
-            let text = if self.json { serde_json::to_string(saga)? } else { for_people(saga) };
-            writeln!(io::stdout(), "{text}")
-        };
-        write().map_err(cannot("print the saga"))
+    fn form(&self, for_people: fn(&SagaView) -> String) -> Form {
+        if self.json { Form::Json } else { Form::Text(for_people) }
     }
+}
+
+#[derive(Clone, Copy)]
+enum Form {
+    Json,
+    Text(fn(&SagaView) -> String),
+}
+
+fn list_stored(
+    setup: &Setup,
+    directory: PathBuf,
+    filter: Filter,
+    after: u64,
+    limit: Option<usize>,
+) -> Result<(), Error> {
+    let reports = match setup.list_stored(&directory, filter) {
+        // The directory is wrong, or its node is starting.
+        Err(StartError::Store(StoreError::Missing { .. } | StoreError::Locked { .. })) => {
+            return Err(Error::NotRunning(directory));
+        }
+        reports => reports.map_err(Error::Start)?,
+    };
+    log(format_args!(
+        "no node runs in {}, so this list is read from its store. A replica may lag, and may hold entries that never \
+         committed: ask the other systems by the call keys before you act",
+        directory.display()
+    ));
+    let mut reports = reports.iter();
+    let next_page =
+        |after| Ok(Vec::from_iter(reports.find(|report| report.id().0 > after).map(SagaView::new)));
+    print_pages(next_page, after, limit.unwrap_or(usize::MAX), Form::Json)
+}
+
+fn print_pages(
+    mut next_page: impl FnMut(u64) -> Result<Vec<SagaView>, Error>,
+    mut after: u64,
+    limit: usize,
+    form: Form,
+) -> Result<(), Error> {
+    let mut listed = 0;
+    loop {
+        let page = next_page(after)?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        for saga in &page {
+            if listed == limit {
+                log(format_args!("there are more: continue with --after {after}, or raise --limit"));
+                return Ok(());
+            }
+            match print(saga, form) {
+                // A reader such as `head` has all that it wants.
+                Err(Error::Io(_, error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+                printed => printed?,
+            }
+            after = saga.id;
+            listed += 1;
+        }
+    }
+}
+
+fn print(saga: &SagaView, form: Form) -> Result<(), Error> {
+    let write = || {
+        let text = match form {
+            Form::Json => serde_json::to_string(saga)?,
+            Form::Text(for_people) => for_people(saga),
+        };
+        writeln!(io::stdout(), "{text}")
+    };
+    write().map_err(cannot("print the saga"))
 }
 
 fn headline(saga: &SagaView) -> String {

@@ -136,6 +136,7 @@ fn describe(event: &Event) -> String {
         }
         Event::Raft(Notice::Rejected { from, reason }) => format!("rejects node {}: {reason}", from.0),
         Event::NeedsOperator { description, .. } => format!("needs an operator: {description}"),
+        Event::StepFailed { description, .. } => format!("a step has failed: {description}"),
         other => format!("{other:?}"),
     }
 }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use quorate::driver::NodeError;
 use quorate::driver::sagas::{self, Filter, Refusal, Report, Resolution, Sagas, Status, StepReport};
 use quorate::driver::service::{Event, Health, Member};
+use quorate::id::NodeId;
 use quorate::raft::{MemberChange, StoreId};
 use quorate::replicated;
-use quorate::saga::SagaId;
+use quorate::saga::{Action, SagaId, StepId};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Operated};
@@ -26,6 +27,8 @@ pub enum SagaRequest {
     Retry { key: String, step: Option<String> },
     Cancel { key: String },
     GiveUp { key: String, step: String },
+    Complete { key: String, step: String, result: String },
+    Resolve { key: String, step: String, resolution: Resolution },
 }
 
 /// A saga as JSON, without its input and results. Scripts read it, so fields are only ever added.
@@ -44,14 +47,30 @@ pub struct SagaView {
     /// The call key of each stuck step, by its name.
     #[serde(default)]
     pub(super) stuck_calls: BTreeMap<String, String>,
+    /// The keys of each step at the other systems, by its name.
+    #[serde(default)]
+    call_keys: BTreeMap<String, CallKeys>,
     /// The line for people.
     pub(super) summary: String,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+struct CallKeys {
+    step: String,
+    compensation: String,
+}
+
 impl SagaView {
-    fn new(report: &Report) -> Self {
+    pub(super) fn new(report: &Report) -> Self {
         let state = report.state();
         let with_key = |step: &str| Some((step.to_owned(), report.call_key(step)?));
+        let call_keys = (0..=u8::MAX).map(StepId).zip(&state.outline.steps).map(|(id, name)| {
+            let keys = CallKeys {
+                step: state.call_key(id, Action::Do),
+                compensation: state.call_key(id, Action::Undo),
+            };
+            (name.to_string(), keys)
+        });
         Self {
             id: report.id().0,
             key: report.key().to_owned(),
@@ -63,6 +82,7 @@ impl SagaView {
             steps: report.steps(),
             effects: report.effects().into_iter().map(str::to_owned).collect(),
             stuck_calls: report.stuck().into_iter().filter_map(with_key).collect(),
+            call_keys: call_keys.collect(),
             summary: report.to_string(),
         }
     }
@@ -90,6 +110,10 @@ impl Operated for Sagas {
 
     fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error> {
         self.cluster().change_members(changes).wait()
+    }
+
+    fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
+        self.cluster().transfer_leadership(to).wait().map_err(|error| Error::Refused(error.to_string()))
     }
 
     fn answer(&self, request: SagaRequest) -> Result<Vec<SagaView>, Error> {
@@ -122,6 +146,10 @@ fn carry_out(sagas: &Sagas, request: SagaRequest) -> Result<Vec<Report>, sagas::
         SagaRequest::Retry { key, step: None } => retry_all(sagas, &key),
         SagaRequest::Cancel { key } => sagas.cancel(&key).wait(),
         SagaRequest::GiveUp { key, step } => sagas.give_up(&key, &step).wait(),
+        SagaRequest::Complete { key, step, result } => {
+            sagas.complete_with_json(&sagas.get(&key).wait()?, &step, &result).wait()
+        }
+        SagaRequest::Resolve { key, step, resolution } => sagas.resolve(&key, &step, resolution).wait(),
     };
     Ok(vec![report?])
 }

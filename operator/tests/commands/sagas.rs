@@ -12,6 +12,47 @@ fn await_order(cluster: &Cluster, at: u16, key: &str, status: &str) {
 }
 
 #[test]
+fn an_operator_settles_pivots_and_reads_the_last_disk() {
+    let mut cluster = Cluster::empty();
+    cluster.program = "shop";
+    cluster.found(3, |_| String::new());
+    for key in ["paid", "unpaid", "open"] {
+        await_order(&cluster, 1, key, "Stuck");
+    }
+    wait("the first error", || (1..=3).find(|id| cluster.processes.log(id).contains("a step has failed")));
+
+    cluster.fails("sagas resolve paid charge --dir @1", "required");
+    cluster.fails("sagas resolve paid charge --done --without-effect --dir @1", "cannot be used with");
+    cluster.fails("sagas resolve paid charge --done --dir @1", "\"charge\" returns u32");
+    cluster.fails("sagas resolve paid chrage --done --dir @1", "no such step");
+    cluster.fails("sagas resolve paid charge --undone --dir @1", "only a stuck compensation");
+    assert_contains(&cluster.succeeds("sagas resolve paid charge --done --result 17 --dir @1"), "Completed");
+    cluster.succeeds("sagas resolve unpaid charge --without-effect --dir @1");
+    await_order(&cluster, 1, "unpaid", "Compensated");
+
+    // A node that has led has all that was committed before.
+    let last = wait("a hand-over", || {
+        let leader = cluster.leader(&[1, 2, 3]);
+        let next = leader % 3 + 1;
+        let output = cluster.run(&format!("members lead {next} --dir @{leader}")).ok()?;
+        assert_contains(&output, &format!("node {next} leads"));
+        Some(next)
+    });
+    cluster.processes.kill([1, 2, 3]);
+    let mut list = Command::new(env!("CARGO_BIN_EXE_operated"));
+    let output =
+        list.args(["shop", "sagas", "list", "--dir"]).arg(cluster.path(&last.to_string())).output().unwrap();
+    assert_contains(
+        &String::from_utf8_lossy(&output.stderr),
+        "may lag, and may hold entries that never committed",
+    );
+    let saga: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!([&saga["key"], &saga["status"]], ["open", "Stuck"]);
+    assert_eq!(saga["call_keys"]["charge"]["step"], saga["stuck_calls"]["charge"]);
+    cluster.fails("sagas list --dir @9", "no node answers");
+}
+
+#[test]
 fn an_operator_replaces_a_node_and_resolves_stuck_sagas() {
     let mut cluster = Cluster::empty();
     cluster.program = "shop";

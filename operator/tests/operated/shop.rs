@@ -19,8 +19,8 @@ pub(super) enum Shop {
 
 fn order(directory: &Path) -> Saga<()> {
     let bank = directory.with_file_name("bank");
-    let charge = move |_: Step<()>| -> Result<(), Failure> {
-        if bank.exists() { Ok(()) } else { Err(io::Error::other("the bank is closed").into()) }
+    let charge = move |_: Step<()>| -> Result<u32, Failure> {
+        if bank.exists() { Ok(1) } else { Err(io::Error::other("the bank is closed").into()) }
     };
     Saga::new("order")
         .blocking_step("reserve", |_| Ok(()), |_, _| Ok(()))
