@@ -177,6 +177,15 @@ fn a_step_stays_done_after_its_compensation() {
     }
 }
 
+/// One request can skip the early signal, finish the sleep, and start the compensation.
+#[test]
+fn a_step_behind_a_skipped_signal_stays_done() {
+    let saga = conditional().optional_signal::<()>("early", Duration::ZERO).only_if("is due");
+    let saga = saga.sleep("next", Duration::ZERO).signal::<()>("at once", Duration::ZERO);
+    let claim: Claim = |saga| saga.is_done("is due") == saga.is_done("next");
+    check(&saga).max_crashes(0).always("no wait takes time", claim).assert_holds();
+}
+
 /// The saga is compensated one call after it has passed `reserve`.
 fn order_without_release() -> Saga<u32> {
     let order = Saga::new("order").blocking_step("hold", run, undo);
