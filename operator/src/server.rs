@@ -140,6 +140,7 @@ fn describe(event: &Event) -> String {
             format!("reaches node {} only with short messages: check the MTU of the path", peer.0)
         }
         Event::NeedsOperator { description, .. } => format!("needs an operator: {description}"),
+        Event::StepFailed { description, .. } => format!("a step has failed: {description}"),
         other => format!("{other:?}"),
     }
 }
