@@ -69,11 +69,17 @@ fn reporters<S: Store>(network: &Network<S>) -> Vec<usize> {
     (0..3).filter(|node| network.peers[*node].notices.iter().any(is_report)).collect()
 }
 
+/// A pruning retains the first epoch for the sum, and forgets the second.
+fn begin_a_second_epoch(network: &mut Network<GCounter>) {
+    network.change(AUTHOR, 1);
+    network.run(AUTHOR, 1);
+}
+
 /// The author's addition of 100 reaches only the replica that is then retired, and the author's store is replaced.
 fn with_a_stranded_change(max_bytes: usize, is_epoch_known: bool) -> Network<GCounter> {
     let mut network = group(max_bytes);
     if is_epoch_known {
-        network.change(AUTHOR, 1);
+        begin_a_second_epoch(&mut network);
     }
     network.settle();
     network.peers[0].is_cut_off = true;
@@ -118,7 +124,7 @@ fn an_ordinary_return_reports_nothing() {
 fn a_backup_that_was_in_sync_reports_nothing() {
     for prunings in 1..=3 {
         let mut network = group::<GCounter>(usize::MAX);
-        network.change(AUTHOR, 1);
+        begin_a_second_epoch(&mut network);
         network.settle();
         let backup = network.peers[AUTHOR].disk.clone();
         // The second time, the author has extended the ends that it has adopted.
@@ -149,7 +155,7 @@ fn without_ends_only_the_next_pruning_is_trusted() {
 fn without_ends_a_backup_distrusts_its_own_pruning() {
     let mut network = group::<GCounter>(usize::MAX);
     network.peers[AUTHOR].capabilities = without_ends();
-    network.change(AUTHOR, 1);
+    begin_a_second_epoch(&mut network);
     let mut backup = network.peers[AUTHOR].disk.clone();
     network.settle();
     network.change(AUTHOR, 100);
