@@ -106,6 +106,17 @@ impl<K> Journal<K> {
         self.debt = self.debt.saturating_add(extra_entries(bytes));
     }
 
+    /// Appends several events in one record.
+    pub(crate) fn append_events<M: Machine, const N: usize>(
+        &mut self,
+        entries: [M::Entry; N],
+        cx: &mut impl Context<M>,
+    ) {
+        cx.persist(Record::Append { log: JOURNAL, index: self.next, entries: entries.into_iter().collect() });
+        self.next = self.next.saturating_add(N as u64);
+        self.appended = self.appended.saturating_add(N as u64);
+    }
+
     /// A new entry has a value of this size.
     pub(crate) const fn credit(&mut self, bytes: usize) {
         self.debt = self.debt.saturating_sub(extra_entries(bytes).saturating_mul(COPIES));

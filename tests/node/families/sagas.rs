@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate::id::RequestId;
 use quorate::saga::workflow::{
-    Call, Command, Config, Engine, Notice, Plan, PlanStep, Refusal, Request, Returned, Status, WallTime,
-    Work, Workflow,
+    Call, Command, Config, Engine, Notice, Plan, PlanStep, Refusal, Remedy, Request, Returned, Status,
+    WallTime, Work, Workflow,
 };
 use quorate::saga::{Action, Kind, StepId, Version};
 use quorate::saga_on_raft::EngineOnRaft;
@@ -164,15 +164,59 @@ fn long_errors_are_shortened_to_fit_a_command() {
     assert!(engine(&shop).archived_sagas().any(|saga| saga.key == ended.key));
 }
 
+fn reopen(shop: &mut Shop, max_fragmented_bytes: Option<usize>) {
+    shop.wait(2 * SECOND);
+    shop.net.max_fragmented_bytes = max_fragmented_bytes;
+    NODES.into_iter().for_each(|id| shop.restart(id));
+    shop.wait(2 * SECOND);
+}
+
+/// A shop with a saga that no command can hold. Its first step was interrupted.
+fn shop_with_a_larger_saga() -> Shop {
+    let mut shop = shop();
+    reopen(&mut shop, Some(32 << 10));
+    let leader = shop.leader();
+    ask(&mut shop, leader, start("order", 0, 10_000));
+    reopen(&mut shop, None);
+    shop
+}
+
+#[test]
+fn a_larger_stored_saga_is_cancelled_before_its_pivot() {
+    let mut shop = shop_with_a_larger_saga();
+    let leader = shop.leader();
+    ask(&mut shop, leader, Command::Tick);
+    let call = shop.first(|shop, at, notice| match inner(shop, at, notice)? {
+        Notice::Call(call) => Some(call),
+        _ => None,
+    });
+    // The drain keeps the pivot from being called.
+    let cancel = Command::Cancel { id: RequestId(1), key: Arc::clone(&call.saga.key) };
+    for command in [Command::Drain, call.answer(SUCCEED(&call)), cancel] {
+        ask(&mut shop, leader, command);
+    }
+    reopen(&mut shop, None);
+    assert_eq!(settle(&mut shop, Command::Tick, SUCCEED).unwrap().status(true), Status::Compensated);
+}
+
+#[test]
+fn giving_up_a_larger_stored_saga_gets_a_reply() {
+    let mut shop = shop_with_a_larger_saga();
+    shop.configure = |me, random| replica(me, Config::new(CLUSTER, vec![], random));
+    reopen(&mut shop, None);
+    let give_up = Command::Resolve {
+        id: RequestId(1),
+        key: "00000".into(),
+        step: "reserve".into(),
+        remedy: Remedy::GiveUp,
+        unfit: vec![],
+    };
+    assert!(settle(&mut shop, give_up, SUCCEED).is_err());
+}
+
 #[test]
 fn larger_stored_sagas_and_blocks_stop_nothing() {
     let mut shop = shop();
-    let reopen = |shop: &mut Shop, max_bytes| {
-        shop.wait(2 * SECOND);
-        shop.net.max_fragmented_bytes = max_bytes;
-        NODES.into_iter().for_each(|id| shop.restart(id));
-        shop.wait(2 * SECOND);
-    };
     reopen(&mut shop, Some(32 << 10));
     run_orders(&mut shop, 0..130, |_| 100);
     let leader = shop.leader();

@@ -76,8 +76,13 @@ impl Engine {
         if let Some(pivot) = uncalled_pivot {
             // One record, because recovery refuses a compensation with a pending pivot.
             state.apply(&Event::Progress(Progress::Undone(pivot)));
+            if self.config.room_for_errors(state).is_none() {
+                // Only Raft limits entries, and it commits a record as a whole.
+                let events = [event, Event::Progress(Progress::Undone(pivot))];
+                return self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
+            }
             self.copy(id, cx);
-        } else if let Some(step) = skipped_signal {
+        } else if let Some(step) = skipped_signal.filter(|_| self.config.room_for_errors(state).is_some()) {
             // One record, so that no crash leaves a skipped step with a result. Every release reads a copy alike, so it needs no level.
             state.discard_signal(step);
             self.copy(id, cx);

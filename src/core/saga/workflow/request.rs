@@ -155,6 +155,12 @@ impl Engine {
         if has_ended {
             return Err(Refusal::NotStuck);
         }
+        if self.config.room_for_errors(&saga.state).is_none() {
+            return Err(Refusal::TooLarge {
+                bytes: saga.state.entry_bytes(),
+                limit: self.config.max_entry_bytes,
+            });
+        }
         Arc::make_mut(&mut saga.state).abandon(step, self.clock.now);
         saga.plan = None;
         let ended = Arc::clone(&saga.state);

@@ -4,7 +4,7 @@
 //! other values. It shortens errors to the room that remains.
 //!
 //! A saga that was stored under a higher limit continues with events. It stays in the journal until its retention ends, and
-//! compaction waits for that.
+//! compaction waits for that. It retains the early signal of a skipped step, and cannot be given up while it is paused.
 
 use alloc::sync::Arc;
 
