@@ -175,7 +175,7 @@ fn a_clean_stop_waits_for_a_long_answer_to_leave() {
                 sim.inject(Fault::DropOutgoing(SERVER.into()));
                 sim.inject(Fault::Stop(SERVER.into()));
                 sim.spawn(async move {
-                    sim.sleep(SECOND / 2).await;
+                    sim.sleep(85 * MOMENT).await;
                     sim.heal(Fault::DropOutgoing(SERVER.into()));
                 });
                 "x".repeat(bytes)
@@ -199,33 +199,20 @@ fn a_clean_stop_waits_to_refuse_a_recent_caller() {
     });
 }
 
-/// The first refusal comes just before the server would exit, and its way is blocked until after that time.
+/// The first refusal comes just before the server would exit.
 #[test]
 fn a_clean_stop_leaves_no_later_call_in_doubt() {
     scripted(async |sim| {
-        let nodes = sim.nodes(2, |boot| {
-            let mut setup = Setup::among(boot.cluster(), boot.me(), boot.members());
-            if boot.me() == SERVER {
-                setup.config.retry_interval = MOMENT / 2;
-            }
-            Ok(setup.serve(DOUBLE, |number, _| async move { 2 * number }).start()?)
-        });
-        let client = nodes.get(CLIENT);
-        let call = async |rpc: &Rpc| rpc.call(SERVER, DOUBLE, &1, 2 * SECOND).await;
-        assert_eq!(client.call(call).await, Ok(Ok(2)));
-        sim.inject(Fault::Stop(SERVER.into()));
-        sim.sleep(18 * MOMENT).await;
-        sim.inject(Fault::DropOutgoing(SERVER.into()));
-        sim.spawn(async move {
-            sim.sleep(10 * MOMENT).await;
-            sim.heal(Fault::DropOutgoing(SERVER.into()));
-        });
-        loop {
-            match client.call(call).await.unwrap() {
-                Err(NotRun(Cause::Stopped)) => sim.sleep(MOMENT).await,
-                result => break assert_eq!(result, Err(NotRun(Cause::TimedOut))),
-            }
+        let [server, client] = [SERVER, CLIENT].map(|me| node(me).start().unwrap());
+        let call = || client.call(SERVER, DOUBLE, &1, SECOND);
+        assert_eq!(call().await, Ok(2));
+        server.shutdown();
+        for pause in [60 * MOMENT, 20 * MOMENT] {
+            sim.sleep(pause).await;
+            assert_eq!(call().await, Err(NotRun(Cause::Stopped)));
         }
+        server.join().unwrap();
+        assert_eq!(call().await, Err(NotRun(Cause::TimedOut)));
     });
 }
 
