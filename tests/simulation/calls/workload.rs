@@ -75,7 +75,8 @@ fn setup(boot: &Boot, ledger: &Ledger) -> Setup {
     boot.vary_limits(&mut setup.options.limits);
     let config = &mut setup.config;
     config.max_calls = sim.vary("max_calls", config.max_calls, &[2, 4]);
-    config.max_running = sim.vary("max_running", config.max_running, &[2, 4]);
+    // One of these places is reserved for other callers.
+    config.max_running = sim.vary("max_running", config.max_running, &[3, 4]);
     config.session_timeout =
         sim.vary("session_timeout", config.session_timeout, &[2 * config.retry_interval]);
     let asynchronous = ledger.clone();
