@@ -234,7 +234,12 @@ impl GroupStore {
         let frees =
             |record: &Record<_, _>| matches!(record, Record::Truncate { .. } | Record::Discard { .. });
         self.may_have_garbage |= batches.iter().flat_map(|batch| &batch.records).any(frees);
-        if batches.iter().any(|batch| batch.action == Action::Remove) {
+        // The budget is measured next, and a replaced snapshot may be larger than the room that is left.
+        let is_urgent = self.may_have_garbage && self.wal.is_short_of_room;
+        if is_urgent {
+            self.next_search = self.next_search.min(self.next_attempt);
+        }
+        if is_urgent || batches.iter().any(|batch| batch.action == Action::Remove) {
             self.may_have_garbage = true;
             self.wal.reclaim();
         }
@@ -250,7 +255,8 @@ impl GroupStore {
         if core::mem::take(&mut self.may_have_garbage) {
             self.next_search = self.wal.batch.saturating_add(SEARCH_INTERVAL);
             self.wal.reclaim();
-            if self.wal.garbage_bytes() >= self.wal.segment_bytes() {
+            let tolerated = self.wal.segment_bytes() / if self.wal.is_short_of_room { 4 } else { 1 };
+            if self.wal.garbage_bytes() >= tolerated {
                 self.begin_segment()?;
             }
         }

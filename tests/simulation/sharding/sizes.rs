@@ -286,6 +286,6 @@ fn overwrites_do_not_fill_a_node() {
             least = least.min(node.with(|node| node.overall_health().room_bytes).unwrap());
             sleep(Duration::from_millis(20));
         }
-        assert!(least > COMMAND_BYTES as u64, "the room fell to {least} bytes");
+        assert!(least > 1 << 20, "the room fell to {least} bytes");
     });
 }
