@@ -218,6 +218,10 @@ impl Engine {
         withdrawal: Withdrawal,
         cx: &mut impl Context<Self>,
     ) {
+        if self.sagas.get(&id).is_some_and(|saga| self.config.room_for_errors(&saga.state).is_none()) {
+            // No entry can hold a copy of this saga, so the call ends as in a restart.
+            return self.record(id, Event::Interrupted(step), cx);
+        }
         let Some(&PlanStep { kind, is_at_most_once, .. }) =
             self.planned(id).and_then(|(_, plan)| plan.step(step))
         else {

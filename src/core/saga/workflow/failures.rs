@@ -18,7 +18,7 @@ impl Engine {
     pub(super) fn interrupt(&mut self, id: SagaId, step: StepId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let error = saga.state.error_after(step, INTERRUPTED);
-        if *error == *INTERRUPTED {
+        if *error == *INTERRUPTED || self.config.room_for_errors(&saga.state).is_none() {
             return self.record(id, Event::Interrupted(step), cx);
         }
         // The event would replace the error that has caused the compensation.

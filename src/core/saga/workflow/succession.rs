@@ -54,6 +54,7 @@ impl Engine {
             let is_single = action == Action::Do && self.is_at_most_once(id, step);
             let counts = self.planned(id).is_some_and(|(saga, plan)| {
                 saga.progress.direction() == action
+                    && self.config.room_for_errors(saga).is_some()
                     && saga.progress.steps_to_call(&plan.definition).contains(step)
                     && saga.step(step).is_some_and(|step| step.restarts > 0 && step.calls <= SPARED_CALLS_MAX)
             });
