@@ -254,3 +254,43 @@ fn a_report_of_survived_calls_counts_once() {
     let replica = group.machine(LEADER).replica();
     assert_eq!(replica.machine().unwrap().check_durable_state(replica.committed()), Ok(()));
 }
+
+#[test]
+fn a_deposed_leader_must_live_on_before_it_reports() {
+    let mut group = waiting_group();
+    let has_reported = |group: &Group| {
+        group.delivered.iter().any(|(.., message)| matches!(message, Message::Survived { .. }))
+    };
+    // The priority brings the leadership back, which deposes a node that has not crashed.
+    group.crash(LEADER, usize::MAX);
+    group.advance(TIMEOUT);
+    group.restart(LEADER);
+    group.advance(2 * TIMEOUT);
+    assert!(!has_reported(&group));
+    group.advance(2 * TIMEOUT);
+    assert!(has_reported(&group));
+}
+
+#[test]
+fn a_success_ends_the_growth_of_the_pause() {
+    let mut group = waiting_group();
+    let mut keys = 0_u32..;
+    let mut call = |group: &mut Group, returned| {
+        let key = keys.next().unwrap().to_string().into();
+        submit(group, Command::start(ID, key, "plan".into(), Version(1), [1].into(), vec![]));
+        group.deliver_all();
+        assert!(answer_calls(group, &returned) > 0);
+    };
+    for outage in 1..=3 {
+        call(&mut group, Returned::Done([2].into()));
+        call(&mut group, Returned::Failed("no route".into()));
+        group.advance(Duration::from_secs(31));
+        call(&mut group, Returned::Failed("no route".into()));
+        group.advance(2 * TIMEOUT);
+        assert!(!group.machine(LEADER).replica().raft().is_leader(), "outage {outage}");
+
+        // After the shortest pause, the priority brings the leadership back.
+        group.now = group.now.after(Duration::from_secs(600));
+        group.advance(2 * TIMEOUT);
+    }
+}

@@ -91,6 +91,7 @@ fn an_outage_for_all_causes_ever_rarer_hand_overs() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_yield_waits_for_a_call_that_runs_at_most_once() {
     long_run().run(async |sim| {
         let hosts = Log::default();
