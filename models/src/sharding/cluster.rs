@@ -123,6 +123,7 @@ pub(super) enum Query {
 }
 
 #[derive(Clone, Debug, Hash)]
+#[allow(clippy::large_enum_variant, reason = "no state retains an answer for long")]
 pub(super) enum Answer {
     Update(LayoutUpdate),
     Layout(Layout),

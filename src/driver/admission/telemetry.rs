@@ -49,11 +49,11 @@ impl Telemetry {
                     event!(direct warn, "the breaker of {name} opened for {wait:?}");
                 }
                 Notice::Changed(Change::HalfOpened) => {
-                    event!(direct info, "the breaker of {name} half-opened")
+                    event!(direct info, "the breaker of {name} half-opened");
                 }
                 Notice::Changed(Change::Closed) => event!(direct info, "the breaker of {name} closed"),
                 Notice::ModeSet(Some(mode)) => {
-                    event!(direct info, "the breaker of {name} has the mode {mode:?}")
+                    event!(direct info, "the breaker of {name} has the mode {mode:?}");
                 }
                 Notice::Refused { reason, .. } | Notice::Dismissed { reason, .. } => {
                     event!(direct debug, "{name} refused a call: {reason}");

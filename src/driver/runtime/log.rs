@@ -82,7 +82,10 @@ impl LogQueue {
     /// Waits until the queued lines are written, at most 2 s for each output. Call it before the process exits. A node does so once it has
     /// stopped, before its `join` returns.
     pub fn flush_all() {
-        if_simulated!(|_| {});
+        #[cfg(feature = "testing")]
+        if super::simulated::current().is_some() {
+            return;
+        }
         STDERR.flush();
         STDOUT.flush();
         #[cfg(feature = "driver-tracing")]

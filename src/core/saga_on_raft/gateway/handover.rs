@@ -151,7 +151,7 @@ impl Gateway {
                 self.resume_calls(cx);
             }
             Stage::OtherCalls if engine.running_calls() == 0 => {
-                self.handover = next(Stage::Commits, COMMIT_WAIT)
+                self.handover = next(Stage::Commits, COMMIT_WAIT);
             }
             Stage::OtherCalls if is_late => {
                 self.hold(Hold::AllCalls);
