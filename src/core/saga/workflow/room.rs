@@ -8,6 +8,7 @@
 
 use alloc::sync::Arc;
 
+use super::failures::shortened;
 use super::{Config, MAX_NAME_BYTES, Outline, Refusal, StepState, Workflow};
 
 /// Values leave this much room for errors.
@@ -49,7 +50,7 @@ impl Config {
         let Some(room) = self.room_for_errors(saga) else { return };
         let max_bytes = room / saga.errors().count().max(1);
         for error in Arc::make_mut(saga).steps.iter_mut().filter_map(|step| step.error.as_mut()) {
-            *error = prefix(error, max_bytes);
+            *error = shortened(error, max_bytes).into();
         }
     }
 }
@@ -70,9 +71,4 @@ impl Workflow {
 fn bare_bytes(key: &str, outline: &Outline) -> usize {
     let steps = outline.steps.iter().map(|name| name.len().saturating_add(size_of::<StepState>()));
     steps.chain([key.len(), outline.name.len()]).fold(size_of::<Workflow>(), usize::saturating_add)
-}
-
-/// The longest start of `text` within `max_bytes`.
-fn prefix(text: &str, max_bytes: usize) -> Arc<str> {
-    (0..=text.len().min(max_bytes)).rev().find_map(|end| text.get(..end)).unwrap_or_default().into()
 }
