@@ -20,7 +20,8 @@ impl Setup {
     /// The setup need not be replicated. Its definitions only show which steps were skipped, and no saga is reported as paused.
     ///
     /// # Errors
-    /// A definition is invalid, the node runs, or the directory holds no intact store of sagas.
+    /// A definition is invalid, the node runs, or the directory holds no intact store of sagas. Of a damaged store,
+    /// nothing is listed: read that of another replica.
     pub fn list_stored(
         &self,
         directory: impl AsRef<Path>,
