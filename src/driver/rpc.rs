@@ -230,6 +230,12 @@ impl Rpc {
     ///
     /// Without an address of `to`, it fails at once with [`Cause::UnknownCallee`]. But a server with an
     /// [introduction](Options::introduction) waits, because `to` may still connect. A server has a handler, or starts without peers.
+    ///
+    /// Without a listener, no answer could arrive, so the call fails at once with `Cause::NoListener`. If such a node lists peers
+    /// and has no handler, `start` already refuses it.
+    ///
+    /// A client with an introduction that was cut off introduces itself again, and receives the answers that the server has
+    /// retained.
     pub fn call<Q, A>(&self, to: NodeId, method: Method<Q, A>, request: &Q, timeout: Duration) -> Call<A>
     where
         Q: Serialize + DeserializeOwned,

@@ -167,6 +167,8 @@ impl Sagas {
     ///
     /// Until the [retention](crate::saga::workflow::Config::retention) after its end has passed, the key names this saga. Starting
     /// it again with an equal input returns it, even from a later version. Any other start fails with [`Error::KeyInUse`].
+    ///
+    /// Inputs are compared by `PartialEq`, because equal values may have different bytes, as two hash maps do.
     pub fn start<I: Value + PartialEq>(&self, saga: &Saga<I>, key: &str, input: &I) -> Reply<Report> {
         self.begin(saga, key, input, Role::Input(are_equal::<I>), false)
     }
@@ -241,6 +243,8 @@ impl Sagas {
     }
 
     /// Starts the compensation, unless the saga has reached its pivot. A running step is awaited, then compensated.
+    ///
+    /// A pivot that still waits for its turn has not been called, so its saga can be cancelled, and its deadline applies.
     pub fn cancel(&self, key: &str) -> Reply<Report> {
         self.change(|id| Command::Cancel { id, key: key.into() })
     }

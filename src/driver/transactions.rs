@@ -80,6 +80,12 @@ type OnEvent = Box<dyn Fn(Event) + Send + Sync>;
 /// fails if the stored work does not decode, or would be read as other values, for example after two fields were swapped.
 /// That check compares names, so it misses swapped elements of a tuple. It does not cover messages: a coordinator and its
 /// remote resources need the same type.
+///
+/// The log of a replicated coordinator stores work with the names of its fields, or else with a checksum of them. So the type may
+/// change while the replicas are upgraded one by one. A leader that cannot read unfinished work reports `Event::Failed`, and
+/// leaves the branch prepared. It aborts new work with a field or variant that it lacks.
+///
+/// For the store of a plain participant or a TCC service, call `discard_finished_work` before the first start with a new type.
 pub trait Work: Payload + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<W: Payload + Serialize + DeserializeOwned + Send + Sync + 'static> Work for W {}
@@ -155,6 +161,8 @@ impl<W: Work> Transactions<W> {
 
     /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
     /// again. Its replacement needs a new node id, or a new name if it is local. Repeating the request repeats the report.
+    ///
+    /// In an event loop of your own, send `coordinator::Request::WriteOff`.
     pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
         match &self.node {
             Coordinating::Alone(node) => {

@@ -80,6 +80,15 @@ pub trait Fields: Clone + Default + PartialEq + 'static {
 ///
 /// A renamed field is a new, empty one. **Never change the type of a field**, or reuse its name: stored states would not decode, or
 /// would be misread. The plain value in a register or a list is no record: to add fields to it, use `wire::SelfDescribing`.
+///
+/// A replica treats a wrapped value with a field that it lacks like an unknown variant. The wrapper also serves types that
+/// postcard cannot read, such as `serde_json::Value`.
+///
+/// # Unknown values
+/// A replica can overwrite a register with an unknown value, or remove the whole record. Its list indices count only the items
+/// that it sees. But its `Push` appends behind the unknown items too, in time linear in their number, so a log retains its order.
+///
+/// Unknown values are retained only inside a `Document`, because only its encoding shows where such a value ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Document<T> {
     known: T,

@@ -467,6 +467,12 @@ impl<S: DotStore> Crdt<S> {
     /// A state with lists remembers about 400 recent changes, and `save` retains the latest of them. If the replica lacks no others,
     /// the patch is as short as their deltas. Otherwise it also names all entries that were ever removed: [pack](Patch::packed) it
     /// before you send it.
+    ///
+    /// A state does not remember a change that has removed more than 1,000 items, or one that it has received by `merge`. `save`
+    /// retains no changes while the state has no packed run.
+    ///
+    /// A patch also names each start of a replica that has edited, in about 12 bytes. After 80 such starts, the patch for one
+    /// edit has 1 kB. So the driver sends deltas instead, unless a replica is far behind.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let touched = self.journal.0.touched_since(base, self.seen()).filter(|_| S::HAS_LISTS);

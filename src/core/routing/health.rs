@@ -64,6 +64,9 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(deserialize_with = "crate::time::text::duration"))]
     pub max_ejection_time: Duration,
     /// The ceiling: the largest share of all endpoints that is ejected, rounded down. Default: 50.
+    ///
+    /// If more endpoints fail, the strategies `PeakEwma` and `LeastConnections` still prefer a healthy endpoint to them, however
+    /// busy it is.
     pub max_ejected_percent: u8,
     /// The share of a group that must be healthy for it to be ready. With 0, the default, one endpoint is enough.
     pub min_healthy_percent: u8,

@@ -65,6 +65,9 @@ pub trait CallRules<Request, Response, Error> {
     /// Whether an [overloaded](Class::Overloaded) result means that the server is unavailable for everybody, as HTTP 503 does.
     /// The breaker counts such a result as a failure, but opens for at most its `retry_after`. It ignores any other overloaded
     /// result, and one whose `retry_after` is zero.
+    ///
+    /// A restart of two seconds thus does not stop the calls for a minute. A plain classifier cannot mark an outage: let it return
+    /// `Class::NotSent` for a refusal that the breaker should count.
     fn is_outage(&self, _result: &Result<Response, Error>) -> bool {
         false
     }

@@ -26,6 +26,8 @@ use crate::time::Time;
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// A [`Policy`] for many threads and tasks. Clones refer to the same policy.
+///
+/// An attempt takes a permit from all parts or from none. For example, a call that the breaker refuses uses none of the quota.
 #[derive(Clone, Debug)]
 pub struct SharedPolicy(Arc<Shared>);
 
@@ -111,6 +113,8 @@ impl SharedPolicy {
     }
 
     /// Creates a policy whose limit on running calls [adapts](adaptive) to the service, up to the bulkhead's `max_calls`.
+    ///
+    /// Each overloaded result, such as HTTP 429, counts as overload here. So users with quotas of their own need a policy each.
     ///
     /// # Errors
     /// [`ConfigError`], if a configuration is invalid.

@@ -131,6 +131,8 @@ where
     }
 
     /// Sets the [pause after a failed refresh](Flights::set_refresh_pause) of a key. Default: 1 second.
+    ///
+    /// With the default, 1,000 reads in a second cause one query to a failing database. A key without a usable value always loads.
     pub fn set_refresh_pause(&self, pause: Duration) {
         lock(&self.0.state).flights.set_refresh_pause(pause);
     }

@@ -14,6 +14,10 @@ use crate::routing::balancer::{Outcome, Refusal};
 
 /// What a [`BalanceService`] must know about requests and results. `()` has all defaults: no affinity, and every error is a
 /// failure of the endpoint. For HTTP, where a failure can be a response, use `admission::http::HttpRules`.
+///
+/// In rules of your own, put a new `Tried` into each request, and return it from `tried`. Return the same value from
+/// `CallRules::tried_endpoints`, because the policies above and below the balancer depend on it. For HTTP with affinity, delegate
+/// `outcome`, `is_unsent` and `tried` to `HttpRules`.
 pub trait RouteRules<Request, Response, Error> {
     /// The key for [affinity](crate::routing::balancer::Strategy::Hash).
     fn key<'a>(&self, _request: &'a Request) -> Option<&'a [u8]> {
@@ -86,6 +90,25 @@ impl Error for Unsent {}
 ///
 /// Wrap it in a [`PolicyLayer`](crate::driver::admission::PolicyLayer) for deadlines and retries: each attempt picks anew. It is
 /// always ready. A call waits for a clone of its endpoint's service to be ready, and that wait counts as load and latency.
+///
+/// # A policy above the balancer
+/// **A `Retry-After` concerns the server that sent it.** The retry goes to another server within 50 ms. A call waits for the
+/// pause once it has tried all healthy servers. After a second 429 it also waits, if its deadline allows that, because that quota
+/// is probably the caller's.
+///
+/// **The breaker judges the service, not one server.** It ignores the failures of an endpoint that receives no more calls, such
+/// as an ejected one. While another endpoint works, it also ignores those of a *dead* one. An endpoint is dead if it refuses the
+/// connection, has failed five times in a row, or has only failed since it joined or returned.
+///
+/// A server that begins to hang or to answer 500 adds four failures before it is dead. So a breaker that needs fewer opens first.
+/// The breaker ignores a call that has found no endpoint, so the service is in use as soon as discovery finds one.
+///
+/// # A policy for each endpoint
+/// An endpoint may have a policy of its own, for example for its quota. Pass `HttpRules` to that policy too. It then reports a
+/// refused connection to the balancer, whatever the type of your client's error. Set `max_retries` to 0 in its rules. Otherwise
+/// it repeats each attempt at the same server, and three attempts become nine.
+///
+/// An endpoint may also be another balancer, for example one for each zone.
 #[derive(Debug)]
 pub struct BalanceService<S, R = ()> {
     balancer: SharedBalancer<S>,

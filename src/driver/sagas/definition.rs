@@ -202,6 +202,11 @@ impl<I: Value> Saga<I> {
     }
 
     /// Adds a durable sleep. It holds no thread or task, and continues across restarts.
+    ///
+    /// Waits use the wall clock, so a clock that jumps ahead ends them early. Suppose that a sleep of an hour begins while the
+    /// clock is a year ahead. It then ends an hour after the correction. Deadlines and the retention are treated alike, and
+    /// retries are due at once. Nothing stored changes, because the second time may be the wrong one. So a restart begins that
+    /// hour again.
     #[must_use]
     pub fn sleep(self, name: &str, duration: Duration) -> Self {
         self.add_without_undo::<()>(name, Work::Sleep(duration), None)

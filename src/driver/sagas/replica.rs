@@ -44,6 +44,14 @@ impl Setup {
     /// A new leader counts a [restart](Config::max_restarts) for each interrupted call, and takes it back once the deposed leader
     /// reports that it has lived on for 5 s. That is too late for a step that has reached the limit with this restart. The restart also
     /// remains if the report is lost, and after 1,000 calls of one step.
+    ///
+    /// When a step has only failed for 30 s, the leader hands over to the next node, whose route may work. The service may be
+    /// down for all nodes, so each node then waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
+    /// while the step keeps failing.
+    ///
+    /// A running node repairs damage to a few bytes of its store: it writes a new snapshot from its memory. A node that finds the
+    /// damage at its start has no such copy. It stops, and must be replaced. Sagas have no quota of the disk, so a replacement
+    /// does not check the room of the new node.
     #[must_use]
     pub fn replicated(
         mut self,

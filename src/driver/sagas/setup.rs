@@ -50,6 +50,16 @@ pub struct Setup {
     /// The format of new inputs, results and signals. Stored values are read in the format that they have.
     ///
     /// The default is [`Encoding::Adaptive`]. A replicated store writes postcard in its place until all nodes support it.
+    ///
+    /// By default a value is stored as CBOR, with the names of its fields. So fields may be reordered, or added with a default.
+    /// There are three exceptions:
+    /// - A value that CBOR cannot hold, or would enlarge by over 16 KiB (11 KiB on replicas), is stored as postcard with a
+    ///   checksum. After a change of its fields or variants it is unreadable, and pauses its saga.
+    /// - Inside a type with serde's `tag`, `untagged` or `flatten`, store an `IpAddr` or a `Uuid` as a `String`. serde writes
+    ///   their binary form there but reads their text form, so such a value is refused.
+    /// - `Encoding::Postcard` stores neither names nor a checksum, so a changed type may be read as other values.
+    ///
+    /// Names and checksums do not count against `config.max_saga_bytes`.
     pub encoding: Encoding,
     /// As [`Member::max_level`](crate::on_raft::Member::max_level). At 0, a replicated store remains readable for releases without
     /// levels. Below 2, only its leader accepts requests, and no store, replicated or not, moves ended sagas to its archive.
@@ -116,6 +126,10 @@ impl Setup {
 
     /// Opens the store in `directory`, and resumes its sagas. Blocks while it reads the store. Unless the setup is replicated, it
     /// creates the store if there is none.
+    ///
+    /// A full disk would cause a crash loop, which uses up `config.max_restarts`. So a store in one directory refuses to open
+    /// with interrupted steps while less than 1 MiB is free. A replica does start on a full disk. If all nodes then crash again
+    /// and again, each new leader counts a restart for the running steps.
     ///
     /// # Errors
     /// A definition or a limit is invalid, another process has the store open, or the disk failed.

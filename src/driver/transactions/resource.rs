@@ -57,7 +57,14 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// start, and after each call of [`prepared`](Self::prepared).
     ///
     /// Further transactions wait before they lock anything. Transactions over one set of resources get at most half of the limit, so
-    /// one slow resource leaves room for the others. A served resource is limited by its `config.max_transactions` instead.
+    /// one slow resource leaves room for the others. A served resource is limited by its `config.max_transactions` instead,
+    /// beyond which it votes no.
+    ///
+    /// Each set of resources may use half of the places that the other sets leave free. With a limit of 100, the transactions that
+    /// wait for one slow resource stop at 50, and another set can then have 25.
+    ///
+    /// If 1,024 transactions wait for the same resources, and the oldest has waited for a tenth of its time, further ones fail with
+    /// `Busy` at once. Otherwise they would use up `config.max_transactions`.
     fn max_prepared(&self) -> Option<usize> {
         None
     }

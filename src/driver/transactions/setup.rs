@@ -43,12 +43,22 @@ pub struct Setup<W> {
     /// The most prepares that run at one resource at the same time, and the most commits and aborts; 32 by default.
     pub max_calls: usize,
     /// The pause between two calls of [`Resource::prepared`]; 5 s by default.
+    ///
+    /// After a scan has aborted a branch, another late prepare may get the same lock. So one more scan follows after
+    /// `config.resend_interval`.
+    ///
+    /// All replicas use one prefix, so a deposed leader also lists the branches of its successor, and must not abort them.
+    /// Therefore a leader aborts a branch only after it has committed an entry that bars the transaction. A deposed leader cannot
+    /// commit one.
     pub scan_interval: Duration,
     /// Whether all resources of a transaction prepare at the same time; off by default, so they prepare in the order of
     /// their names.
     ///
     /// A transaction then takes as long as its slowest prepare, not as long as all together. But two transactions that
     /// lock the same rows can deadlock until a timeout aborts them.
+    ///
+    /// In an event loop of your own, `coordinator::Request::BeginInOrder` prepares in order, also on `commit_on_raft`. TCC and
+    /// Paxos Commit always prepare in parallel.
     pub parallel_prepares: bool,
     /// The timeouts and limits of Raft, if the setup is [replicated](Self::replicated).
     #[cfg(feature = "raft")]

@@ -23,6 +23,9 @@ pub enum Strategy {
     /// At random, in proportion to the weights.
     Random,
     /// The fewest calls in flight for each unit of weight. Reads all endpoints in each pick.
+    ///
+    /// It prefers an idle endpoint to any busy one. With only a few concurrent calls, a light endpoint therefore exceeds its
+    /// share.
     LeastConnections,
     /// The power of two choices (Mitzenmacher 1996): of two random endpoints, the one with the lower product of latency and
     /// load. The latency is a peak EWMA, a moving average that follows each rise at once.
@@ -30,6 +33,8 @@ pub enum Strategy {
     /// If the weights differ, the first endpoint is drawn by weight. The second wins only if it is better by twice the ratio of
     /// their weights. Otherwise mere noise in the latencies would move all calls to a canary, or away from it. A lighter endpoint
     /// wins only against a product of at least [`Config::failure_latency`].
+    ///
+    /// That last rule is for a broken canary, which can be very fast.
     #[default]
     PeakEwma,
     /// Affinity: the endpoint of the call's key on a [ring](crate::routing::hashing::Placement::ring), within

@@ -39,6 +39,16 @@ pub struct Config {
     pub max_sagas: usize,
     /// New sagas are refused while the archive of ended sagas has this many bytes. It is in memory and on disk. A saga takes its
     /// key, its input, its results and its errors, and about 100 bytes more.
+    ///
+    /// That figure is for three steps. Each further step adds 6 bytes, and sagas that differ in their items or retries pack less
+    /// densely. The default of 256 MiB sustains this many sagas a second:
+    ///
+    /// | retention | 150 bytes: a UUID, and numbers as values | 300 bytes | 2,000 bytes |
+    /// |---|--:|--:|--:|
+    /// | 15 minutes | 1,988 | 994 | 149 |
+    /// | an hour | 497 | 248 | 37 |
+    /// | a day | 20 | 10 | 1.5 |
+    /// | a week | 2.9 | 1.4 | 0.2 |
     pub max_archive_bytes: usize,
     /// Ended sagas move to the archive once there are this many. At 0 they never do, and releases without an archive can open the
     /// store. On Raft, the archive begins at level 2.
@@ -50,8 +60,10 @@ pub struct Config {
     /// Errors are shortened to the room that remains.
     pub max_saga_bytes: usize,
     /// The most calls at once. The steps of all plans take turns. One without a [`concurrency`](super::PlanStep::concurrency)
-    /// takes a place only while it holds fewer than are free, unless it is the only step. One place is reserved for each step
-    /// without a call, up to half of all places.
+    /// may use half of the places that the other steps leave free.
+    ///
+    /// For example, a step whose service hangs occupies 128 of 256 places, and a second such step 64. One place is reserved
+    /// for each step without a call, up to half of all places. If there is only one step, it may use all places.
     pub max_calls: usize,
     /// After this many restarts during a step or a compensation, it is not called again, and its outcome is unknown. From half
     /// of this number on, 32 such steps run at a time, and within two restarts of the limit only one, so that the others do not

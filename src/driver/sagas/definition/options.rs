@@ -13,6 +13,15 @@ impl<I: Value> Saga<I> {
     /// share the limit of the latest version. A blocking function counts until it returns, even after its timeout.
     ///
     /// By default a step has a share of [`max_calls`](crate::saga::workflow::Config::max_calls), which also bounds this limit.
+    ///
+    /// # Waiting
+    /// Each step has its own queue and its own threads, which its items, its compensation and all versions share. Waiting for a
+    /// place, for the rate or for a thread is no attempt, and the timeout starts when the function begins. But a call may also
+    /// wait for a blocking function that has timed out in the same step of the same saga. That wait counts as an attempt.
+    ///
+    /// Hung blocking functions may occupy all threads of a step. A further call then waits up to 2 s for a thread, and returns to
+    /// the queue if it gets none. During each such wait, the engine must assume that the function is running. That matters for a
+    /// pivot, which cannot be undone: `cancel` is refused during the wait, and the saga's deadline takes effect up to 2 s late.
     #[must_use]
     pub fn concurrency(self, calls: usize) -> Self {
         self.change_last("concurrency", |step| step.concurrency = Some(calls))
@@ -29,6 +38,9 @@ impl<I: Value> Saga<I> {
     /// unknown, a compensatable step is compensated, and any other is stuck. An operator's retry allows one more call.
     ///
     /// The outcome is also unknown if the step outlasts a graceful stop: see [`stop_timeout`](crate::driver::Limits::stop_timeout).
+    ///
+    /// An unreadable value does not pause the saga once this step has begun. The step may have had its effect before it read the
+    /// value, so it is compensated or stuck.
     #[must_use]
     pub fn at_most_once(self) -> Self {
         self.change_last("at_most_once", |step| step.is_at_most_once = true)
@@ -36,6 +48,9 @@ impl<I: Value> Saga<I> {
 
     /// Declares that another system may have called the pivot, which was added last, before its sagas were imported. Once the steps
     /// before it are done, such a saga can no longer be cancelled and ignores its deadline, even while the pivot waits for a place.
+    ///
+    /// An import that replays the earlier steps can still be compensated during the replay. So give such sagas no deadline, and
+    /// do not cancel them, as `examples/order_saga` shows.
     #[must_use]
     pub fn imported(self) -> Self {
         self.change_last("imported", |step| step.is_imported = true)
@@ -46,6 +61,8 @@ impl<I: Value> Saga<I> {
     ///
     /// A signal that has arrived early is discarded when its step is skipped. From then on it is refused as
     /// [too late](crate::saga::workflow::Refusal::SignalTooLate), also if it is a repetition.
+    ///
+    /// The result of `name` is recorded, so the decision is the same after a restart. A missing result counts as `false`.
     #[must_use]
     pub fn only_if(self, name: &str) -> Self {
         self.with_condition(name, true)
@@ -62,6 +79,9 @@ impl<I: Value> Saga<I> {
     ///
     /// The steps of `reserve` are named `reserve[0]`, `reserve[1]` and so on. Each has its own keys, attempts and compensation. See
     /// [`Step::item`](super::Step::item) and [`Step::results`](super::Step::results).
+    ///
+    /// A count of 0 omits the step. A start with more than 64 steps fails with `TooManySteps`. Because the plan is stored, a
+    /// change of `count` affects no running saga.
     #[must_use]
     pub fn for_each(self, count: impl Fn(&I) -> usize + Send + Sync + 'static) -> Self {
         self.with_items(ItemOrder::Parallel, count)

@@ -93,6 +93,17 @@ impl<W: Work> Setup<W> {
     /// commit, or both abort, or a prepare arrives after the abort. The scan removes such a late branch.
     ///
     /// Without replicas, this equals [`resource`](Self::resource).
+    ///
+    /// # Late branches
+    /// A deposed leader aborts its own late branch. If it has stopped, or does not know yet that it is deposed, the branch waits
+    /// for the scan. So a busy row may stay locked for one `scan_interval`.
+    ///
+    /// # A lost route
+    /// A leader may lose its route to the resource while it still reaches the other replicas. So once its scans have failed for
+    /// ten of the longest election timeouts, by default 10 s, it transfers its leadership, as at a clean stop.
+    ///
+    /// The replicas take turns in the order of their ids, until one
+    /// reaches the resource. The resource may be down for all, so each replica does that at most once in ten minutes.
     #[must_use]
     pub fn shared(mut self, name: impl Into<String>, resource: impl Resource<W>) -> Self {
         self.locals.push((name.into(), Box::new(resource)));
