@@ -33,6 +33,11 @@ id!(
 );
 id!(
     /// A cluster. Frames and durable records of another cluster are rejected.
+    ///
+    /// Give each cluster its own id. Raft, services and shards also draw a random identity, which separates two clusters with one id.
+    /// Calls, CRDTs, leaderless stores and commit protocols have no such identity. Neither have the clients and outside peers of an
+    /// `on_raft` group, or the groups of a plain `Host` before their first election. Only distinct ids, or TLS with one authority for
+    /// each cluster, separate those.
     ClusterId(u64), "cluster-"
 );
 id!(

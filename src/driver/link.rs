@@ -72,6 +72,11 @@ pub trait Link: Send + Sync + 'static {
     ///
     /// The node has one call at a time, so run handshakes elsewhere: a slow one would hold up all peers. An error is
     /// [reported](super::LinkErrorKind::Accept), and the node calls again.
+    ///
+    /// With quinn, spawn a task for each `Incoming`. That task awaits the connection and its `accept_bi`, and sends the stream to a
+    /// bounded channel, from which `accept` receives. Close the endpoint when its node stops. Otherwise it queues the attempts of the
+    /// peers, several a second, and the next node must first work through them. Its UDP port can stay bound for some seconds after
+    /// `join`.
     fn accept(&self) -> impl Future<Output = io::Result<(PeerIdentity, Duplex)>> + Send;
 }
 

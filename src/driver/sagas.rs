@@ -380,6 +380,8 @@ impl Sagas {
     /// Running steps have four fifths of [`Limits::stop_timeout`](super::Limits::stop_timeout). Slower ones are called again later,
     /// which counts as no [restart](crate::saga::workflow::Config::max_restarts); asynchronous ones are dropped. After the whole
     /// timeout the node stops as in a crash, and requests without a reply get [`Error::Unknown`].
+    ///
+    /// All nodes may stop at once. A follower stays for half a second, and then for as long as its leader waits for steps.
     pub fn shutdown(&self) {
         self.0.shutdown();
     }

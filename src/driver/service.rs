@@ -140,6 +140,9 @@ impl<S: Served> Service<S> {
     ///
     /// Every error is [`Error::Unknown`], even for a command that is too large: a node with a higher limit may have accepted
     /// another attempt.
+    ///
+    /// The cause `ResponseNotRetained` means that the command has run, but its response was too large or unreadable. Read the state
+    /// instead. `DiskFull` is not transient, but may concern only this node: try each other node once.
     pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
         self.node().write(<S as Application>::prepare(command), Some(number)).typed()
     }
@@ -225,6 +228,13 @@ impl<S: Served> Service<S> {
 impl<S: Served> Service<S> {
     /// Changes the members, at the leader. Write each address with [`Location::to_bytes`]: all nodes connect to it. The reply
     /// arrives once the first entry is committed; [`members`](Self::members) shows the progress of a promotion.
+    ///
+    /// To replace a node, create and start the new one with `Setup::new(cluster, id, [(id, address)]).joining()`, and read its
+    /// `joining_store()`. Find the leader in `health().status.leader`. There, pass `Add { node, store, address: location.to_bytes() }`
+    /// and `Promote { node, replaces: Some(old) }`. To add a node, pass `replaces: None` instead.
+    ///
+    /// The new node votes once it has caught up. Until then, the leader's `health()` says what it waits for. If its disk may be too
+    /// small, `Promote` only once that shows no obstacle. A bare `OnRaft` machine changes its members through `on_raft::Managed`.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
         self.node().change_members(changes.into_iter().collect())
     }

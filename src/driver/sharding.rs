@@ -34,6 +34,12 @@
 //! group is retired.
 //!
 //! The machines of the core make all decisions. This module waits, sends and stores for them.
+//!
+//! # What is checked
+//! `cargo verify check sharding` explores moves under faults, and the decisions of a node with the code that the node runs: the retries
+//! and errors of requests, the detection of dead nodes, the voters of the map, and the creation and deletion of replicas. Further
+//! worlds take a backup, lose a group, and lose the map, at each step of a move. The simulation runs whole nodes that are half dead or
+//! full, and backups and restores under random faults.
 
 // | file | concern |
 // |---|---|
@@ -101,6 +107,28 @@ impl<S> Sharded for S where S: Keyed + Served + StateMachine<Command: Clone, Que
 /// dropped.
 ///
 /// Requests never block. Requests that are pending at the same time may take effect in any order.
+///
+/// # The voters of the map
+/// The map has as many voters as the cluster had founders, and at least three. Another node gets the vote of a dead one. If none is
+/// free, the map regains that vote when a node returns or joins. Votes spread over the failure domains, and an even number is rounded
+/// down if they must share domains.
+///
+/// # Nodes that are half dead
+/// The times are the defaults. The *delay* is that of `set_repair_delay`.
+///
+/// | fault | how it is found | what follows |
+/// |---|---|---|
+/// | its disk hangs | each node syncs one byte every two seconds | after 14 s without a sync its heartbeats no longer count, as if it were dead |
+/// | its disk is slow | that sync exceeds `disk_timeout`, by default 3 s | it gets no shards, and is emptied after the delay |
+/// | it cannot reach some nodes | each node reports its broken links | one end of each link gets no shards, and is emptied after the delay |
+/// | it comes and goes | its absences add up, until it has worked for 30 s | it gets no shards, and is emptied once they reach the delay |
+///
+/// In the last three cases the node is not marked down, because a group may need it for a majority. Another node relays what a broken
+/// link cannot carry: calls to the leader of the map, and Raft's messages. So a group with one dead member, and a broken link between
+/// the other two, still has a leader, and is repaired.
+///
+/// # The identity of the cluster
+/// Each cluster draws a random identity. Every message carries it, and each node saves it with its layout.
 pub struct Node<S>(Arc<Running>, PhantomData<fn() -> S>);
 
 struct Running {

@@ -139,6 +139,47 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// assert_eq!(store.last_entry(LogId(0))?, Some((1, 42)));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Damage in a running node
+/// A *scrub* reads the whole store in the background. On Linux it bypasses the page cache. A read that the system refuses is repeated
+/// for about 1.5 s before it counts as damage. So is a read that opens the store. `quorate_scrubs_total` rises each time that a scrub
+/// has read the whole store.
+///
+/// Between scrubs, a node checks that its files still have their names and lengths: the newest `.log` before each acknowledgement, and
+/// up to 64 others each second, or each minute if it is idle. A repair is reported only after it has been read back. Only the running
+/// process can repair a deleted file, so do not kill it. A clean stop waits for that repair within its time limit, and otherwise fails
+/// with the name of the file.
+///
+/// For repairs, a store keeps its newest `.log` in memory: about 4 MiB, and the last batch.
+///
+/// A service replaces a damaged snapshot or an older entry by a new snapshot. A replica that has `Diverged` saves no snapshot for a
+/// repair. Other machines on the log store, such as coordinators and CRDTs, get the scrub, and the repairs of `quorate.wal` and of the
+/// newest `.log`. They report other damage in `health()`, and stop if they need that entry.
+///
+/// # Damage at a start
+/// A service verifies the checksums of the snapshot, of the log, and of the last page of the archive. It skips damaged entries that the
+/// snapshot covers, and missing files that held only such entries. But damage between the entries of the newest `.log` prevents a
+/// start, since those bytes may record a vote.
+///
+/// So a node begins a new `.log` after a snapshot, which leaves fewer bytes that must be intact. It does so at most every 10 s. A
+/// `Host` may wait longer, because each of its `.log` files begins with an index of all groups. To limit that cost, it first writes
+/// four times as much data as the index takes.
+///
+/// A start accepts a last write that a crash has torn, unless the device has also harmed the bytes beside it.
+///
+/// # Full volumes
+/// | volume | note |
+/// |---|---|
+/// | without a size, such as ramfs and many of FUSE; a `Store` that reports no space | there is no quota unless you set `max_disk_bytes` |
+/// | filled by another program | a write or a snapshot that meets the full volume stops the node, and loses nothing. It then still starts and votes, because its log has a reserve of zeros |
+/// | btrfs | the log switches copy-on-write off, so that this reserve holds. A snapshot of the volume defeats that |
+/// | ZFS, APFS | zeros reserve nothing, so a node on a full volume may stop until there is room. Give it a reservation of its own |
+/// | without free inodes | a node starts without the socket for `status`, `members` and `backup` |
+///
+/// # Owners
+/// Root may create, restore or recover a store for another user. The store then belongs to the user who owns the directory. If that is
+/// root, or the directory is new, it belongs to the owner of the backup or of the old store. If that is root too, a new directory
+/// belongs to the user who owns its parent, unless everyone may write there. A recovery also keeps the modes.
 pub struct WalStore<V, E> {
     wal: Wal,
     /// Whether each value is decoded on trial before it is written.

@@ -16,6 +16,22 @@
 //!     assert!(nodes.retry(async |node| node.get("mode").await).await.is_some());
 //! });
 //! ```
+//!
+//! # Differences from a real system
+//! - If the test drops a call, for example by `sim.timeout`, its destructors run at once, also in a paused process.
+//! - A kill runs the destructors of its process. They reach neither the disk nor the network, but they can reach a mock. If one of them
+//!   blocks, its thread is abandoned, and stays in memory. If one panics, the panic is ignored, since a real kill would not run it.
+//! - A kill ends blocking code by unwinding. If a destructor panics during an unwinding, Rust aborts all tests; the seed and the place
+//!   are printed first. So a destructor that may panic must check `thread::panicking()`.
+//! - The address of a destroyed node refuses connections, as if its machine had restarted. A silent address needs `PowerCut` or
+//!   `Isolate`.
+//! - A delay that has begun outlasts the healing of its `SlowDisk`, `SlowNetwork` or `Flap`. To hold calls up until a healing, use
+//!   `HungDisk` or `Isolate`.
+//! - A directory is created with its first file, and is durable at once. So a backup into a missing directory succeeds, and would fail
+//!   on a real disk.
+//! - A path may lead through a file, as if that were a directory.
+//! - A simulation needs `panic = "unwind"`, and adds a panic hook that acts only on its own threads. If other code replaces that hook,
+//!   a panic still fails the test, but the report may lack its place. Only a panic that your own code catches can then go unnoticed.
 
 #[cfg(feature = "raft")]
 #[doc(inline)]

@@ -7,6 +7,10 @@
 //! the command `reductions` test those. Only the built-in search has layers of faults, which need control over the
 //! order of visits. In both engines, a run is exhaustive only if every state found was expanded.
 //!
+//! The built-in search skips a state that it has already visited with fewer faults. Stateright cannot, so it explores more states
+//! (3 times as many in `tcc`), at a similar cost for each. It needs less memory, because the built-in search stores the states that
+//! wait for further faults.
+//!
 //! # Why the explored actions are sufficient
 //! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
 //! - **A crash keeps a prefix of the pending effects**, possibly of several steps. The prefix ends at a record, between

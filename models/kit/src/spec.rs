@@ -246,6 +246,9 @@ pub type Premise<S> = fn(&Observation<'_, S>, &<S as Spec>::History) -> bool;
 
 impl<S: Spec> Property<S> {
     /// A property that must hold in every world.
+    ///
+    /// A predicate of `always` that panics counts as violated, and so does an observer. The failure then shows the message of the
+    /// panic, and the trace.
     #[must_use]
     pub const fn always(name: &'static str, holds: fn(&World<S>) -> bool) -> Self {
         Self { name, kind: Kind::Always, claim: Claim::State(holds), premise: None }

@@ -110,6 +110,9 @@ pub fn check<M: Model>(model: M, scope: Scope) -> Report {
 /// two of them, and a second of log time may pass. After each command, copies of the state also advance to their next three
 /// deadlines. The restored state must have the hash of the original, so leave caches out of
 /// `Hash`. It runs no query. In a test, call [`assert_commands_and_queries_hold`], which does, and also draws a violation.
+///
+/// It runs at the `VERSION` of the state machine. It fails if `version_of` a command exceeds `VERSION`, because no cluster would apply
+/// that command.
 #[must_use]
 pub fn check_commands<S>(empty: S, commands: impl IntoIterator<Item = S::Command>) -> Report
 where

@@ -116,6 +116,10 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
     /// Returns a keep-alive for the other direction of the same connection, if one is due. A node of `quorate::driver` waits for it.
     /// Another `WireNode` does not need it.
     ///
+    /// With a node of the driver as the peer, also pass in the bytes of the connections that you have opened, because the driver
+    /// announces its capabilities there. Give such a node packets of 8 MiB, since the driver accepts no fragments. It closes a
+    /// connection that is idle for 1.5 s: connect again.
+    ///
     /// # Errors
     /// [`PacketError`]. Close the connection then.
     pub fn receive_stream(

@@ -53,8 +53,14 @@ pub enum TypedAction<Mc: Machine> {
 /// Pass it each input, call [`poll`](Self::poll) until that returns `None`, and wait for the next input or the
 /// [`deadline`](Self::deadline). Read `now` from a monotonic clock, after the input has arrived.
 ///
-/// The transport has two duties at this layer. It verifies the cluster, sender and receiver of each message. It also tells each peer
-/// this node's [`Machine::CAPABILITIES`].
+/// The transport has three duties at this layer:
+///
+/// 1. Verify the cluster, sender and receiver of each message, and carry its `origin` along. This keeps out other clusters with the
+///    same ids.
+/// 2. Announce [`Machine::CAPABILITIES`] to each peer, and pass outgoing messages through `Machine::for_peer`. Use
+///    `Capabilities::NONE` for a peer that has announced nothing. A rolling upgrade depends on this.
+/// 3. Call `Machine::fit_to_messages` before recovery, and `with_encoding` after it. The machine then refuses a payload that is too
+///    long or would not read back, and sends a large CRDT in chunks.
 pub struct TypedNode<Mc: Machine> {
     me: NodeId,
     machine: Mc,

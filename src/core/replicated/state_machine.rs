@@ -117,6 +117,8 @@ pub trait StateMachine: Default {
     ///
     /// With any format but the default, writes wait for [level](super::Rules::level) 1. In a running cluster, first deploy a
     /// release with the format's feature to all members, and change this constant in the next one.
+    ///
+    /// After a switch from postcard, old values remain postcard. So change no type until every node has replaced them by a snapshot.
     const ENCODING: Encoding = Encoding::Postcard;
 
     /// A name for backups. An application refuses to restore a backup with another name, unless that name is empty.

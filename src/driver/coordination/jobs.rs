@@ -17,6 +17,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 impl KeyspaceNode {
     /// Declares a job, and returns a runner for it. Every process that can do the work calls this at each start.
     ///
+    /// A run that stands for several occurrences has the `due` of the oldest. To make up for a run by hand, declare a job with another
+    /// name and `Schedule::once(due)`; a past time is due at once. That job has its own lock, so it may overlap the regular one. Delete
+    /// it afterwards with `remove_job`.
+    ///
+    /// A new job whose years have all passed is refused, because it would never run. A job that exists may still be declared after its
+    /// last run.
+    ///
     /// ```no_run
     /// # use quorate::coordination::jobs::{Job, Schedule};
     /// # async fn run(node: quorate::driver::coordination::KeyspaceNode) -> Result<(), Box<dyn std::error::Error>> {
@@ -81,7 +88,8 @@ impl JobRunner {
     }
 
     /// How far this node's clock is behind the one that last ran or declared the job. More than a few seconds mean that one of them is
-    /// wrong, and that this runner waits as much longer. Beyond a minute, a waiting runner also warns on standard error.
+    /// wrong, and that this runner waits as much longer. Beyond a minute, a waiting runner also warns on standard error,
+    /// every ten minutes.
     pub fn clock_lag(&self) -> KeyspaceCall<Duration, JobError> {
         let Self { node, job, .. } = self.clone();
         KeyspaceCall::lazy(async move {

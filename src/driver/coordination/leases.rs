@@ -20,6 +20,9 @@ pub(super) type Renewal = Promise<Option<Duration>, Error>;
 /// Leases.
 impl KeyspaceNode {
     /// Creates a lease that ends after `ttl`, unless it is [renewed](Self::renew).
+    ///
+    /// Lease ids begin at a random number. Otherwise a client of a cluster that was created anew could renew the lease of another
+    /// client. Until all members have agreed on that number, `grant` returns random ids.
     pub fn grant(&self, ttl: Duration) -> KeyspaceCall<LeaseId> {
         let outcome = self.execute(Command::Grant { id: None, ttl });
         KeyspaceCall::lazy(async move { Ok(variant!(Outcome::Granted, outcome.await?).id) })

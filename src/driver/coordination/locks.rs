@@ -14,6 +14,9 @@ impl KeyspaceNode {
     /// Acquires an exclusive lock. Its keys are `NAME/LEASE`: store nothing else with a lease there. Deleting the holder's key
     /// ends its guard, but the successor may start before the holder has noticed.
     ///
+    /// A hand-over wakes one waiter. An old key below `NAME/` that gains a lease counts as the oldest contender, so observers take it
+    /// for the leader.
+    ///
     /// ```no_run
     /// # async fn run(node: quorate::driver::coordination::KeyspaceNode) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = node.lock("reports").await?;
@@ -32,6 +35,8 @@ impl KeyspaceNode {
 
     /// Acquires one of `permits` permits. Fails with [`RecipeError::PermitsDiffer`] if the oldest contender has another number.
     /// Behind any other contender with another number, it waits until that one has left.
+    ///
+    /// With n permits, a hand-over wakes about 2n waiters, however long the queue is. About two of them read the queue.
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: u32) -> Acquire {
         self.acquire(Claim::semaphore(name, permits))
     }
@@ -48,6 +53,8 @@ impl KeyspaceNode {
     /// Calls with one lease share one key. Dropping one of them deletes the key, unless another may have succeeded or
     /// still waits. A waiting call has 250 ms to show itself. If its node is slower, or a member runs an older release, it
     /// may queue again at the end, or fail with [`RecipeError::KeyLost`].
+    ///
+    /// A key also remains if the node of its only call dies. So a client that gives up should also unlock, or revoke its lease.
     pub fn enqueue(
         &self,
         name: impl AsRef<[u8]>,

@@ -78,6 +78,10 @@ impl KeyspaceNode {
 /// A compaction ends it only if it has an unread event before the compacted revision, or if the node cannot rule that out. That is so if
 /// the replica has skipped compacted events by a snapshot, or has applied and compacted over 8 MiB of keys at once. It may also be so
 /// while the watch is catching up.
+///
+/// A write wakes only the watches of its keys, so idle watches and waiting locks do not slow it down. The node finds them by the prefix
+/// that all keys of a range share. Prefer keys and prefixes: a range such as `a` to `c` shares none, and is compared with every event.
+/// Watches that resume from old revisions share one scan of the history.
 #[derive(Debug)]
 #[must_use]
 pub struct Watch {

@@ -29,6 +29,11 @@ const LAST_LEVEL_OF_VERSION_0: u32 = 1;
 /// A directory from [`open`](Self::open) belongs to node 1 of the cluster in [`Service::health`]. [`start`](Self::start) it with a
 /// [`Setup`] that has these ids and an address. Start each new node with [`Setup::joining`], and add it with
 /// [`Service::change_members`]. It receives all events.
+///
+/// # Background work
+/// Each node has one task for the work that no caller waits for: batches of messages, acknowledgements, and the return of prefetched
+/// messages. It runs none of your handlers, so a slow handler delays no acknowledgement. With `Setup::on_tokio` it is a task of that
+/// runtime, and uses its clock. Otherwise it is a thread. It ends with the node.
 #[derive(Clone, Debug)]
 pub struct EventNode {
     service: Service<EventLog>,

@@ -36,6 +36,13 @@ impl EventNode {
     }
 
     /// Up to `limit` events of `stream` after a version; fewer only at its end. The read is linearizable.
+    ///
+    /// A read of a stream loads only the pages that contain its events. A page that several streams share has at most 4 KiB. So a quiet
+    /// stream among busy ones costs its own bytes, and at most 4 KiB for each of its appends. Memory grows with the number of streams,
+    /// and by 8 bytes for each page: about 2 to 4 MB for each GB of small events.
+    ///
+    /// Small pages begin once all members have reported that they support them. The first appends after each start of a node may still
+    /// share a large page.
     pub fn read_stream(
         &self,
         stream: &str,
@@ -76,6 +83,11 @@ impl EventNode {
     }
 
     /// As [`subscribe`](Self::subscribe), for one stream. The cursor is a position, because versions repeat after a restore.
+    ///
+    /// Idle subscribers are cheap, because a write wakes only those that it concerns. Suppose that each of 10,000 users has a
+    /// `subscribe_stream` for their own stream. An append then wakes one of them, and each subscriber of the whole log. Likewise a
+    /// message wakes only the subscribers whose filter matches. A node that cannot tell what has changed, for example after it has
+    /// received a snapshot, wakes them all.
     pub fn subscribe_stream(&self, stream: &str, after: EventPosition) -> Subscription {
         self.follow(Follower::new(Some(stream), after))
     }

@@ -69,6 +69,10 @@ impl<S: Served> Service<S> {
     ///
     /// The file appears once it is complete and durable. See [`Setup::restore`](super::Setup::restore).
     ///
+    /// A replica whose digest differs from that of a majority of the voters refuses, also the leader: a restore could not tell that its
+    /// state is wrong. Without a majority for either side, those that differ from the leader refuse. A wrong state shows only at the
+    /// next comparison, about a `clock_interval` after a write.
+    ///
     /// # Errors
     /// [`BackupError`], also if `path` exists.
     pub fn backup(

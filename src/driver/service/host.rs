@@ -73,6 +73,8 @@ const MAX_GRID: Duration = Duration::from_millis(10);
 /// the id of its host in every group. The host stops [cleanly](Self::shutdown) when its last handle and the last `Service` of its
 /// groups are dropped.
 ///
+/// Hosts and plain nodes refuse each other's directories and connections.
+///
 /// ```no_run
 /// # use quorate::driver::service::{Served, Setup};
 /// # use quorate::id::{ClusterId, GroupId, NodeId};

@@ -12,6 +12,9 @@ impl Health {
     /// Each sample has the labels `cluster` and `node`, on a host also `group`, and those about a member also `member`. Unknown
     /// values are left out. The [counters](Self::metrics) follow as `quorate_<name>_total`, and the time to write and sync a batch
     /// as the histogram `quorate_batch_seconds`. These belong to the whole host, and have no `group`.
+    ///
+    /// If your targets have the labels `cluster` and `node` too, Prometheus renames those of the samples to `exported_cluster` and
+    /// `exported_node`, unless you set `honor_labels`.
     #[must_use]
     pub fn to_prometheus(&self) -> String {
         Self::all_to_prometheus([self])

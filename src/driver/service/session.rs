@@ -20,6 +20,7 @@ use crate::replicated::{CommandNumber, SessionId};
 ///
 /// The session ends when it is dropped, after its last [`CommandGuard`]. If it has begun no command, or one is unfinished,
 /// another client may hold its id. Then it is only [released](crate::replicated::Request::ReleaseSession).
+/// It stays until it expires, or until another session needs its place.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,

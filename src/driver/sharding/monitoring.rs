@@ -15,6 +15,8 @@ impl<S: Sharded> Node<S> {
     ///
     /// The node is ready once it is a member, no replica with shards hangs or catches up, and at least one of them has a leader. After
     /// its start it also waits for the leaders of the others and of the map, at most for [`stuck_after`](super::Timing::stuck_after).
+    ///
+    /// It waits for those leaders because only they show how far it is behind.
     #[must_use]
     pub fn overall_health(&self) -> Health {
         let shared = self.shared();

@@ -46,6 +46,26 @@ impl<S: Sharded> Node<S> {
     }
 
     /// Begins to move the shard of `key` to another group of the layout. A move that cannot complete is undone.
+    ///
+    /// # Failures during a move
+    /// These rules also hold for the moves of the planner. The times are the default of `Timing::stuck_after`.
+    ///
+    /// If the source has no leader, the map undoes the move. After another 10 s the destination drops its copy, and is free for other
+    /// moves. The source resumes by itself once it has a leader.
+    ///
+    /// Before it drops its copy, the destination's leader must know that every member of the source can resume by itself. Each member
+    /// announces that when it connects. So if a member has been down ever since that leader's node started, the destination keeps
+    /// waiting. To end that wait, start the member or remove it.
+    ///
+    /// If the destination loses its majority before it has all keys, the map undoes the move after about 10 s. The source serves the
+    /// keys meanwhile, unless it has already paused them for the last step. Paused keys resume with the undo, which needs the map's
+    /// majority.
+    ///
+    /// A request for a paused key waits. If the pause outlasts its timeout, it fails with `NotApplied`. A write may also fail with
+    /// `Unknown`.
+    ///
+    /// Once the phase is `Complete`, the keys belong to the destination, and wait for its majority. The source retains its copy for a
+    /// recovery. It serves its other keys, but takes part in no other move until the destination has a leader or is recovered.
     pub fn move_shard(&self, key: Key, to: GroupId) -> Pending<(), Error> {
         operate(self.shared(), Request::Move(key, to))
     }

@@ -36,6 +36,16 @@ impl<S: Sharded> Node<S> {
     /// The survivors of those groups are deleted, even if they are newer: see the [plan](Self::plan_restore) first. A shard that was
     /// just arriving in a lost group comes from its previous owner instead, if that group is not lost.
     ///
+    /// Shards may have moved since the backup. `restore` fills those that the map now assigns to a lost group, wherever they were then.
+    /// The map itself does not go back, so each shard still has one owner; `layout().shards()` lists them.
+    ///
+    /// `restore` refuses the backup of another cluster, even one with the same number, because its keys would replace yours. A cluster
+    /// that was itself restored also accepts the backups of the clusters that it was restored from. In two cases a cluster accepts any
+    /// backup, so check the file with `verify_backup`:
+    ///
+    /// - It was founded for a restore, and some of its first keys are still missing. Only the backup of an ancestor may have them.
+    /// - It was founded for a restore, and gave up all keys instead.
+    ///
     /// # Errors
     /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the call with the same file.
     /// A shard with an unreadable value fails the call only after the other shards are restored.
@@ -95,6 +105,9 @@ impl<S: Sharded> Node<S> {
     /// What a [recovery](Self::recover_group) of `group` would use, beside its other survivors and the latest `backup`. Nothing is
     /// changed. It works at any node.
     ///
+    /// A backup has one part for each group of its time. Positions of different groups cannot be compared, so the plan orders those by
+    /// the moves that they have seen.
+    ///
     /// # Errors
     /// [`RecoveryError`].
     pub fn plan_recovery(
@@ -114,6 +127,8 @@ impl<S: Sharded> Node<S> {
     ///
     /// A shard that was just arriving comes from its previous owner, which retains it until a new group has it. That also works for
     /// a group without survivors, at any node.
+    ///
+    /// If the previous owner is lost too, this call reads its survivors. A restore does not.
     ///
     /// # Errors
     /// [`RecoveryError`]. It is [`NewerSource`](RecoveryError::NewerSource) if a member that was not removed cannot be read.

@@ -42,6 +42,11 @@ pub struct Setup {
     pub timing: Timing,
     /// The disk budget of this node, for all of its groups together. By default it is the size of the volume, less what other
     /// programs use. Data may take somewhat less than half of it.
+    ///
+    /// Disks may differ in size. Balancing fills no node beyond three quarters of its budget; a repair may fill it.
+    ///
+    /// After deletions, a full node saves a snapshot early. It saves one more half a minute later. After that, space returns only as
+    /// writes cause snapshots.
     pub max_node_bytes: Option<u64>,
     domain: String,
     is_restoring: bool,

@@ -75,6 +75,9 @@ impl Simulation {
     }
 
     /// Runs the first `count` seeds twice, and fails if the runs differ: 1 by default.
+    ///
+    /// The schedules and notes of both runs, and all bytes that were sent and written, must be equal. Otherwise the report names the
+    /// task and the time up to which the runs are equal, and how each continues.
     pub const fn repeat_first(mut self, count: u64) -> Self {
         self.repeated_seeds = count;
         self

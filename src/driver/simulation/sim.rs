@@ -89,6 +89,8 @@ impl Sim {
     /// They can borrow from the test, because they share its task. So one that blocks holds up the others: start blocking clients
     /// with [`spawn`](Self::spawn).
     ///
+    /// It polls all of its clients whenever one wakes. For hundreds of clients, `spawn` is much faster.
+    ///
     /// # Panics
     /// `count` is 0. Or several clients have blocked for most of their time, and so have not run at once.
     pub async fn concurrently<T>(self, count: usize, client: impl AsyncFn(usize) -> T) -> Vec<T> {

@@ -13,6 +13,9 @@ pub enum Waiver {
     /// Some steps send more messages than [`in_flight`](crate::world::Limits::in_flight) allows, so they never happen.
     OversizedSteps,
     /// A world begins only after the first start of each node, with its records durable, and with 0 for each choice.
+    ///
+    /// Without this waiver the first start is explored too, which adds states: with each combination of choices, up to 4,096, and with
+    /// a crash before its records are durable. A world with a `prologue` begins after the first start.
     FirstStart,
     /// The spec serves several worlds, so a test of one need not meet each [premise](super::Property::with_premise). The command line
     /// still demands that some world of the protocol meets it.

@@ -149,6 +149,16 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 }
 
 /// A saga as an invariant of a [`PlanCheck`] sees it.
+///
+/// An invariant reads the saga's `status`, and two facts about each step:
+///
+/// | the step | `is_done` | `may_have_effect` |
+/// |---|---|---|
+/// | has not begun, was skipped, or was refused at its first call | no | no |
+/// | runs, or has an unknown outcome | no | yes |
+/// | has succeeded before any compensation began | yes | yes, unless it only waits |
+/// | was compensated | as before | no |
+/// | has no undo, and its saga was compensated | as before | as before |
 #[derive(Clone, Copy, Debug)]
 pub struct SagaView<'a> {
     pub(super) saga: &'a Workflow,

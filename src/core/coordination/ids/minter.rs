@@ -28,6 +28,8 @@ pub struct IdConfig {
     /// Whether the sequence of each millisecond begins at a scattered number, and not at 0; off by default. Set it if `id % n` selects
     /// a table or a partition: otherwise all ids at a low rate end in the same bits. On average it halves the ids of a millisecond.
     /// Generators of one id space may differ in it.
+    ///
+    /// The ids still ascend.
     pub spread: bool,
 }
 

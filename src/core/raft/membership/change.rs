@@ -93,6 +93,9 @@ pub enum ChangeError {
     WildcardAddress(NodeId),
     /// The list of members would not fit into a [message](crate::machine::Machine::fit_to_messages) beside a chunk of a snapshot, so
     /// no member could catch up from a snapshot.
+    ///
+    /// A member takes its address and about 13 bytes. Messages of 8 KiB have room for 50 members with IPv4 addresses, or for 6 with
+    /// addresses of 250 bytes. For more, lower `max_chunk_bytes` on all nodes.
     TooLong {
         /// The length of the encoded list.
         bytes: u32,

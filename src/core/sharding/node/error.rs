@@ -11,6 +11,10 @@ use crate::replicated::{self, Cause};
 use crate::sharding::{Epoch, MapError, Partitioning};
 
 /// Why a request has failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
+///
+/// Suppose that the first attempt of a write is lost, its shard moves, and the new owner rejects the second attempt because a disk is
+/// full. The first attempt may have run before the move, so you get `Unknown`. The same holds for the requests of operators: a refusal
+/// after a lost attempt is `Unknown`. Read the layout, or repeat the request to get the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {

@@ -10,6 +10,8 @@ use crate::sharding::Layout;
 #[non_exhaustive]
 pub struct Timing {
     /// How long a request is repeated; 10 s by default.
+    ///
+    /// The pause between two attempts doubles from 2 ms to 200 ms, and a new layout ends it early.
     pub request_timeout: Duration,
     /// The longest time between two heartbeats to the map; 250 ms by default. A call to a node is repeated after four intervals.
     pub heartbeat_interval: Duration,

@@ -30,6 +30,10 @@ impl EventNode {
     /// A message of another type is a failed attempt: the consumer returns [`NotDecodable`](BrokerError::NotDecodable), and
     /// continues. Any other error ends it.
     ///
+    /// The consumers of a group wait in a line at their node, and only as many fetch as the ready messages need. A single message takes
+    /// three entries of the log, with one idle consumer or with 200: publish, fetch and acknowledgement. Each further node with idle
+    /// consumers can add one fetch. Under load, many messages share these entries.
+    ///
     /// ```
     /// use quorate::driver::events::EventNode;
     /// use quorate::events::broker::GroupConfig;

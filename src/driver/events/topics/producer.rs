@@ -72,8 +72,11 @@ impl Producer {
     /// Waits for all earlier publishes of this producer and its clones, even those whose replies were dropped.
     ///
     /// `Ok` means that each one since the previous flush of this handle is stored. Otherwise it returns the latest error. Each clone
-    /// learns of a failure by itself, so give each task that flushes its own clone. A new clone inherits earlier failures only
-    /// if one of them has reached no caller, by its reply or by a flush. While over 1,024 have reached none, only a flush reports the oldest.
+    /// learns of a failure by itself, so give each task that flushes its own clone.
+    ///
+    /// A new clone ignores earlier failures if your program has received them all, from their replies or from a flush. Otherwise the
+    /// first flush of that clone fails too, so that no failure goes unnoticed. A producer tracks up to 1,024 failures that your program
+    /// has not received. If more accumulate, reading their replies is not enough: new clones inherit the error until you call `flush`.
     pub fn flush(&self) -> EventReply<(), BrokerError> {
         let start = *lock(&self.flushed);
         let end = self.batcher.mark();

@@ -126,6 +126,8 @@ impl Setup {
     /// As [`recover`](Self::recover), but accepts a damaged log, and applies it up to the damage. **All later writes are lost**, also
     /// acknowledged ones. Use it when no sound disk and no newer backup is left.
     ///
+    /// The file `quorate.wal` must be readable.
+    ///
     /// # Errors
     /// As for a recovery. Nothing is salvaged without the snapshot, or without a page of the archive that it covers.
     pub fn salvage<S: Served>(
