@@ -52,6 +52,14 @@ pub fn protocol() -> Protocol {
     .world("queue", "a breaker and a bulkhead", |level| {
         world(level, |it| (it.config.budget, it.config.quota) = (None, None))
     })
+    .world("overflow", "more callers than the bulkhead and its queue hold", |level| {
+        world(level, |it| {
+            it.config.budget = None;
+            it.config.quota = None;
+            it.config.bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 1 };
+            it.config.breaker = Some(small_breaker(1, 1, TICK));
+        })
+    })
     .world("rates", "a retry budget, a bulkhead and a rate limit", |level| {
         world(level, |it| it.config.breaker = None)
     })

@@ -70,6 +70,20 @@ fn a_relay_reads_past_keys_that_are_held_back() {
 }
 
 #[test]
+fn a_relay_tries_each_failing_key_once() {
+    let keys = ["e", "d", "c", "b", "a"];
+    let rows =
+        keys.into_iter().zip(0..).map(|(key, id)| OutboxRow::new(EventId(id), key, "paid", Vec::new()));
+    let mut tried = Vec::new();
+    let publish = |row: OutboxRow| {
+        tried.push(row.key);
+        std::future::ready(Err::<(), ()>(()))
+    };
+    relay(&mut Table { rows: rows.collect(), ..Table::default() }, 1, publish).wait().unwrap_err();
+    assert_eq!(tried, keys);
+}
+
+#[test]
 fn a_relay_gives_up_on_a_destination_that_is_down() {
     let rows = (0..1000).map(|id| OutboxRow::new(EventId(id), id.to_string(), "paid", Vec::new())).collect();
     let mut attempts = 0;

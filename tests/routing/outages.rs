@@ -88,6 +88,15 @@ fn a_server_that_answers_429_excuses_the_dead_ones() {
 }
 
 #[test]
+fn a_server_with_rare_errors_excuses_the_dead_ones() {
+    block_on(async {
+        let dead = &[Err(ConnectionRefused)];
+        let working = [Ok(200), Ok(200), Ok(200), Ok(200), Ok(500)].repeat(120);
+        assert!(!opens(in_turn(&[dead, dead, &working])).await);
+    });
+}
+
+#[test]
 fn errors_on_all_servers_open_the_breaker() {
     block_on(async {
         let script = [Ok(200), Ok(500), Ok(500)].repeat(100);

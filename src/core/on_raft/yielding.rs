@@ -77,6 +77,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_success_clears_only_its_own_key() {
+        let mut yielding = Yielding::new(NodeId(1), PAUSE);
+        assert!(!yielding.note("broken", true, Time::ZERO));
+        assert!(!yielding.note("mended", true, Time::ZERO));
+        assert!(!yielding.note("mended", false, Time::ZERO));
+        assert!(yielding.note("broken", true, Time::ZERO.after(PAUSE)));
+        assert!(!yielding.note("mended", true, Time::ZERO.after(PAUSE)));
+    }
+
+    #[test]
     fn failed_transfers_try_each_successor_once() {
         let successors = [1, 9, 5].map(NodeId);
         let mut yielding = Yielding::<()>::new(NodeId(3), Duration::ZERO);
