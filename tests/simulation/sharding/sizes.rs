@@ -264,7 +264,7 @@ fn one_full_node_fails_no_write_at_the_others() {
     long_scenario(|_| {
         let fixture = found(4, |setup, me| setup.max_node_bytes = (me == NodeId(4)).then_some(BUDGET / 2));
         fixture.node(1).stop_balancing();
-        for number in 0..180 {
+        for number in 0..240 {
             put(&fixture.node(1 + u64::from(number % 3)), &spread(number), VALUE_BYTES).unwrap();
         }
         fixture.node(1).await_hindrance(&Hindrance::DiskFull(NodeId(4)));
