@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorate::coordination::keyspace::Keyspace;
 use quorate::driver::LogQueue;
-use quorate_operator::Command;
+use quorate_operator::{Command, Error};
 
 /// A replicated keyspace that serves etcd's v3 API.
 #[derive(Parser)]
