@@ -103,6 +103,11 @@ impl NodeWatches {
     }
 }
 
+/// A node with `revision` has applied at least so many entries: an empty keyspace has revision 1.
+const fn least_index(revision: Revision) -> Index {
+    Index(revision.0 - 1)
+}
+
 /// The revisions up to `last` that have an event for `task`.
 fn events_of(view: &View<'_, NodeWatches>, task: &Task, last: Revision) -> Vec<Revision> {
     let events = view.ghost.iter().filter(|(revision, key)| *revision <= last && task.keys.contains(key));
@@ -130,7 +135,7 @@ impl Model for NodeWatches {
     }
 
     fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
-        let applied = Index(self.known.0);
+        let applied = least_index(self.known);
         match action {
             Action::Write => {
                 let put = PUTS.get(self.written).map(|key| Put::new(*key, "").into());
@@ -185,7 +190,7 @@ impl Model for NodeWatches {
                 let mut waiting = view.model.tasks.iter().filter(|task| !task.is_awake);
                 // A watch that is newer than the copy waits for the next one.
                 waiting.all(|task| {
-                    task.watch.is_some_and(|(_, created)| Index(created.0) > view.model.applied)
+                    task.watch.is_some_and(|(_, created)| least_index(created) > view.model.applied)
                         || task.events == events_of(view, task, view.model.copied)
                 })
             }),
