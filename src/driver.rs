@@ -81,48 +81,19 @@ macro_rules! event {
     };
 }
 
+mod adapter;
 #[cfg(feature = "resilience")]
 pub mod admission;
-mod backpressure;
-mod connection;
 #[cfg(feature = "coordination")]
 pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
-mod dialer;
-mod disk;
-mod drain;
-mod endpoint;
-mod error;
 mod event_loop;
 #[cfg(feature = "events")]
 pub mod events;
-mod gauge;
-mod health;
-mod inbox;
-mod introduction;
 #[cfg(feature = "leaderless")]
 pub mod leaderless;
-pub mod link;
-mod link_error;
-mod listener;
-mod memory_store;
-mod metrics;
 mod network;
-mod node;
-mod options;
-mod own_address;
-mod peer;
-mod peers;
-#[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
-mod pending;
-#[cfg(feature = "redb")]
-mod redb_store;
-#[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
-mod reply;
-#[cfg(any(feature = "coordination", feature = "events"))]
-mod retry;
-mod routes;
 #[cfg(feature = "routing")]
 pub mod routing;
 #[cfg(feature = "rpc")]
@@ -136,40 +107,12 @@ pub mod service;
 pub mod sharding;
 #[cfg(feature = "testing")]
 pub(crate) mod simulation;
-mod slots;
-mod stepper;
 mod store;
-mod stored_node;
-mod stream;
-#[cfg(feature = "driver-tls")]
-mod tls;
 #[cfg(feature = "commit")]
 pub mod transactions;
-mod undeliverable;
-mod wal_store;
 
-use std::sync::{Mutex, MutexGuard};
-
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use self::runtime::{directory, monitor};
-use crate::machine::Machine;
-
-pub use dialer::Resolver;
-pub use disk::StoreDamage;
-pub use endpoint::{Endpoint, InvalidEndpoint};
-pub use error::{NodeError, RequestError, StartError};
-pub use health::{NodeCondition, NodeHealth, PeerHealth};
-pub use link_error::{LinkError, LinkErrorKind, OnLinkError};
-pub use memory_store::MemoryStore;
-pub use metrics::Metrics;
-pub use node::{Handle, Notices, Stopped, start, start_recovered};
-pub use options::{Limits, Options};
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
-pub use pending::Pending;
-#[cfg(feature = "redb")]
-pub use redb_store::RedbStore;
+pub use adapter::pending::Pending;
 #[cfg(any(
     feature = "commit",
     feature = "crdt",
@@ -177,63 +120,28 @@ pub use redb_store::RedbStore;
     feature = "raft",
     feature = "saga"
 ))]
-pub use reply::Reply;
-pub use runtime::Runtime;
-pub use runtime::log::LogQueue;
-pub use store::{ScrubStep, Store, StoreError};
-pub use stored_node::{LoopAction, poll_with_store};
+pub use adapter::reply::Reply;
+pub use event_loop::Driven;
+pub use event_loop::disk::StoreDamage;
+pub use event_loop::error::{NodeError, RequestError, StartError};
+pub use event_loop::health::{NodeCondition, NodeHealth};
+pub use event_loop::node::{Handle, Notices, Stopped, start, start_recovered};
+pub use event_loop::stored_node::{LoopAction, poll_with_store};
+pub use network::dialer::Resolver;
+pub use network::endpoint::{Endpoint, InvalidEndpoint};
+pub use network::link;
+pub use network::link_error::{LinkError, LinkErrorKind, OnLinkError};
+pub use network::options::Options;
+pub use network::peers::PeerHealth;
 #[cfg(feature = "driver-tls")]
-pub use tls::{Tls, TlsError, TlsMode};
-pub use undeliverable::{OnUndeliverable, Undeliverable};
-pub use wal_store::{StoreReader, WalStore};
-
-/// A machine that this driver can run: its types can be serialised and sent between threads.
-/// Implemented for every such machine.
-pub trait Driven:
-    Machine<
-        Message: Serialize + DeserializeOwned + Send,
-        Timer: Send,
-        Request: Send,
-        Cell: Clone + Send,
-        Entry: Clone + Send + Sync,
-        Notice: Send,
-    > + Send
-    + 'static
-{
-}
-
-impl<Mc> Driven for Mc
-where
-    Mc: Machine + Send + 'static,
-    Mc::Message: Serialize + DeserializeOwned + Send,
-    Mc::Timer: Send,
-    Mc::Request: Send,
-    Mc::Cell: Clone + Send,
-    Mc::Entry: Clone + Send + Sync,
-    Mc::Notice: Send,
-{
-}
-
-/// Fills the arm that Rust demands in a `match` on a `#[non_exhaustive]` enum of the core.
-///
-/// This package requires one version of the core, so it knows every variant. Each function with such an arm enables
-/// `clippy::wildcard_enum_match_arm`, which reports a new variant that the arm would take.
-#[cfg(any(
-    feature = "commit",
-    feature = "crdt",
-    feature = "leaderless",
-    feature = "raft",
-    feature = "rpc",
-    feature = "saga"
-))]
-fn unknown_variant() -> ! {
-    unreachable!("the core has a variant that the driver does not know")
-}
-
-/// Locks a mutex and ignores poisoning: a panic is handled by stopping the node, not here.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    #[cfg(feature = "testing")]
-    return runtime::simulated::lock_in_turns(mutex);
-    #[cfg(not(feature = "testing"))]
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
+pub use network::tls::{Tls, TlsError, TlsMode};
+pub use network::undeliverable::{OnUndeliverable, Undeliverable};
+pub use runtime::Runtime;
+pub use runtime::limits::Limits;
+pub use runtime::log::LogQueue;
+pub use runtime::metrics::Metrics;
+pub use store::memory_store::MemoryStore;
+#[cfg(feature = "redb")]
+pub use store::redb_store::RedbStore;
+pub use store::wal_store::{StoreReader, WalStore};
+pub use store::{ScrubStep, Store, StoreError};

@@ -57,9 +57,9 @@ mod telemetry;
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
-use super::lock;
-use super::monitor::block_on;
 use super::runtime::{Moment, Rng};
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::block_on;
 use telemetry::Telemetry;
 
 pub use call::CallError;

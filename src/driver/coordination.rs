@@ -51,4 +51,4 @@ pub use registry::{Observer, Registration, Setting};
 pub use watch::Watch;
 
 /// A request to a [`KeyspaceNode`]. Nothing is sent before `.await` or `.wait()`.
-pub type KeyspaceCall<T, E = CoordinationError> = super::Pending<T, E>;
+pub type KeyspaceCall<T, E = CoordinationError> = crate::driver::adapter::pending::Pending<T, E>;

@@ -37,9 +37,14 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Endpoint, Handle, Metrics, NodeError, RequestError, lock};
 use crate::crdt::sync::{AntiEntropy, Changes, Request};
 use crate::crdt::{Crdt, DotStore, Keys, Refusal};
+use crate::driver::event_loop::error::{NodeError, RequestError};
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::node::Handle;
+use crate::driver::network::endpoint::Endpoint;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::metrics::Metrics;
 use crate::id::{NodeId, RequestId};
 use crate::internal::crdt::changed_keys;
 
@@ -48,7 +53,7 @@ pub use setup::Setup;
 pub use subscription::{Subscription, Update};
 
 /// The future result of a request to a [`SyncedCrdt`]: `.await` it, or block with `.wait()`.
-pub type Reply = super::reply::Reply<(), Error>;
+pub type Reply = crate::driver::adapter::reply::Reply<(), Error>;
 
 /// A replicated type that can be stored, sent, and shared between threads. Implemented for every such type.
 pub trait Syncable: DotStore<Op: Send> + Serialize + DeserializeOwned + Send + Sync + 'static {}
@@ -161,7 +166,7 @@ impl<S: Syncable> SyncedCrdt<S> {
 
     /// Whether the node runs, and which peers it reaches.
     #[must_use]
-    pub fn health(&self) -> super::NodeHealth {
+    pub fn health(&self) -> NodeHealth {
         self.0.handle.health()
     }
 

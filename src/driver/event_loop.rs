@@ -8,24 +8,65 @@
 //!
 //! So a heartbeat waits for one slice and one step, however many lanes are busy. An idle lane costs nothing between its timers.
 
+mod backpressure;
+pub(super) mod disk;
+pub(super) mod drain;
+pub(super) mod error;
+pub(super) mod health;
+pub(super) mod inbox;
+pub(super) mod node;
+pub(super) mod stepper;
+pub(super) mod stored_node;
+
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::error::NodeError;
-use super::inbox::Stop;
-use super::lock;
-use super::monitor::Monitor;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::error::NodeError;
+use self::inbox::Stop;
 use super::runtime::{ClockHold, Runtime, Stopwatch, catch_unwind};
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::Monitor;
 use crate::internal::nanos;
+use crate::machine::Machine;
 use crate::time::Time;
 
 /// For how long ordinary inputs are stepped before urgent messages and timers are served again.
 pub(super) const SLICE: Duration = Duration::from_millis(1);
 /// If urgent messages and timers take longer than a slice, ordinary inputs get as long, up to this time. Otherwise they could starve.
 const LONGEST_SLICE: Duration = Duration::from_millis(10);
+
+/// A machine that this driver can run: its types can be serialised and sent between threads.
+/// Implemented for every such machine.
+pub trait Driven:
+    Machine<
+        Message: Serialize + DeserializeOwned + Send,
+        Timer: Send,
+        Request: Send,
+        Cell: Clone + Send,
+        Entry: Clone + Send + Sync,
+        Notice: Send,
+    > + Send
+    + 'static
+{
+}
+
+impl<Mc> Driven for Mc
+where
+    Mc: Machine + Send + 'static,
+    Mc::Message: Serialize + DeserializeOwned + Send,
+    Mc::Timer: Send,
+    Mc::Request: Send,
+    Mc::Cell: Clone + Send,
+    Mc::Entry: Clone + Send + Sync,
+    Mc::Notice: Send,
+{
+}
 
 /// A machine, as the loop sees it.
 pub(super) trait Lane: Send {
@@ -132,6 +173,12 @@ impl Agenda {
     /// Stops the loop and all lanes.
     pub(super) fn stop(&self, stop: Stop) {
         self.news.change(|news| stop.record(&mut news.stop));
+    }
+
+    /// A function that stops this event loop, because the task with that role has panicked.
+    pub(super) fn on_panic(self: &Arc<Self>) -> impl Fn(&'static str) + Send + Sync + use<> {
+        let agenda = Arc::clone(self);
+        move |role| agenda.stop(Stop::Failed(NodeError::Panicked(role)))
     }
 
     /// Why the loop stops, if it does.

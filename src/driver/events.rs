@@ -70,4 +70,4 @@ pub use crate::events::projection::ProjectionError;
 
 /// An operation of an [`EventNode`]. Its first request is already submitted, so operations can be pipelined. They take effect in
 /// any order.
-pub type EventReply<T, E = crate::events::EventError> = super::Pending<T, E>;
+pub type EventReply<T, E = crate::events::EventError> = crate::driver::adapter::pending::Pending<T, E>;

@@ -20,16 +20,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::bytes::Bytes;
-use super::node::{Shared, launch};
-use super::own_address::{OwnAddress, as_text, network_methods};
-use super::reply::Promise;
 use super::runtime::{Callers, random};
-use super::stepper::Application;
-use super::{
-    Endpoint, Handle, Metrics, NodeError, NodeHealth, Options, Pending, Reply, RequestError, StartError,
-    WalStore, lock,
-};
 use crate::config::ConfigError;
+use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
+use crate::driver::adapter::pending::Pending;
+use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::event_loop::error::{NodeError, RequestError, StartError};
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::node::{Handle, Shared, launch};
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::network::endpoint::Endpoint;
+use crate::driver::network::options::Options;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::metrics::Metrics;
+use crate::driver::store::wal_store::WalStore;
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
@@ -358,7 +362,7 @@ impl Application<Node> for Dispatcher {
                 }
                 return;
             }
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         };
         let operation = lock(&self.0).operations.remove(id);
         if let Some((promise, _)) = operation {

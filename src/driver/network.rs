@@ -1,5 +1,22 @@
 //! The network of a node or a host: its peers, its listener and its tasks.
 
+mod connection;
+pub(super) mod dialer;
+pub(super) mod endpoint;
+mod introduction;
+pub mod link;
+pub(super) mod link_error;
+pub(super) mod listener;
+pub(super) mod options;
+pub(super) mod peer;
+pub(super) mod peers;
+mod routes;
+mod slots;
+mod stream;
+#[cfg(feature = "driver-tls")]
+pub(super) mod tls;
+pub(super) mod undeliverable;
+
 use core::time::Duration;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -7,31 +24,26 @@ use std::sync::{Arc, Mutex};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::error::{NodeError, StartError};
-use super::event_loop::Agenda;
-use super::inbox::Stop;
-use super::link::AnyLink;
-use super::link::tcp::Tcp;
-use super::listener::{Listener, Sink};
-use super::lock;
-use super::metrics::Counters;
-use super::monitor::Monitor;
-use super::options::Options;
-use super::peer::Dialect;
-use super::peers::{Directory, Peers};
+use self::link::AnyLink;
+use self::link::tcp::Tcp;
+use self::listener::{Listener, Sink};
+use self::options::Options;
+use self::peer::Dialect;
+use self::peers::{Directory, Peers};
+use self::slots::Slots;
 use super::runtime::socket::Acceptor;
 use super::runtime::{Tasks, note_own_link};
-use super::slots::Slots;
-use super::stream::Closer;
 use crate::config::ConfigError;
+use crate::driver::runtime::duplex::Closer;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::monitor::Monitor;
 use crate::wire::frame::Expected;
 
 pub(super) struct Network<M> {
     pub(super) peers: Arc<Peers<M>>,
     pub(super) counters: Arc<Counters>,
     pub(super) tasks: Arc<Tasks>,
-    /// A task that panics stops this event loop.
-    pub(super) agenda: Arc<Agenda>,
     /// Ends the task that accepts connections, and the thread that reloads certificates.
     is_closed: Arc<Monitor<bool>>,
     /// Interrupts that task, if it blocks in a socket.
@@ -39,29 +51,30 @@ pub(super) struct Network<M> {
 }
 
 impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
-    /// Validates `options`. No task runs yet.
-    pub(super) fn new(options: &mut Options, dialect: Dialect<M>) -> Result<Arc<Self>, StartError> {
+    /// Validates `options`. No task runs yet. `on_panic` receives the role of a task that panics.
+    pub(super) fn new(
+        options: &mut Options,
+        dialect: Dialect<M>,
+        on_panic: impl Fn(&'static str) + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, ConfigError> {
         let me = options.identity.node;
         if options.peer_endpoints().contains_key(&me) {
             let problem = format!("contains {me}, this node itself: remove it");
-            return Err(StartError::Options(ConfigError { field: "peers", problem }));
+            return Err(ConfigError { field: "peers", problem });
         }
         if options.link.is_some() && options.listener.is_some() {
             let problem = "is set, but a node with a link uses no socket: remove one of them".to_owned();
-            return Err(StartError::Options(ConfigError { field: "listener", problem }));
+            return Err(ConfigError { field: "listener", problem });
         }
         #[cfg(feature = "driver-tls")]
-        options.tls.iter().try_for_each(|tls| tls.validate(options.identity)).map_err(StartError::Options)?;
+        options.tls.iter().try_for_each(|tls| tls.validate(options.identity))?;
         options.limits.keep_alive = options.limits.keep_alive.max(Duration::from_millis(1));
-        let (counters, agenda) = (Arc::new(Counters::new(options.identity)), Agenda::new(&options.runtime));
-        let stopped = Arc::clone(&agenda);
-        let on_panic = move |role| stopped.stop(Stop::Failed(NodeError::Panicked(role)));
+        let counters = Arc::new(Counters::new(options.identity));
         let tasks = Tasks::new(options.runtime.clone(), on_panic);
         Ok(Arc::new(Self {
             peers: Arc::new(Peers::new(options, dialect, Arc::clone(&counters), Arc::clone(&tasks))),
             counters,
             tasks,
-            agenda,
             is_closed: Arc::default(),
             interrupt: Mutex::default(),
         }))

@@ -20,11 +20,16 @@ use std::sync::{Arc, Mutex, OnceLock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::node::launch;
-use super::own_address::{OwnAddress, as_text, network_methods};
 use super::runtime::random;
-use super::{Endpoint, Handle, MemoryStore, Metrics, NodeError, Options, StartError};
 use crate::config::ConfigError;
+use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
+use crate::driver::event_loop::error::{NodeError, StartError};
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::node::{Handle, launch};
+use crate::driver::network::endpoint::Endpoint;
+use crate::driver::network::options::Options;
+use crate::driver::runtime::metrics::Metrics;
+use crate::driver::store::memory_store::MemoryStore;
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
@@ -259,7 +264,7 @@ impl Rpc {
 
     /// Whether the node runs, and which peers it reaches.
     #[must_use]
-    pub fn health(&self) -> super::NodeHealth {
+    pub fn health(&self) -> NodeHealth {
         self.0.0.handle().health()
     }
 

@@ -36,10 +36,13 @@ macro_rules! dispatch {
 mod callers;
 mod clock;
 pub(super) mod directory;
+pub(super) mod duplex;
 mod executor;
 pub(crate) mod files;
 mod futures;
+pub(super) mod limits;
 pub(super) mod log;
+pub(super) mod metrics;
 pub(super) mod monitor;
 #[cfg(feature = "driver-tokio")]
 pub(crate) mod on_tokio;
@@ -57,7 +60,7 @@ pub(super) mod timing_out;
 use core::panic::UnwindSafe;
 use core::time::Duration;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use self::monitor::{Monitor, block_for, block_on};
@@ -162,7 +165,7 @@ pub(super) enum Joinable {
     Real(thread::JoinHandle<()>),
     /// The mutex makes it `Sync`, as a real handle is.
     #[cfg(feature = "testing")]
-    Simulated(std::sync::Mutex<Boxed<Option<()>>>),
+    Simulated(Mutex<Boxed<Option<()>>>),
 }
 
 impl Joinable {
@@ -214,7 +217,7 @@ pub(super) fn note_own_link() {
 
 /// Tells a simulation the empty state of this node, so that it can restore a backup of a state machine with arguments.
 pub(super) fn note_prototype<S: Send + 'static>(_empty: impl FnOnce() -> S) {
-    if_simulated!(|process| *super::lock(&process.host.prototype) = Some(Box::new(_empty())));
+    if_simulated!(|process| *lock(&process.host.prototype) = Some(Box::new(_empty())));
 }
 
 /// Adds an event of the level `warn` or `error` to the timeline of a simulation.
@@ -298,4 +301,12 @@ impl Drop for Running {
         }
         self.tasks.running.change(|running| *running -= 1);
     }
+}
+
+/// Locks a mutex and ignores poisoning: a panic is handled by stopping the node, not here.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    #[cfg(feature = "testing")]
+    return simulated::lock_in_turns(mutex);
+    #[cfg(not(feature = "testing"))]
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

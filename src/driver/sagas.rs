@@ -77,9 +77,10 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::NodeError;
-use super::monitor::block_on;
-use super::reply::Promise;
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::runtime::monitor::block_on;
 use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Remedy, Request, WallTime};
@@ -101,7 +102,7 @@ use setup::Running;
 use workers::Workers;
 
 /// The future result of a request to [`Sagas`]: `.await` it, or block with `.wait()`.
-pub type Reply<T> = super::reply::Reply<T, Error>;
+pub type Reply<T> = crate::driver::adapter::reply::Reply<T, Error>;
 
 /// An input, a result or a signal. Implemented for every type that serde can write and read.
 pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
@@ -270,7 +271,7 @@ impl Sagas {
             Resolution::Retry => Remedy::Retry,
             Resolution::Succeeded => Remedy::Undone,
             Resolution::WithoutEffect => Remedy::WithoutEffect,
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         };
         self.remedy(key, step, remedy)
     }
@@ -367,13 +368,13 @@ impl Sagas {
 
     /// Whether the node runs, and which peers it reaches.
     #[must_use]
-    pub fn health(&self) -> super::NodeHealth {
+    pub fn health(&self) -> NodeHealth {
         self.0.running.health()
     }
 
     /// The node's counters since its start.
     #[must_use]
-    pub fn metrics(&self) -> super::Metrics {
+    pub fn metrics(&self) -> crate::driver::runtime::metrics::Metrics {
         self.health().metrics
     }
 
@@ -415,7 +416,7 @@ impl Sagas {
 }
 
 /// Adds the time to a command.
-fn stamped(runtime: &super::Runtime, command: Command) -> Request {
+fn stamped(runtime: &crate::driver::runtime::Runtime, command: Command) -> Request {
     Request { now: WallTime(0).after(runtime.wall_time()), command }
 }
 

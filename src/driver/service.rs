@@ -58,9 +58,11 @@ use core::fmt;
 use core::marker::PhantomData;
 use std::sync::Arc;
 
-use super::drain::Drain;
-use super::{Metrics, NodeError, lock};
 use crate::Run;
+use crate::driver::event_loop::drain::Drain;
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::metrics::Metrics;
 use crate::id::NodeId;
 use crate::internal::replicated::Application;
 use crate::raft::{MemberChange, StoreId};
@@ -71,7 +73,7 @@ use erased::{AnyValue, Exchange};
 use node::{Node, SharedNode};
 use reply::Untyped;
 
-pub use super::wal_store::{DamagedPart, Flaw, Inspection, StoredReplica};
+pub use crate::driver::store::wal_store::{DamagedPart, Flaw, Inspection, StoredReplica};
 #[doc(inline)]
 pub use crate::internal::replicated::{Condition, MemberHealth, Obstacle};
 pub use crate::replicated::backup::{
@@ -201,7 +203,7 @@ impl<S: Served> Service<S> {
     }
 
     #[cfg(any(feature = "coordination", feature = "events"))]
-    pub(super) fn runtime(&self) -> &super::Runtime {
+    pub(super) fn runtime(&self) -> &crate::driver::runtime::Runtime {
         self.node().handle.runtime()
     }
 

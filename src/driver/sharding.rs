@@ -79,9 +79,12 @@ use core::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::monitor::block_on;
 use super::service::{Health, Served};
-use super::{NodeError, Pending, Reply, lock};
+use crate::driver::adapter::pending::Pending;
+use crate::driver::adapter::reply::Reply;
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::block_on;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{Read, Write};
 use crate::replicated::{Data, StateMachine};
@@ -224,13 +227,13 @@ impl<S: Sharded> Node<S> {
 
     /// The nodes that this node dials, and whether it reaches them.
     #[must_use]
-    pub fn peers(&self) -> Vec<super::PeerHealth> {
+    pub fn peers(&self) -> Vec<crate::driver::network::peers::PeerHealth> {
         self.shared().host.health().peers
     }
 
     /// The counters of all groups on this node together, since its start.
     #[must_use]
-    pub fn metrics(&self) -> super::Metrics {
+    pub fn metrics(&self) -> crate::driver::runtime::metrics::Metrics {
         self.shared().host.metrics()
     }
 

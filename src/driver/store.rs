@@ -1,5 +1,12 @@
 //! The interface of a durable store (write-ahead log and cells), and its errors.
 
+pub(super) mod directory;
+pub(super) mod gauge;
+pub(super) mod memory_store;
+#[cfg(feature = "redb")]
+pub(super) mod redb_store;
+pub(super) mod wal_store;
+
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -255,7 +262,7 @@ impl StoreError {
     /// Whether a file could not be opened for lack of a descriptor.
     pub(super) fn lacks_descriptor(&self) -> bool {
         let Self::Io { cause, .. } = self else { return false };
-        cause.downcast_ref().is_some_and(super::wal_store::is_out_of_descriptors)
+        cause.downcast_ref().is_some_and(wal_store::is_out_of_descriptors)
     }
 
     /// The message about damage, without a remedy.

@@ -45,11 +45,15 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::drain::Drain;
-use super::reply::Promise;
-use super::{Driven, Handle, Metrics, NodeError};
 use crate::Payload;
 use crate::commit::{Coordinator, Participant, coordinator, participant};
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::drain::Drain;
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::node::Handle;
+use crate::driver::runtime::metrics::Metrics;
 use crate::id::RequestId;
 use crate::internal::commit::{Dispatcher, Host, Main, Request, Roster};
 #[cfg(feature = "raft")]
@@ -67,7 +71,7 @@ pub use setup::Setup;
 
 /// The future result of a request that is already submitted: `.await` it, or block with `.wait()`. Dropping it does
 /// not cancel the request.
-pub type Reply<T> = super::Reply<T, Error>;
+pub type Reply<T> = crate::driver::adapter::reply::Reply<T, Error>;
 
 type OnEvent = Box<dyn Fn(Event) + Send + Sync>;
 
@@ -226,7 +230,7 @@ macro_rules! lifecycle {
         impl<W: Work> $handle<W> {
             /// Whether the node runs, and which peers it reaches.
             #[must_use]
-            pub fn health(&self) -> super::NodeHealth {
+            pub fn health(&self) -> NodeHealth {
                 $with!(self, |node| node.handle.health())
             }
 
@@ -283,7 +287,9 @@ impl<W: Work, M: Role<W>> Node<W, M> {
             Err(error) => return Reply::failed(error),
         };
         let now = self.handle.runtime().now();
-        if let Err(error) = super::lock(&self.waiters.state).dispatcher.check_queue(&branches, now) {
+        if let Err(error) =
+            crate::driver::runtime::lock(&self.waiters.state).dispatcher.check_queue(&branches, now)
+        {
             return Reply::failed(error);
         }
         let begin = |dispatcher: &mut Dispatcher<W>, id| {

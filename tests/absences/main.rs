@@ -4,6 +4,7 @@
 //! but its lints can be allowed. This test reads plain tokens, and nothing can switch it off.
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+mod layers;
 mod reverts;
 mod source;
 mod unlisted;

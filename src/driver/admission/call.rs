@@ -12,9 +12,8 @@ use std::io;
 use smallvec::SmallVec;
 
 use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
-use crate::driver::Runtime;
-use crate::driver::monitor::block_on;
-use crate::driver::runtime::timing_out;
+use crate::driver::runtime::monitor::block_on;
+use crate::driver::runtime::{Runtime, timing_out};
 use crate::internal::resilience::{count_refusal, set_alternative};
 use crate::resilience::Outcome;
 use crate::resilience::policy::Refusal;

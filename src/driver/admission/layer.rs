@@ -11,9 +11,9 @@ use tower_service::Service;
 
 use super::call::Circumstances;
 use super::{CallError, Fallback, SharedPolicy};
-use crate::driver::Runtime;
 #[cfg(feature = "routing")]
 use crate::driver::routing::Tried;
+use crate::driver::runtime::Runtime;
 use crate::internal::resilience::forbid_retries;
 use crate::resilience::retry::{Call, Class, Config};
 

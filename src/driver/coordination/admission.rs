@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::KeyspaceNode;
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 
 /// A node has three lanes. Together they stay below the defaults of `max_pending_requests` and `limits.requests`.
 const WIDTH: usize = 1024;

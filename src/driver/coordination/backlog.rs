@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{KeyspaceNode, holder};
-use crate::driver::monitor::Monitor;
+use crate::driver::runtime::monitor::Monitor;
 
 /// The longest wait for unsent writes. Only its caller can send one, and that may be the thread that stops the node.
 const UNSENT_WAIT: Duration = Duration::from_secs(5);

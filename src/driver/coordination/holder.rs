@@ -9,9 +9,8 @@ use super::keys::variant;
 use super::{KeyspaceCall, KeyspaceNode, Watch};
 use crate::coordination::keyspace::{Answer, KeyRange, Query, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
-use crate::driver::lock;
-use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{Boxed, Sleep};
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{Boxed, Sleep, lock};
 use crate::internal::coordination::{Report, STOPPED, Tenure};
 use crate::time::Time;
 

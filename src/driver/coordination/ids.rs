@@ -10,10 +10,9 @@ use std::sync::{Arc, Mutex};
 use super::KeyspaceNode;
 use super::node::wall_time;
 use crate::coordination::ids::{IdConfig, IdError, IdRange, Minter, Snowflake};
-use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::reply::{Promise, Reply};
-use crate::driver::runtime::{Executor, OnDrop, catching, random, spawn_thread};
-use crate::driver::{Runtime, lock};
+use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::runtime::monitor::{Monitor, block_on};
+use crate::driver::runtime::{Executor, OnDrop, Runtime, catching, lock, random, spawn_thread};
 use crate::internal::coordination::{Dispenser, STOPPED, WorkerMark, granted_range, key_of_ids};
 use local::LocalMark;
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::keys::variant;
 use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Command, LeaseId, Outcome, Revision};
-use crate::driver::monitor::Monitor;
-use crate::driver::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, Reply};
 use crate::driver::runtime::OnDrop;
+use crate::driver::runtime::monitor::Monitor;
 use crate::internal::coordination::{
     RenewalBatch, RenewalQueue, STOPPED, is_alive, keep_alive_interval, renewal_result,
 };

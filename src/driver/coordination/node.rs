@@ -12,10 +12,10 @@ use super::session::Sessions;
 use super::watch::Watches;
 use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::Keyspace;
-use crate::driver::monitor::{Monitor, block_for};
-use crate::driver::runtime::{Executor, OnDrop, Sleep};
+use crate::driver::event_loop::error::{NodeError, StartError};
+use crate::driver::runtime::monitor::{Monitor, block_for};
+use crate::driver::runtime::{Executor, OnDrop, Runtime, Sleep};
 use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
-use crate::driver::{NodeError, Runtime, StartError};
 use crate::internal::coordination::RenewalQueue;
 use crate::replicated::client::SessionClient;
 use crate::time::Time;
@@ -160,7 +160,7 @@ impl KeyspaceNode {
 
     /// The node's counters since its start.
     #[must_use]
-    pub fn metrics(&self) -> crate::driver::Metrics {
+    pub fn metrics(&self) -> crate::driver::runtime::metrics::Metrics {
         self.service().metrics()
     }
 

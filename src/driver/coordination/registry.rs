@@ -13,8 +13,8 @@ use crate::coordination::keyspace::{KeyValue, Revision};
 use crate::coordination::locks::Claim;
 use crate::coordination::registry::Mirror;
 use crate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
-use crate::driver::lock;
-use crate::driver::monitor::{block_for, block_on};
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::{block_for, block_on};
 use crate::internal::coordination::{Follower, Tenure, decode_setting, encode_setting};
 
 /// The registry, observers and configuration.

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use super::KeyspaceNode;
 use super::node::Shared;
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::driver::service::Session;
 use crate::internal::coordination::STOPPED;
 use crate::replicated::client::{SessionClient, SessionEnd, SessionWrite, WriteStep};

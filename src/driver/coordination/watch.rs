@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::keys::variant;
 use super::{CoordinationError, KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Answer, EventPage, KeyRange, Query, Revision};
-use crate::driver::monitor::{block_for, block_on};
+use crate::driver::runtime::monitor::{block_for, block_on};
 use crate::driver::runtime::reached;
 use crate::internal::coordination::{STOPPED, Unread, WatchId, Watchers};
 use crate::replicated::client::Attempts;

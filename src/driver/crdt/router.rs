@@ -7,12 +7,11 @@ use super::subscription::{Feed, Subscriber, Subscription};
 use super::{Error, Reply, Syncable};
 use crate::crdt::sync::{AntiEntropy, Changes, Notice};
 use crate::crdt::{Crdt, Refusal};
-use crate::driver::drain::Ticket;
-use crate::driver::lock;
-use crate::driver::node::Shared;
-use crate::driver::reply::Promise;
-use crate::driver::runtime::{Callers, print_problem};
-use crate::driver::stepper::Application;
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::event_loop::node::Shared;
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::runtime::{Callers, lock, print_problem};
 use crate::id::{NodeId, RequestId};
 
 /// The most states with lost changes that wait for the application.
@@ -176,7 +175,7 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
                     ));
                 }
             }
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         }
     }
 }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 
 use crate::crdt::Crdt;
 use crate::crdt::sync::Changes;
-use crate::driver::Stopped;
-use crate::driver::monitor::{Monitor, block_for, block_on};
+use crate::driver::event_loop::node::Stopped;
+use crate::driver::runtime::monitor::{Monitor, block_for, block_on};
 
 /// What has happened since a subscriber's previous update. [`read`](super::SyncedCrdt::read) already shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

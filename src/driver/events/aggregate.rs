@@ -4,8 +4,8 @@ use core::{fmt, mem};
 use std::sync::{Arc, Mutex};
 
 use super::{Deferred, EventNode};
-use crate::driver::lock;
-use crate::driver::monitor::Monitor;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::Monitor;
 use crate::events::aggregate::{Aggregate, AggregateError, Execution, Root};
 use crate::events::{Appended, EventId, EventLog};
 use crate::internal::events::{self, Generations, Operation, RootRead, Stepped, run_in_memory};

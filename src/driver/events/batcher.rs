@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::EventNode;
-use crate::driver::drain::Drain;
-use crate::driver::lock;
-use crate::driver::monitor::Monitor;
-use crate::driver::reply::{Promise, Reply};
+use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::event_loop::drain::Drain;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::Monitor;
 use crate::events::broker::BrokerError;
 use crate::internal::events::{
     Backlog, FlushMark, ItemNumber, Next, Outcome, Results, STOPPED, Sender, Tally,

@@ -6,7 +6,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::Elapsed;
-use crate::driver::monitor::{block_for, block_on};
+use crate::driver::runtime::monitor::{block_for, block_on};
 
 /// Work that starts when you `.await` it, on any executor, or block with [`wait`](Self::wait). Dropping it cancels the rest.
 #[must_use = "it does nothing until you await it, or call `wait`"]

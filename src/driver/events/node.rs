@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::EventReply;
 use super::background::Background;
 use super::wakeups::Watch;
-use crate::driver::retry::retry;
+use crate::driver::adapter::retry::retry;
+use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone};
-use crate::driver::{NodeError, StartError};
 use crate::events::{EventCommand, EventLog, EventQuery};
 use crate::id::ClusterId;
 use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of};
@@ -106,7 +106,7 @@ impl EventNode {
 
     /// The node's counters since its start.
     #[must_use]
-    pub fn metrics(&self) -> crate::driver::Metrics {
+    pub fn metrics(&self) -> crate::driver::runtime::metrics::Metrics {
         self.service().metrics()
     }
 

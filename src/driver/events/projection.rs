@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::wakeups::Watch;
 use super::{Deferred, EventNode};
-use crate::driver::monitor::Monitor;
 use crate::driver::runtime::OnDrop;
+use crate::driver::runtime::monitor::Monitor;
 use crate::events::EventPosition;
 use crate::events::projection::{ProjectionError, View};
 use crate::internal::events::{Interest, PositionCheck, Runner, ViewProgress};

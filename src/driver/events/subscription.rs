@@ -7,7 +7,7 @@ use core::task::{Context, Poll, ready};
 use core::time::Duration;
 use std::collections::VecDeque;
 
-use crate::driver::monitor::{block_for, block_on};
+use crate::driver::runtime::monitor::{block_for, block_on};
 use crate::events::{EventError, StoredEvent};
 
 /// A subscription: a [`Stream`](futures_core::Stream) for tasks, and an [iterator](IntoIterator) for threads.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::EventNode;
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::events::EventCommand;
 use crate::time::Time;
 

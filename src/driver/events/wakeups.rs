@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::EventNode;
-use crate::driver::monitor::Monitor;
+use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{OnDrop, either};
 use crate::internal::events::{Call, Interest, Interests, Outcome, SubscriberId};
 use crate::raft::Index;

@@ -9,10 +9,9 @@ use std::time::UNIX_EPOCH;
 
 use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
-use crate::driver::lock;
-use crate::driver::monitor::Channel;
+use crate::driver::runtime::monitor::Channel;
 use crate::driver::runtime::on_tokio::{detach, timeout};
-use crate::driver::runtime::wall_clock;
+use crate::driver::runtime::{lock, wall_clock};
 use crate::id::RequestId;
 use crate::machine::{Effect, Input, Machine, Recorder};
 use crate::routing::flights::{Config, Entry, Flights, Freshness, Notice, Request};

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{Moment, Rng, choose};
 use crate::config::ConfigError;
-use crate::driver::lock;
-use crate::driver::runtime::timing_out;
+use crate::driver::runtime::{lock, timing_out};
 #[cfg(feature = "driver-tower")]
 use crate::internal::routing::BalancerId;
 use crate::internal::routing::outcome_of_timeout;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::{Picked, SharedBalancer};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::internal::routing::{TriedEndpoints, has_untried, is_isolated_failure};
 use crate::routing::EndpointId;
 use crate::routing::balancer::{Outcome, Refusal};

@@ -10,10 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Bytes, CallError, Cause, Method, NAME_END, Node};
-use crate::driver::drain::Ticket;
-use crate::driver::lock;
-use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::runtime::Callers;
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::runtime::monitor::{Monitor, block_on};
+use crate::driver::runtime::{Callers, lock};
 use crate::id::{NodeId, RequestId};
 use crate::rpc::Request;
 use crate::time::Time;

@@ -10,12 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Bytes, Call, CallError, Cause, Method, NAME_END, Node};
-use crate::driver::drain::Ticket;
-use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::node::Shared;
-use crate::driver::runtime::{Pool, catching, either};
-use crate::driver::stepper::Application;
-use crate::driver::{Runtime, lock};
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::event_loop::node::Shared;
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::runtime::monitor::{Monitor, block_on};
+use crate::driver::runtime::{Pool, Runtime, catching, either, lock};
 use crate::id::NodeId;
 use crate::rpc::{CallId, Notice, Request, RpcNode};
 use crate::time::Time;
@@ -210,7 +209,7 @@ impl Application<RpcNode<Bytes>> for Dispatcher {
                 is_abandoned.iter().for_each(|(it, _)| it.change(|is_abandoned| *is_abandoned = true));
             }
             Notice::Rejected { from } => event!(warn, "dropped an invalid message of {from}"),
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         }
     }
 }

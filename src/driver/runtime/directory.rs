@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::system::{Descriptor, Inode};
-use crate::driver::store::StoreError;
 
 pub(in crate::driver) use self::handle::DirectoryHandle;
 pub(in crate::driver) use self::system::Permissions;
@@ -77,27 +76,26 @@ pub(in crate::driver) struct Claim {
 }
 
 impl RealDirectory {
-    /// Opens the directory of an existing store. If it is missing, the error names the file `expected` in it.
+    /// Opens the directory of an existing store.
     ///
     /// New files get the owner and the mode of that store, so an operator's `chmod` lasts, and so does the owner when root
     /// migrates it.
-    pub(in crate::driver) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
+    pub(in crate::driver) fn open(path: &Path) -> io::Result<Self> {
         let opened = Descriptor::open(path).and_then(|descriptor| Self::new(descriptor, path, None));
-        opened.map_err(|error| not_opened(error, path, expected))
+        opened.map_err(|error| explain_denial(error, path))
     }
 
     /// Opens the directory for a new store, and creates it durably if it is missing. An existing directory keeps its mode.
     ///
     /// Without the permissions `inherited` from its source, the store is private to the owner of the directory.
-    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
-        let failed = failed("creating the store");
+    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> io::Result<Self> {
         let inherited = Permissions::for_new_directory(path, inherited);
         if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent).map_err(&failed)?;
+            fs::create_dir_all(parent)?;
         }
-        let descriptor = Descriptor::create(path, inherited.as_ref()).map_err(&failed)?;
-        let directory = Self::new(descriptor, path, inherited).map_err(&failed)?;
-        directory.sync().map_err(&failed)?;
+        let descriptor = Descriptor::create(path, inherited.as_ref())?;
+        let directory = Self::new(descriptor, path, inherited)?;
+        directory.sync()?;
         sync_ancestors(path);
         Ok(directory)
     }
@@ -161,14 +159,13 @@ impl RealDirectory {
 }
 
 impl Claim {
-    /// Refuses if the path leads to another file, or to none. Called before each write: the files may have been moved out of
-    /// the directory, and the handle then reaches those of another store.
-    pub(in crate::driver) fn check(&self) -> Result<(), StoreError> {
+    /// The path, if it leads to another file, or to none.
+    pub(in crate::driver) fn lost_path(&self) -> Option<&Path> {
         let is_lost = match fs::metadata(&self.path) {
             Ok(found) => Inode::of(&found) != Some(self.inode),
             Err(error) => is_absence(&error),
         };
-        if is_lost { Err(StoreError::LostDirectory { path: self.path.clone() }) } else { Ok(()) }
+        is_lost.then_some(&self.path)
     }
 }
 
@@ -186,13 +183,6 @@ fn sync_ancestors(path: &Path) {
     }
 }
 
-fn not_opened(error: io::Error, path: &Path, expected: &str) -> StoreError {
-    match error.kind() {
-        ErrorKind::NotFound => StoreError::Missing { path: path.join(expected) },
-        _ => failed("opening the store")(explain_denial(error, path)),
-    }
-}
-
 /// The error of the system names neither the file nor a remedy.
 fn explain_denial(error: io::Error, path: &Path) -> io::Error {
     if error.kind() != ErrorKind::PermissionDenied {
@@ -200,9 +190,4 @@ fn explain_denial(error: io::Error, path: &Path) -> io::Error {
     }
     let remedy = "run as the owner of the store, or change its owner with `chown -R`. That user must also be able to enter each directory above it";
     io::Error::new(error.kind(), format!("{}: {error}: {remedy}", path.display()))
-}
-
-/// Converts an I/O error of the operation `doing`.
-pub(in crate::driver) fn failed(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
-    move |error| StoreError::Io { doing, cause: Arc::new(error) }
 }

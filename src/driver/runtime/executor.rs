@@ -14,8 +14,7 @@ use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Wake;
 
-use super::{Boxed, OnDrop, Runtime, Tasks, either};
-use crate::driver::lock;
+use super::{Boxed, OnDrop, Runtime, Tasks, either, lock};
 use crate::time::Time;
 
 /// The number of a future or a timer.

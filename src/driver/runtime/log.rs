@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex};
 use std::thread;
 use std::time::Instant;
 
-use crate::driver::lock;
+use super::lock;
 
 const MAX_LINES: usize = 1024;
 /// The longest wait for one sink.
@@ -157,6 +157,12 @@ impl fmt::Debug for LogQueue {
 pub(crate) fn print_problem(problem: &dyn fmt::Display) {
     if_simulated!(|_| STDERR.print(problem));
     STDERR.print(format_args!("quorate: {problem}"));
+}
+
+/// Reports a problem both as an event and on standard error.
+pub(in crate::driver) fn warn(text: &str) {
+    event!(warn, "{text}");
+    print_problem(&text);
 }
 
 /// Calls `emit` with the subscriber and the span of the caller, but on another thread: most subscribers write to a pipe.

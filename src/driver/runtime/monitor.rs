@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use smallvec::SmallVec;
 
-use crate::driver::lock;
+use super::lock;
 
 /// A shared value, and the tasks that wait for a change of it.
 #[derive(Debug, Default)]

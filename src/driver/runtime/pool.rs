@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::monitor::{Channel, block_for};
-use super::{ClockHold, Runtime, catch_unwind, spawn_thread};
-use crate::driver::lock;
+use super::{ClockHold, Runtime, catch_unwind, lock, spawn_thread};
 
 /// A thread ends after this time without a job.
 const IDLE_MAX: Duration = Duration::from_secs(10);

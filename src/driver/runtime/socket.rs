@@ -14,8 +14,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Runtime;
-use crate::driver::link::Duplex;
-use crate::driver::stream::{Closer, Wire};
+use super::duplex::{Closer, Duplex, Wire};
 
 /// Asks the resolver of the operating system, which blocks.
 pub(crate) fn look_up(host: &str, port: u16) -> io::Result<std::vec::IntoIter<SocketAddr>> {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use super::step::Invocation;
 use super::{Error, Failure, Step, Value};
 use crate::config::ConfigError;
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::saga::workflow::{Call, Config, Plan, PlanStep, Returned, Work, Workflow};
 use crate::saga::{Kind, Policy, StepId, Version};
 use crate::time::Delay;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Sagas;
 use super::definition::name_of;
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::internal::saga::{LaneId, retrying_sagas, shortened};
 use crate::saga::Action;
 use crate::saga::workflow::{Call, Config, Engine, MAX_NAME_BYTES};

@@ -194,7 +194,7 @@ impl fmt::Display for Report {
                 Cause::Exhausted(step) => write!(f, "; the outcome of {} is unknown", self.name(step))?,
                 Cause::Cancelled => f.write_str("; cancelled")?,
                 Cause::DeadlineExceeded => f.write_str("; a deadline passed")?,
-                _ => crate::driver::unknown_variant(),
+                _ => crate::driver::adapter::unknown_variant(),
             }
         }
         let effects = if status == Status::GivenUp { saga.effects() } else { StepSet::EMPTY };

@@ -6,14 +6,15 @@ use std::sync::{Arc, Mutex};
 use super::definition::Catalog;
 use super::workers::Workers;
 use super::{Error, Refusal, Report, SagaStatistics, Status, stamped};
-use crate::driver::drain::Ticket;
-use crate::driver::node::Shared;
-use crate::driver::reply::Promise;
-use crate::driver::runtime::{Callers, catch_unwind};
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::event_loop::node::Shared;
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::network::options::Options;
+use crate::driver::runtime::{Callers, catch_unwind, lock};
 #[cfg(feature = "raft")]
 use crate::driver::service::{Event, cluster::Desk};
-use crate::driver::stepper::Application;
-use crate::driver::{Driven, Options, lock};
 use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
@@ -191,7 +192,7 @@ impl Router {
             Notice::TimeWanted => {
                 drop(node.inbox.request(for_engine(stamped(&self.workers.runtime, Command::Tick))));
             }
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         }
     }
 
@@ -257,7 +258,7 @@ impl Router {
                 waiters.retain(|waiter| !waiter.is_abandoned());
                 waiters.push(promise);
             }
-            _ => crate::driver::unknown_variant(),
+            _ => crate::driver::adapter::unknown_variant(),
         }
     }
 

@@ -12,15 +12,18 @@ use super::router::{Requests, Router};
 use super::workers::Workers;
 use super::{Error, Fallback, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
-use crate::driver::drain::Drain;
-use crate::driver::node::launch;
-use crate::driver::own_address::{OwnAddress, network_methods};
+use crate::driver::adapter::own_address::{OwnAddress, network_methods};
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::drain::Drain;
+use crate::driver::event_loop::error::{NodeError, RequestError, StartError};
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::node::{Handle, launch};
+use crate::driver::network::options::Options;
 use crate::driver::runtime::random;
 #[cfg(feature = "raft")]
 use crate::driver::service::{Location, cluster::Watched};
-use crate::driver::{
-    Driven, Handle, NodeError, NodeHealth, Options, RequestError, StartError, Store, StoreError, WalStore,
-};
+use crate::driver::store::wal_store::WalStore;
+use crate::driver::store::{Store, StoreError};
 use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 #[cfg(feature = "raft")]

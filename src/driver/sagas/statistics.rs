@@ -1,7 +1,7 @@
 //! The numbers of sagas and of calls, for monitors.
 
 use super::{Sagas, Status};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::saga::workflow::Engine;
 
 /// The metrics of sagas at one node: see [`Sagas::statistics`].

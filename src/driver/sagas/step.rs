@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::definition::{Catalog, decode, name_of};
 use super::{Error, Value};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::saga::workflow::{Call, ItemOrder, Returned};
 use crate::saga::{MAX_STEPS, SagaId};
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::definition::Catalog;
 use super::{Filter, Report, Setup, Status};
 use crate::config::Member;
-use crate::driver::{StartError, StoreReader};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::store::wal_store::StoreReader;
 use crate::durable::Recover;
 use crate::saga::workflow::{Cell, Config, Engine, Entry};
 

@@ -5,8 +5,10 @@ use std::path::Path;
 
 use super::{BackupError, Restored, Served, Service, Setup};
 use crate::config::ConfigError;
+use crate::driver::event_loop::error::StartError;
+use crate::driver::network::options::Options;
 use crate::driver::runtime::Rng;
-use crate::driver::{Options, StartError, StoreError};
+use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 

@@ -11,12 +11,15 @@ use std::sync::{Arc, Mutex};
 use super::members::View;
 use super::reply::{Promise, Untyped, Value};
 use super::{Event, Health, Location, Member, Reply};
-use crate::driver::inbox::Stop;
-use crate::driver::metrics::Counters;
-use crate::driver::monitor::{Channel, block_on};
-use crate::driver::node::Shared;
-use crate::driver::runtime::Callers;
-use crate::driver::{Driven, Handle, NodeError, Options, RequestError, Runtime, lock};
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::disk::DiskState;
+use crate::driver::event_loop::error::{NodeError, RequestError};
+use crate::driver::event_loop::inbox::Stop;
+use crate::driver::event_loop::node::{Handle, Shared};
+use crate::driver::network::options::Options;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::monitor::{Channel, block_on};
+use crate::driver::runtime::{Callers, Runtime, lock};
 use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::on_raft::PULSE;
@@ -54,6 +57,7 @@ enum Order {
 struct Activity {
     is_stopping: bool,
     counters: Arc<Counters>,
+    disk: Arc<DiskState>,
 }
 
 /// The state that the event loop shares with the handles.
@@ -65,21 +69,21 @@ struct State {
     events: Channel<Event>,
     runtime: Runtime,
     #[cfg(feature = "driver-tls")]
-    tls: Option<crate::driver::Tls>,
+    tls: Option<crate::driver::network::tls::Tls>,
 }
 
 impl Cluster {
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
     #[must_use]
     pub fn health(&self) -> Health {
-        let Activity { is_stopping, counters } = (self.node)();
+        let Activity { is_stopping, counters, disk } = (self.node)();
         let joining = self.joining_store();
         let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
         #[cfg(feature = "driver-tls")]
-        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
+        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::network::tls::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
         let certificate_expiry = None;
-        Health::new(vitals, counters.snapshot(), certificate_expiry).with_disk(&counters.disk, None)
+        Health::new(vitals, counters.snapshot(), certificate_expiry).with_disk(&disk, None)
     }
 
     /// The members, as far as this node knows. Empty while it waits to join.
@@ -215,7 +219,7 @@ impl Desk {
             Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
             Notice::RecoveryFailed(ref cause) => {
                 // If damage is the cause, the error of the store is more useful: it names the file.
-                let disk = &node.counters.disk;
+                let disk = &node.disk;
                 let damage = disk.error_in(None, &raft::CHUNKS).or_else(|| disk.error_in(None, &[raft::LOG]));
                 let halted = || NodeError::Halted(Arc::new(cause.clone()));
                 return node.inbox.stop(Stop::Failed(damage.map_or_else(halted, NodeError::Store)));
@@ -269,6 +273,7 @@ impl Unattached {
             node: Arc::new(move || Activity {
                 is_stopping: node.drain().is_stopping(),
                 counters: Arc::clone(&node.shared.counters),
+                disk: Arc::clone(&node.shared.disk),
             }),
             change: Arc::new(|_, _| Err(Cause::Refused(Refusal::NotAVoter))),
         }

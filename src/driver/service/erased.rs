@@ -8,9 +8,8 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex};
 
 use super::Served;
-use crate::driver::lock;
-use crate::driver::monitor::{Monitor, block_on};
-use crate::driver::runtime::{Runtime, catch_unwind, spawn_thread};
+use crate::driver::runtime::monitor::{Monitor, block_on};
+use crate::driver::runtime::{Runtime, catch_unwind, lock, spawn_thread};
 use crate::internal::replicated::{Application, Constants, Hooks, PartSource, PreparedCommand, Retainable};
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, Data, Encoded};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use super::reply::{Promise, Untyped, Value};
 use super::{Reply, Served, Service};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::internal::replicated::Application;
 use crate::raft::{Index, Term};
 use crate::replicated::{Cause, Error};

@@ -4,8 +4,8 @@ use core::fmt;
 use core::time::Duration;
 
 use super::{Condition, MemberHealth};
-use crate::driver::disk::DiskState;
-use crate::driver::{Metrics, StoreDamage};
+use crate::driver::event_loop::disk::{DiskState, StoreDamage};
+use crate::driver::runtime::metrics::Metrics;
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::replicated::{Vitals, with_disk};
 use crate::raft::Index;

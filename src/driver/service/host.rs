@@ -34,17 +34,22 @@ use super::router::State;
 use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
 use crate::config::ConfigError;
-use crate::driver::event_loop::EventLoop;
-use crate::driver::inbox::Stop;
-use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::adapter::reply::Reply;
+use crate::driver::event_loop::disk::DiskState;
+use crate::driver::event_loop::error::{NodeError, StartError};
+use crate::driver::event_loop::health::NodeHealth;
+use crate::driver::event_loop::inbox::Stop;
+use crate::driver::event_loop::node::{Handle, Shared};
+use crate::driver::event_loop::stepper::Stepper;
+use crate::driver::event_loop::{Agenda, EventLoop};
 use crate::driver::network::Network;
-use crate::driver::node::Shared;
-use crate::driver::peers::Directory;
-use crate::driver::reply::Reply;
-use crate::driver::runtime::{catch_unwind, spawn_thread};
-use crate::driver::stepper::Stepper;
-use crate::driver::wal_store::{GroupBatch, GroupStore};
-use crate::driver::{Endpoint, Handle, Limits, Metrics, NodeError, NodeHealth, StartError, lock};
+use crate::driver::network::endpoint::Endpoint;
+use crate::driver::network::peers::Directory;
+use crate::driver::runtime::limits::Limits;
+use crate::driver::runtime::metrics::Metrics;
+use crate::driver::runtime::monitor::{Monitor, block_on};
+use crate::driver::runtime::{catch_unwind, lock, spawn_thread};
+use crate::driver::store::wal_store::{GroupBatch, GroupStore};
 use crate::durable::{DurableState, IDENTITY, RecoverError};
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{Parcel, SnapshotTurns};
@@ -137,6 +142,8 @@ struct Core {
     limits: Limits,
     budget: Budget,
     network: Arc<Network<Parcel>>,
+    agenda: Arc<Agenda>,
+    disk: Arc<DiskState>,
     groups: Arc<Groups>,
     post: Arc<Post>,
     turns: Arc<Mutex<SnapshotTurns>>,
@@ -205,15 +212,19 @@ impl Host {
         let prototype = setup.prototype.take();
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
-        let network = Network::new(&mut options, post::DIALECT)?;
+        let agenda = Agenda::new(&options.runtime);
+        let network =
+            Network::new(&mut options, post::DIALECT, agenda.on_panic()).map_err(StartError::Options)?;
         let guarded = Guarded::default();
         let core = Arc::new(Core {
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
             budget: Budget::new(rules, config.raft.max_command_bytes),
-            groups: Arc::new(Groups::new(&network, store.groups(), guarded.clone())),
+            groups: Arc::new(Groups::new(&network, &agenda, store.groups(), guarded.clone())),
             post: Arc::new(Post::new(Arc::clone(&network.peers), options.runtime.clone(), guarded)),
             network: Arc::clone(&network),
+            agenda: Arc::clone(&agenda),
+            disk: Arc::default(),
             turns: Arc::default(),
             is_store_closed: Monitor::default(),
             is_stopping: AtomicBool::new(false),
@@ -223,8 +234,7 @@ impl Host {
         let keeper = Keeper::new(store, Arc::clone(&core));
         spawn_thread(format!("{me}-disk"), move || keeper.run())?;
         let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
-        let event_loop =
-            EventLoop::new(Arc::clone(&network.agenda), options.runtime.clone(), grid, Box::new(yard));
+        let event_loop = EventLoop::new(agenda, options.runtime.clone(), grid, Box::new(yard));
         let connected = network.connect(options, Arc::clone(&core.groups) as _);
         if let Err(error) =
             connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run()))
@@ -355,9 +365,9 @@ impl Host {
     /// Whether the host runs, and which other hosts it reaches. Each group has its own [health](Service::health).
     #[must_use]
     pub fn health(&self) -> NodeHealth {
-        let Core { network, outcome, is_stopping, .. } = &*self.0.core;
-        let is_stopping = is_stopping.load(Ordering::Relaxed) || network.agenda.stopped().is_some();
-        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), &network.counters)
+        let Core { network, agenda, disk, outcome, is_stopping, .. } = &*self.0.core;
+        let is_stopping = is_stopping.load(Ordering::Relaxed) || agenda.stopped().is_some();
+        NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), &network.counters, disk)
     }
 
     /// The counters of all groups together.
@@ -440,7 +450,7 @@ impl Core {
     }
 
     fn stop_now(&self) {
-        self.network.agenda.stop(Stop::Requested);
+        self.agenda.stop(Stop::Requested);
     }
 
     /// Recovers a group, and hands it to the event loop.
@@ -452,7 +462,7 @@ impl Core {
         prototype: Box<dyn AnyState>,
     ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
-        let shared = Shared::new(&self.network, &self.limits);
+        let shared = Shared::new(&self.network, &self.agenda, Arc::clone(&self.disk), &self.limits);
         let running =
             Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;

@@ -11,9 +11,12 @@ use super::router::Router;
 use super::storage::ReplicaStore;
 use super::{Event, Location, Node, Served, Service, Setup};
 use crate::config::ConfigError;
-use crate::driver::gauge::{Gauge, Reading};
-use crate::driver::node::launch_gauged;
-use crate::driver::{Options, Runtime, StartError, Store};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::event_loop::node::launch_gauged;
+use crate::driver::network::options::Options;
+use crate::driver::runtime::Runtime;
+use crate::driver::store::Store;
+use crate::driver::store::gauge::{Gauge, Reading};
 use crate::durable::{DurableState, RecoverError};
 use crate::id::NodeId;
 use crate::internal::replicated::{AddressBook, Watch};
@@ -62,7 +65,7 @@ pub(super) struct Site {
     message_bytes: usize,
     pub(super) runtime: Runtime,
     #[cfg(feature = "driver-tls")]
-    pub(super) tls: Option<crate::driver::Tls>,
+    pub(super) tls: Option<crate::driver::network::tls::Tls>,
 }
 
 impl Site {

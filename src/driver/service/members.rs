@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::Run;
-use crate::driver::peers::Directory;
-use crate::driver::{Endpoint, InvalidEndpoint};
+use crate::driver::network::endpoint::{Endpoint, InvalidEndpoint};
+use crate::driver::network::peers::Directory;
 use crate::id::NodeId;
 use crate::internal::replicated::{AddressBook, PeerChange, Place};
 use crate::raft::{MemberChange, MemberInfo, Membership, Refusal, Status};

@@ -11,9 +11,11 @@ use super::router::{State, UNANSWERED, Waiter};
 use super::session::Closer;
 use super::{Event, Health, Host, Reply, Session};
 use crate::Run;
-use crate::driver::drain::Ticket;
-use crate::driver::monitor::block_on;
-use crate::driver::{Handle, NodeError, RequestError, lock};
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::event_loop::error::{NodeError, RequestError};
+use crate::driver::event_loop::node::Handle;
+use crate::driver::runtime::lock;
+use crate::driver::runtime::monitor::block_on;
 use crate::id::{NodeId, RequestId};
 use crate::internal::replicated::{Asked, PreparedCommand};
 use crate::raft::{MemberChange, Term};
@@ -107,11 +109,11 @@ impl Node {
         let joining = lock(&self.state.view).book.joining;
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
         #[cfg(feature = "driver-tls")]
-        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::Tls::expiry);
+        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::network::tls::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
         let certificate_expiry = None;
         let health = Health::new(vitals, self.handle.metrics(), certificate_expiry);
-        health.with_disk(&self.handle.shared.counters.disk, self.state.group.get().copied())
+        health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())
     }
 
     pub(super) fn next_event(&self) -> Option<Event> {

@@ -4,7 +4,7 @@ use core::fmt::{Display, Write};
 use core::time::Duration;
 
 use super::{Condition, Health, MemberHealth};
-use crate::driver::metrics::BUCKET_MICROS;
+use crate::driver::runtime::metrics::BUCKET_MICROS;
 
 impl Health {
     /// The text for a `/metrics` route, with the content type `text/plain; version=0.0.4`.

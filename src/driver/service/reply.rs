@@ -7,8 +7,8 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::erased::AnyValue;
-use crate::driver::drain::Ticket;
-use crate::driver::reply;
+use crate::driver::adapter::reply;
+use crate::driver::event_loop::drain::Ticket;
 use crate::raft::Index;
 use crate::replicated::Error;
 

@@ -13,12 +13,12 @@ use super::launch::Site;
 use super::members::View;
 use super::reply::{Promise, Value};
 use super::session::Closer;
-use crate::driver::inbox::{Patience, Stop};
-use crate::driver::monitor::Channel;
-use crate::driver::node::Shared;
-use crate::driver::runtime::{Callers, report_defect};
-use crate::driver::stepper::Application;
-use crate::driver::{NodeError, Runtime, lock};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::inbox::{Patience, Stop};
+use crate::driver::event_loop::node::Shared;
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::runtime::monitor::Channel;
+use crate::driver::runtime::{Callers, Runtime, lock, report_defect};
 use crate::id::{GroupId, NodeId, RequestId};
 use crate::internal::replicated::{Asked, StopReport, Vitals};
 use crate::raft::{self, Index, Membership};
@@ -109,7 +109,7 @@ pub(super) struct State {
     pub(super) events: Channel<Event>,
     pub(super) health: Mutex<Vitals>,
     #[cfg(feature = "driver-tls")]
-    pub(super) tls: Option<crate::driver::Tls>,
+    pub(super) tls: Option<crate::driver::network::tls::Tls>,
     pub(super) runtime: Runtime,
     pub(super) feed: Arc<Feed>,
     /// Whether a graceful stop has begun.
@@ -163,7 +163,7 @@ impl Router {
 
     /// If damage has caused `halt`, the error of the store is more useful: it names the file.
     fn explain(&self, halt: Halt, node: &Shared<Hosted>) -> NodeError {
-        let error_in = |logs| node.counters.disk.error_in(self.state.group.get().copied(), logs);
+        let error_in = |logs| node.disk.error_in(self.state.group.get().copied(), logs);
         let damage = match halt {
             Halt::Damaged(_) => error_in(&raft::CHUNKS).or_else(|| error_in(&[raft::LOG])),
             Halt::UnreadableSnapshot(_) => error_in(&raft::CHUNKS),

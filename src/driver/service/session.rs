@@ -3,7 +3,7 @@
 use core::fmt;
 use std::sync::{Arc, Mutex};
 
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::replicated::client::{CommandNumbers, SessionEnd};
 use crate::replicated::{CommandNumber, SessionId};
 

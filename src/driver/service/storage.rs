@@ -6,7 +6,9 @@ use std::path::Path;
 use super::launch::EmptyState;
 use super::node::SharedNode;
 use super::{Served, Service, Setup};
-use crate::driver::{ScrubStep, StartError, Store, StoreError, WalStore};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::store::wal_store::WalStore;
+use crate::driver::store::{ScrubStep, Store, StoreError};
 use crate::durable::{DurableState, Identity, Record, RecoverError};
 use crate::id::{CellId, LogId};
 use crate::raft::{Cell, Entry};
@@ -59,7 +61,7 @@ impl Setup {
             return Ok(ReplicaStore::new(Box::new(database)));
         }
         #[cfg(not(feature = "redb"))]
-        crate::driver::wal_store::require_log(directory).map_err(StartError::Store)?;
+        crate::driver::store::wal_store::require_log(directory).map_err(StartError::Store)?;
         let log = Stored::open_for_service(directory, self.options.identity).map_err(StartError::Store)?;
         Ok(ReplicaStore { store: Box::new(log), is_log: true })
     }
@@ -84,7 +86,7 @@ impl Setup {
             // If the cause is not the copy, this start reports it.
             Err(error @ (StoreError::Migration { .. } | StoreError::Io { .. })) => {
                 event!(warn, "the store was not migrated: {error}");
-                crate::driver::RedbStore::open(directory, identity).map(Some)
+                crate::driver::store::redb_store::RedbStore::open(directory, identity).map(Some)
             }
             Err(error) => Err(error),
         }

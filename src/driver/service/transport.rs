@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::Location;
 use crate::config::ConfigError;
-use crate::driver::{Limits, Options};
+use crate::driver::network::options::Options;
+use crate::driver::runtime::limits::Limits;
 use crate::id::NodeId;
 use crate::internal::require;
 use crate::raft;

@@ -10,9 +10,8 @@ use super::backup_file::{self, Writer};
 use super::pause::{Pause, Renewal};
 use super::shared::Shared;
 use super::{Node, RecoveryError, ShardBackup, Sharded};
-use crate::driver::lock;
-use crate::driver::monitor::block_on;
-use crate::driver::runtime::{random, reached};
+use crate::driver::runtime::monitor::block_on;
+use crate::driver::runtime::{lock, random, reached};
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{bytes_of, wrap_bytes};
 use crate::internal::sharding::{

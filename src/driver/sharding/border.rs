@@ -3,9 +3,8 @@
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard};
 
-use crate::driver::link_error::{LinkError, LinkErrorKind, OnLinkError};
-use crate::driver::lock;
-use crate::driver::runtime::{Throttle, reached};
+use crate::driver::network::link_error::{LinkError, LinkErrorKind, OnLinkError};
+use crate::driver::runtime::{Throttle, lock, reached};
 use crate::driver::service::{Admitted, Guard};
 use crate::id::NodeId;
 use crate::internal::sharding::{Gate, Standing};

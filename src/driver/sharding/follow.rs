@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::shared::Shared;
 use super::{Objection, route};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::driver::service::{Condition, Service};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{Answer, Call, Failure, Follower, MapCall, NodeReport, Reaction, may_call};

@@ -5,8 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::replica::Replica;
 use super::shared::Shared;
-use crate::driver::lock;
-use crate::driver::runtime::{either, reached};
+use crate::driver::runtime::{either, lock, reached};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, OfferWatch, Reporter, group_limits,

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use super::border::Border;
-use crate::driver::lock;
-use crate::driver::reply::{Promise, Reply};
-use crate::driver::runtime::{Callers, Executor, OnDrop, random, reached};
+use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::runtime::{Callers, Executor, OnDrop, lock, random, reached};
 use crate::driver::service::Notes;
 use crate::id::{NodeId, RequestId};
 use crate::internal::sharding::{Answer, Call, Failure, Note, Outcome, Standing};

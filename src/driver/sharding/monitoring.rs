@@ -2,7 +2,7 @@
 
 use super::shared::Shared;
 use super::{Error, Node, Sharded};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::driver::service::{Condition, Health};
 use crate::id::GroupId;
 use crate::internal::sharding::{condition_after_start, node_condition};

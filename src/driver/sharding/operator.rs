@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::shared::Shared;
 use super::{Error, Node, Objection, Progress, Sharded};
-use crate::driver::Pending;
+use crate::driver::adapter::pending::Pending;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{MapCall, Request, colocated, operated};
 use crate::sharding::{Epoch, Key, MapError};

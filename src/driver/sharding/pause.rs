@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::shared::Shared;
 use super::{Error, Objection};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::id::NodeId;
 use crate::internal::sharding::{Answer, Call, MapCall};
 use crate::replicated::Cause;

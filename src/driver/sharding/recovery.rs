@@ -12,9 +12,8 @@ use super::pause::Pause;
 use super::shared::Shared;
 use super::survivors::{members_left, read_best};
 use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
-use crate::driver::lock;
-use crate::driver::monitor::block_on;
-use crate::driver::runtime::files;
+use crate::driver::runtime::monitor::block_on;
+use crate::driver::runtime::{files, lock};
 use crate::driver::service::RecoveryPlan;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{

@@ -6,8 +6,7 @@ use std::sync::Mutex;
 
 use super::Sharded;
 use super::survivors::{self, Lent};
-use crate::driver::lock;
-use crate::driver::runtime::Boxed;
+use crate::driver::runtime::{Boxed, lock};
 use crate::driver::service::{BackupBytes, Health, Host, Leadership, Reply, Service};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{

@@ -7,9 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::replica::{Replica, typed};
 use super::shared::{STOPPED, Shared};
 use super::{Error, Sharded};
-use crate::driver::lock;
-use crate::driver::reply::{Promise, Reply};
-use crate::driver::runtime::reached;
+use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::runtime::{lock, reached};
 use crate::driver::service::{self, Condition};
 use crate::id::GroupId;
 use crate::internal::sharding::{

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use super::backup_file::{self, Reader, Writer, add_claims, check_application};
 use super::saved::LayoutFile;
 use super::{RecoveryError, Setup, ShardBackup, Sharded};
-use crate::driver::StoreError;
 use crate::driver::runtime::files;
 use crate::driver::service::{BackupError, RecoveryPlan, RecoverySource};
-use crate::driver::wal_store::{DamagedPart, Flaw, Inspection, Remains};
+use crate::driver::store::StoreError;
+use crate::driver::store::wal_store::{DamagedPart, Flaw, Inspection, Remains};
 use crate::id::GroupId;
 use crate::internal::sharding::{
     BackupHeader, Block, Claims, Loaded, Remedy, Saved, admits_backup, is_own_backup,

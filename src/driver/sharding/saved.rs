@@ -3,8 +3,9 @@
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use crate::driver::StoreError;
-use crate::driver::directory::{Access, Claim, DirectoryHandle, HEAD, failed};
+use crate::driver::runtime::directory::{Access, Claim, DirectoryHandle, HEAD};
+use crate::driver::store::StoreError;
+use crate::driver::store::directory::{check_claim, failed, open_directory};
 use crate::internal::sharding::Saved;
 
 const NAME: &str = "layout";
@@ -23,7 +24,7 @@ impl LayoutFile {
 
     /// Opens the directory of a host that was created, or has started.
     pub(super) fn open(directory: &Path) -> Result<Self, StoreError> {
-        let directory = DirectoryHandle::open(directory, HEAD)?;
+        let directory = open_directory(directory, HEAD)?;
         Ok(Self { claim: directory.claim(HEAD), directory })
     }
 
@@ -41,13 +42,13 @@ impl LayoutFile {
 
     /// Replaces the file atomically.
     pub(super) fn write(&self, saved: &Saved) -> Result<(), StoreError> {
-        self.claim.as_ref().map_or(Ok(()), Claim::check)?;
+        self.claim.as_ref().map_or(Ok(()), check_claim)?;
         self.replace(&saved.encode()?).map_err(failed("writing the layout"))
     }
 
     /// Writes and syncs one byte, in the file that the next layout overwrites.
     pub(super) fn probe(&self) -> io::Result<()> {
-        self.claim.as_ref().map_or(Ok(()), Claim::check).map_err(io::Error::other)?;
+        self.claim.as_ref().map_or(Ok(()), check_claim).map_err(io::Error::other)?;
         let mut file = self.directory.open_file(UNFINISHED, Access::Create)?;
         file.write_all(&[0])?;
         file.sync_data()
@@ -69,7 +70,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::driver::WalStore;
+    use crate::driver::store::wal_store::WalStore;
     use crate::durable::Identity;
     use crate::id::{ClusterId, NodeId};
 

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex};
 use super::link::Link;
 use super::replica::Replica;
 use super::{Error, Objection, Timing, backup, supervisor, survivors};
-use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{Boxed, Executor, reached};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{Boxed, Executor, lock, reached};
 use crate::driver::service::{BackupBytes, Condition, Health, Host, Leadership, Service};
-use crate::driver::{NodeError, lock};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Briefing, BriefingCopy, Call, Captures, Checkup, Contacts, Failure, MapAttempts, MapCall,

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use super::backup::Snapshots;
 use super::shared::{STOPPED, Shared};
 use super::{RecoveryError, Sharded};
-use crate::driver::lock;
-use crate::driver::monitor::block_on;
-use crate::driver::runtime::Boxed;
+use crate::driver::runtime::monitor::block_on;
+use crate::driver::runtime::{Boxed, lock};
 use crate::driver::service::{BackupBytes, Host, RecoverySource, SourceVerdict};
-use crate::driver::wal_store::GroupStore;
+use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, BackupAttempts, Call, Claims, Failure, Loaded, Loader, Outcome, Spool,

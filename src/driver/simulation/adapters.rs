@@ -1,7 +1,10 @@
 //! The adapters in a simulation: how each stops, and its cluster in one call.
 
 use super::Daemon;
-use crate::driver::{self, NodeError};
+use crate::driver;
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::node::Handle;
 
 /// Implements [`Daemon`] for a handle with these type parameters and this method for a graceful stop.
 macro_rules! daemon {
@@ -18,7 +21,7 @@ macro_rules! daemon {
     };
 }
 
-daemon!([M: driver::Driven] driver::Handle<M>, shutdown);
+daemon!([M: Driven] Handle<M>, shutdown);
 #[cfg(feature = "raft")]
 daemon!([S: driver::service::Served] driver::service::Service<S>, shutdown_gracefully);
 #[cfg(feature = "raft")]
@@ -99,7 +102,7 @@ impl super::Sim {
 
 /// The setup of a replica whose store exists.
 #[cfg(feature = "raft")]
-fn created(boot: &super::Boot) -> Result<driver::service::Setup, driver::StartError> {
+fn created(boot: &super::Boot) -> Result<driver::service::Setup, driver::event_loop::error::StartError> {
     let setup = boot.service_setup();
     if boot.is_first() {
         setup.create(boot.directory())?;

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::{HostId, Sim};
-use crate::driver::Limits;
 use crate::driver::runtime::files::Draft;
+use crate::driver::runtime::limits::Limits;
 use crate::id::{ClusterId, NodeId};
 
 const PORT: u16 = 7100;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::Sim;
 use super::diagnosis::{self, Test};
-use crate::driver::monitor::block_on;
 use crate::driver::runtime::Stopwatch;
+use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::simulated::{Record, Settings};
 
 /// At least one in this many runs must meet a fault, if the test asks for them.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Fault, HostId, Sim};
-use crate::driver::monitor::Channel;
+use crate::driver::runtime::monitor::Channel;
 use crate::driver::runtime::simulated::{Dice, Host, Topic, World};
 use crate::driver::runtime::{OnDrop, either};
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Boot, HostId, Sim};
-use crate::driver::NodeError;
-use crate::driver::directory::Access;
-use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::runtime::directory::Access;
+use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::simulated::{Crash, Directory, File, Host, Process, Topic, wait_until};
 use crate::driver::runtime::{OnDrop, either};
 use crate::id::NodeId;

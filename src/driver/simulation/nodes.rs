@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::node::Program;
 use super::{Boot, Daemon, HostId, Sim, SimNode};
-use crate::driver::lock;
-use crate::driver::runtime::either;
+use crate::driver::runtime::{either, lock};
 use crate::id::NodeId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@ use core::error::Error;
 use core::time::Duration;
 
 use super::{Boot, Daemon, Sim, SimNode, SimNodes};
-use crate::driver::lock;
+use crate::driver::runtime::lock;
 use crate::driver::service::{Location, Served, Service, Setup};
 use crate::id::{ClusterId, NodeId};
 use crate::raft::{MemberChange, Status};

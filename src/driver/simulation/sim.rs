@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use super::{Down, Fault, HostId};
-use crate::driver::monitor::block_on;
+use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::simulated::{Process, Topic, World, abandon_if_killed, current};
 use crate::driver::runtime::{Boxed, as_each_ends};
 

@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::resource::DynResource;
 use super::waiters::Waiters;
 use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
-use crate::driver::node::Shared;
-use crate::driver::runtime::{Tasks, catching};
-use crate::driver::stepper::Application;
-use crate::driver::{Runtime, lock};
+use crate::driver::event_loop::node::Shared;
+use crate::driver::event_loop::stepper::Application;
+use crate::driver::runtime::{Runtime, Tasks, catching, lock};
 use crate::internal::commit::{
     Action, Call, CallFailure, CallSuccess, Dispatcher, Host, Notice, Owner, ReceiptCarrier, Request, Slot,
 };

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use crate::driver::{StartError, Store, WalStore};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::store::Store;
+use crate::driver::store::wal_store::WalStore;
 use crate::durable::Identity;
 use crate::internal::commit::{Slot, discard_finished};
 

@@ -10,12 +10,11 @@ use super::resource::DynResource;
 use super::waiters::{Waiter, Waiters};
 use super::{Error, OnEvent, Reply, TxId, Work};
 use crate::commit::coordinator::Refusal;
-use crate::driver::Handle;
-use crate::driver::node::Shared;
-use crate::driver::reply::Promise;
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::node::{Handle, Shared};
+use crate::driver::event_loop::stepper::Application;
 use crate::driver::service::Cluster;
 use crate::driver::service::cluster::{Clustered, Desk, Watched};
-use crate::driver::stepper::Application;
 use crate::id::{NodeId, RequestId};
 use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
 use crate::internal::commit_on_raft::{

@@ -14,10 +14,14 @@ use super::waiters::Waiters;
 use super::{Coordinating, Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
-use crate::driver::node::launch;
-use crate::driver::own_address::{OwnAddress, as_text, network_methods};
-use crate::driver::runtime::{Throttle, print_problem, random};
-use crate::driver::{Endpoint, Options, StartError, StoreError, WalStore, lock};
+use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::event_loop::node::launch;
+use crate::driver::network::endpoint::Endpoint;
+use crate::driver::network::options::Options;
+use crate::driver::runtime::{Throttle, lock, print_problem, random};
+use crate::driver::store::StoreError;
+use crate::driver::store::wal_store::WalStore;
 use crate::durable::{Identity, RecoverError};
 use crate::id::{ClusterId, NodeId};
 use crate::internal::commit::{

@@ -3,10 +3,11 @@
 use std::sync::Mutex;
 
 use super::{Error, Status, TxId, WriteOff};
-use crate::driver::drain::Ticket;
-use crate::driver::reply::Promise;
-use crate::driver::runtime::Callers;
-use crate::driver::{Driven, Handle, lock};
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::Driven;
+use crate::driver::event_loop::drain::Ticket;
+use crate::driver::event_loop::node::Handle;
+use crate::driver::runtime::{Callers, lock};
 use crate::id::RequestId;
 use crate::internal::commit::{Answer, Dispatcher};
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use crate::coordination::ids::IdError;
-use crate::driver::{Store, StoreError, WalStore};
+use crate::driver::store::wal_store::WalStore;
+use crate::driver::store::{Store, StoreError};
 use crate::durable::{DurableState, Identity, Record};
 use crate::id::{CellId, ClusterId, NodeId};
 use crate::internal::coordination::WorkerMark;

@@ -7,9 +7,8 @@ use std::sync::{Arc, Weak};
 
 use super::super::EventNode;
 use super::super::wakeups::Watch;
-use crate::driver::lock;
-use crate::driver::monitor::Monitor;
-use crate::driver::runtime::{OnDrop, either};
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{OnDrop, either, lock};
 use crate::events::broker::BrokerError;
 use crate::internal::events::{Interest, Line, PlaceId, Readiness};
 

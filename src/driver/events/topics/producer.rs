@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use super::super::batcher::Batcher;
 use super::super::{EventNode, EventReply};
-use crate::driver::lock;
-use crate::driver::reply::Reply;
+use crate::driver::adapter::reply::Reply;
+use crate::driver::runtime::lock;
 use crate::events::broker::{BrokerCommand, BrokerError, MessageId, TopicMessage};
 use crate::internal::events::{Call, FlushMark, Publisher, Tally, answers, encode};
 use crate::replicated::Data;

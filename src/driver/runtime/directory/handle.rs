@@ -10,7 +10,6 @@ use super::{Access, Claim, FileStatus, Permissions, RealDirectory};
 use crate::driver::runtime::files::File;
 #[cfg(feature = "testing")]
 use crate::driver::runtime::simulated;
-use crate::driver::store::StoreError;
 
 /// An open directory. [`RealDirectory`] documents the methods. Simulated files have no owner, and nobody moves their directory.
 #[derive(Clone, Debug)]
@@ -21,18 +20,18 @@ pub(in crate::driver) enum DirectoryHandle {
 }
 
 impl DirectoryHandle {
-    pub(in crate::driver) fn open(path: &Path, expected: &str) -> Result<Self, StoreError> {
+    pub(in crate::driver) fn open(path: &Path) -> io::Result<Self> {
         if_simulated!(|process| {
             let opened = simulated::Directory::open(process, path, Access::Write);
-            Ok(Self::Simulated(Arc::new(opened.map_err(|error| super::not_opened(error, path, expected))?)))
+            Ok(Self::Simulated(Arc::new(opened?)))
         });
-        RealDirectory::open(path, expected).map(Self::Real)
+        RealDirectory::open(path).map(Self::Real)
     }
 
-    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> Result<Self, StoreError> {
+    pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> io::Result<Self> {
         if_simulated!(|process| {
             let created = simulated::Directory::open(process, path, Access::Create);
-            Ok(Self::Simulated(Arc::new(created.map_err(super::failed("creating the store"))?)))
+            Ok(Self::Simulated(Arc::new(created?)))
         });
         RealDirectory::create(path, inherited).map(Self::Real)
     }

@@ -8,14 +8,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use super::Dice;
-use crate::driver::directory::{Access, DirectoryHandle};
-use crate::driver::link::Duplex;
-use crate::driver::monitor::block_on;
+use crate::driver::runtime::directory::{Access, DirectoryHandle};
+use crate::driver::runtime::duplex::{Closer, Duplex};
 use crate::driver::runtime::files::{self, Draft, File};
+use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::socket::{self, Acceptor, Bound, Socket};
 use crate::driver::runtime::{Runtime, block_thread};
 use crate::driver::simulation::Simulation;
-use crate::driver::stream::Closer;
 
 const SCRIPTS: u64 = 20;
 const CALLS: usize = 300;
@@ -59,8 +58,8 @@ impl Script<'_> {
                 "create".to_owned()
             }
             1 => {
-                let opened = DirectoryHandle::open(&path, name).map(|opened| *directory = opened);
-                format!("open directory {opened:?}")
+                let opened = DirectoryHandle::open(&path).map(|opened| *directory = opened);
+                format!("open directory {:?}", opened.map_err(|error| error.kind()))
             }
             2 => format!("exists {} {}", files::exists(&path), files::exists(&path.join(name))),
             3 => {

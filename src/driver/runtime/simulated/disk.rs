@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::media::{Content, Edit, Names};
 use super::{Crash, Dice, Fault, Process, Topic, block_for, lock, unwind_if_killed};
-use crate::driver::directory::{Access, FileStatus};
+use crate::driver::runtime::directory::{Access, FileStatus};
 
 const CAPACITY_BYTES: u64 = 64 << 30;
 const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);

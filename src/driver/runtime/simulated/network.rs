@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::stream::Connection;
 use super::{Crash, Dice, Fault, HostId, Process, World, lock};
-use crate::driver::link::Duplex;
-use crate::driver::monitor::Channel;
+use crate::driver::runtime::duplex::Duplex;
+use crate::driver::runtime::monitor::Channel;
 use crate::id::NodeId;
 use crate::internal::nanos;
 

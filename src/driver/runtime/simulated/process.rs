@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::timer::Sleep;
 use super::unwinding::enter;
 use super::{Fault, Host, TaskHandle, Topic, World, lock};
-use crate::driver::monitor::{Channel, Monitor};
+use crate::driver::runtime::monitor::{Channel, Monitor};
 use crate::driver::runtime::{Boxed, OnDrop, either};
 
 /// The wall time at the start of each run: 2030-01-01T00:00:00Z.

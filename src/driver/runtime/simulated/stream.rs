@@ -9,8 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 
 use super::{Crash, HostId, World, lock};
-use crate::driver::link::Duplex;
-use crate::driver::stream::Wire;
+use crate::driver::runtime::duplex::{Duplex, Wire};
 
 /// One in this many writes takes only a part of its bytes.
 const SHORT_WRITE_RARITY: u64 = 16;

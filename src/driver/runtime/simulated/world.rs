@@ -13,7 +13,7 @@ use super::thread::{Seat, hand_over};
 use super::timer::Timers;
 use super::unwinding::observe_panics;
 use super::{Cause, Crash, Dice, Fault, Host, HostId, Process, Record, Topic, lock, wait_until};
-use crate::driver::monitor::Monitor;
+use crate::driver::runtime::monitor::Monitor;
 
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Settings {

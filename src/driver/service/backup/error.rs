@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::config::ConfigError;
-use crate::driver::{StoreError, unknown_variant};
+use crate::driver::adapter::unknown_variant;
+use crate::driver::store::StoreError;
 use crate::durable::RecoverError;
 use crate::raft::Index;
 use crate::replicated::backup::BackupFault;

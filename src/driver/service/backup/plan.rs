@@ -8,7 +8,7 @@ use super::{BackupError, BackupInfo};
 use crate::driver::runtime::files;
 use crate::driver::service::launch::EmptyState;
 use crate::driver::service::{RecoveryPlan, RecoverySource, Served, Setup};
-use crate::driver::wal_store::Remains;
+use crate::driver::store::wal_store::Remains;
 use crate::internal::replicated::plan_service;
 
 impl Setup {

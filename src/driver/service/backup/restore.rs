@@ -5,13 +5,14 @@ use std::io::{Read, Seek};
 use std::path::Path;
 
 use super::{BUFFER_BYTES, BackupError, BackupInfo, Reporter, read_some};
-use crate::driver::directory::{DirectoryHandle, HEAD, Permissions};
+use crate::driver::runtime::directory::{HEAD, Permissions};
 use crate::driver::runtime::{files, random};
 use crate::driver::service::erased::Erased;
 use crate::driver::service::launch::EmptyState;
 use crate::driver::service::{Progress, Restored, Served, Setup, Stage};
-use crate::driver::wal_store::Remains;
-use crate::driver::{Store, StoreError, StoreReader, WalStore};
+use crate::driver::store::directory::{create_directory, open_directory};
+use crate::driver::store::wal_store::{Remains, StoreReader, WalStore};
+use crate::driver::store::{Store, StoreError};
 use crate::durable::{DurableState, Image, Record};
 #[cfg(doc)]
 use crate::id::ClusterId;
@@ -235,7 +236,7 @@ impl Setup {
         let Some(directory) = directory else {
             return carry_out(restoration, &mut std::io::empty(), &mut |_| Ok(()), progress);
         };
-        let old = DirectoryHandle::open(survivor, HEAD).map_err(BackupError::Store)?;
+        let old = open_directory(survivor, HEAD).map_err(BackupError::Store)?;
         let mut write = self.new_store(directory, old.permissions());
         carry_out(restoration, &mut std::io::empty(), &mut write, progress)
     }
@@ -266,11 +267,7 @@ impl Setup {
             if let Some(store) = &mut created {
                 return store.write(records);
             }
-            WalStore::create_in(
-                DirectoryHandle::create(directory, permissions)?,
-                self.options.identity,
-                records,
-            )?;
+            WalStore::create_in(create_directory(directory, permissions)?, self.options.identity, records)?;
             created = Some(WalStore::open(directory, self.options.identity)?);
             Ok(())
         }

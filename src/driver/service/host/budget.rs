@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 
 use super::groups::Running;
-use crate::driver::lock;
-use crate::driver::wal_store::GroupStore;
+use crate::driver::runtime::lock;
+use crate::driver::store::wal_store::GroupStore;
 use crate::id::GroupId;
 use crate::internal::replicated::HostSpace;
 

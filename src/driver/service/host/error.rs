@@ -3,8 +3,8 @@
 use core::fmt;
 
 use crate::config::ConfigError;
-use crate::driver::StartError;
-use crate::driver::wal_store::{GroupState, GroupStore, Refusal};
+use crate::driver::event_loop::error::StartError;
+use crate::driver::store::wal_store::{GroupState, GroupStore, Refusal};
 use crate::durable::RecoverError;
 use crate::id::GroupId;
 

@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use super::post::{Admitted, Guarded};
 use crate::driver::event_loop::Agenda;
-use crate::driver::gauge::Reading;
-use crate::driver::inbox::{Calls, Remote};
-use crate::driver::listener::Sink;
-use crate::driver::lock;
-use crate::driver::metrics::Counters;
-use crate::driver::monitor::{Monitor, block_on};
+use crate::driver::event_loop::inbox::Calls;
+use crate::driver::event_loop::node::Shared;
 use crate::driver::network::Network;
-use crate::driver::node::Shared;
-use crate::driver::peers::{Directory, Peers};
+use crate::driver::network::listener::{Remote, Sink};
+use crate::driver::network::peers::{Directory, Peers};
+use crate::driver::runtime::lock;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::service::hosted::{Hosted, Share};
-use crate::driver::wal_store::GroupStore;
+use crate::driver::store::gauge::Reading;
+use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{Content, Letter, Parcel, bytes_of};
 
@@ -70,6 +70,7 @@ struct NoteQueue {
 impl Groups {
     pub(super) fn new(
         network: &Network<Parcel>,
+        agenda: &Arc<Agenda>,
         stored: impl Iterator<Item = GroupId>,
         guarded: Guarded,
     ) -> Self {
@@ -78,7 +79,7 @@ impl Groups {
             running: RwLock::default(),
             stored: Mutex::new(stored.collect()),
             notes: Monitor::default(),
-            agenda: Arc::clone(&network.agenda),
+            agenda: Arc::clone(agenda),
             counters: Arc::clone(&network.counters),
             peers: Arc::clone(&network.peers),
         }

@@ -13,12 +13,13 @@ use std::sync::atomic::Ordering;
 use self::scrubbing::HostStore;
 use super::groups::Running;
 use super::{Core, GroupError};
-use crate::driver::disk::{EntryName, Job, Scrubber};
-use crate::driver::inbox::{Calls, Loaded, Stop};
-use crate::driver::reply::Promise;
-use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind};
-use crate::driver::wal_store::{GroupBatch, GroupState, GroupStore, Refusal};
-use crate::driver::{NodeError, StoreError, gauge, lock};
+use crate::driver::adapter::reply::Promise;
+use crate::driver::event_loop::disk::{EntryName, Job, Scrubber};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::inbox::{Calls, Loaded, Stop};
+use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind, lock};
+use crate::driver::store::wal_store::{GroupBatch, GroupState, GroupStore, Refusal};
+use crate::driver::store::{StoreError, gauge};
 use crate::durable::Record;
 use crate::id::{GroupId, LogId};
 use crate::internal::replicated::Census;
@@ -89,7 +90,7 @@ impl Keeper {
             used: store.used_bytes(),
             free,
             store,
-            scrubber: Scrubber::new(Arc::clone(&core.network.counters), &core.limits),
+            scrubber: Scrubber::new(Arc::clone(&core.network.counters), Arc::clone(&core.disk), &core.limits),
             core,
             batches: Vec::new(),
             authors: Vec::new(),
@@ -107,7 +108,7 @@ impl Keeper {
         let served = catch_unwind(AssertUnwindSafe(|| self.serve(&mut queue)));
         let failure =
             served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
-        let agenda = &core.network.agenda;
+        let agenda = &core.agenda;
         if let Some(error) = failure {
             agenda.stop(Stop::Failed(error));
         }
@@ -127,7 +128,7 @@ impl Keeper {
             core.groups.finish(group);
         }
         // The process may exit as soon as `join` returns.
-        crate::driver::LogQueue::flush_all();
+        crate::driver::runtime::log::LogQueue::flush_all();
         core.outcome.change(|outcome| {
             *outcome = Some(if let Stop::Failed(error) = stop { Err(error) } else { Ok(()) });
         });
@@ -138,11 +139,11 @@ impl Keeper {
     fn serve(&mut self, queue: &mut VecDeque<Order>) -> Result<(), StoreError> {
         let mut patience = Duration::ZERO;
         let mut until_scrub = Duration::ZERO;
-        let counters = Arc::clone(&self.core.network.counters);
+        let disk = Arc::clone(&self.core.disk);
         loop {
             let wait = if queue.is_empty() { patience.min(until_scrub) } else { Duration::ZERO };
             let has_received = self.core.post.receive(wait, queue);
-            let _busy = counters.disk.busy();
+            let _busy = disk.busy();
             if !has_received && queue.is_empty() {
                 patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };
             }
@@ -243,7 +244,7 @@ impl Keeper {
             return Ok(());
         }
         let started = Stopwatch::start();
-        let Core { network, groups, budget, .. } = &*self.core;
+        let Core { network, agenda, groups, budget, .. } = &*self.core;
         let mut refusals = self.store.write(&self.batches)?;
         let time = started.elapsed();
         event!(trace, "{} batches written in {time:?}", self.batches.len());
@@ -281,7 +282,7 @@ impl Keeper {
                 }
             }
         }
-        network.agenda.call(&calls);
+        agenda.call(&calls);
         Ok(())
     }
 

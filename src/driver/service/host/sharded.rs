@@ -6,12 +6,12 @@ use std::panic::AssertUnwindSafe;
 
 use super::keeper::{Caller, Order};
 use super::{GroupError, Host};
-use crate::driver::peers::Peers;
-use crate::driver::runtime::catch_unwind;
+use crate::driver::adapter::reply;
+use crate::driver::network::peers::Peers;
+use crate::driver::runtime::{catch_unwind, lock};
 use crate::driver::service::backup::Capture;
 use crate::driver::service::{Health, Reply, Served, Service};
-use crate::driver::wal_store::GroupStore;
-use crate::driver::{lock, reply};
+use crate::driver::store::wal_store::GroupStore;
 use crate::durable::Identity;
 use crate::id::NodeId;
 use crate::internal::replicated::{Application, Asked, HostSpace, Parcel, Vitals};

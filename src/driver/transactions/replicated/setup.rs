@@ -10,14 +10,15 @@ use std::sync::Arc;
 
 use super::{NAME_BYTES, ReplicaNode, Router};
 use crate::config::{ConfigError, Member};
-use crate::driver::node::launch;
+use crate::driver::event_loop::error::StartError;
+use crate::driver::event_loop::node::launch;
 use crate::driver::runtime::{random, size};
 use crate::driver::service::cluster::Watched;
 use crate::driver::service::{Location, transport};
+use crate::driver::store::wal_store::WalStore;
 use crate::driver::transactions::setup::MESSAGE_OVERHEAD_BYTES;
 use crate::driver::transactions::waiters::Waiters;
 use crate::driver::transactions::{Coordinating, Resource, Setup, Transactions, Work};
-use crate::driver::{StartError, WalStore};
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::commit::{Catalog, Roster, Slot};

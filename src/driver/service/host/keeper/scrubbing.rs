@@ -1,9 +1,9 @@
 //! The store of a host, as the scrubber sees it.
 
-use crate::driver::disk::{EntryName, Scrubbed};
+use crate::driver::event_loop::disk::{EntryName, Scrubbed};
 use crate::driver::service::host::groups::Groups;
-use crate::driver::wal_store::GroupStore;
-use crate::driver::{ScrubStep, StoreError};
+use crate::driver::store::wal_store::GroupStore;
+use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
 use crate::raft::{Cell, Entry};
 use crate::replicated::{Operation, Request};

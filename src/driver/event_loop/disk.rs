@@ -1,0 +1,151 @@
+//! The disk thread: writes batches, reads log ranges and scrubs the store, while the machine continues to run.
+
+mod scrubber;
+mod state;
+
+use core::time::Duration;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use super::drain::Ticket;
+use super::error::NodeError;
+use super::inbox::{Calls, Inbox, Loaded, Stop};
+use crate::driver::runtime::limits::Limits;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::monitor::{Channel, block_for};
+use crate::driver::runtime::{ClockHold, Stopwatch, catch_unwind};
+use crate::driver::store::gauge::{self, Gauge};
+use crate::driver::store::{ScrubStep, Store, StoreError};
+use crate::durable::Record;
+use crate::id::{GroupId, LogId};
+use crate::machine::Machine;
+
+pub(in crate::driver) use scrubber::{Scrubbed, Scrubber};
+pub use state::StoreDamage;
+pub(in crate::driver) use state::{DiskState, EntryName};
+
+/// A job for the disk thread. Jobs run in order.
+pub(in crate::driver) enum Job<V, E> {
+    /// Make these records durable.
+    Write(Vec<Record<V, E>>),
+    /// Read a range of a log.
+    Load { log: LogId, from: u64, upto: u64 },
+    /// A clean stop has begun: delay it until the machine has replaced what lost files held.
+    PrepareStop(Ticket),
+}
+
+/// The queue of the disk thread. A paused clock stands still while a job waits or runs.
+pub(super) type Jobs<V, E> = Channel<(Job<V, E>, ClockHold)>;
+
+/// Runs jobs until the event loop closes the channel. If the store fails, stops the node and never uses the store
+/// again.
+pub(super) fn work<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>>(
+    store: S,
+    jobs: &Jobs<Mc::Cell, Mc::Entry>,
+    inbox: &Arc<Inbox<Mc>>,
+    counters: &Arc<Counters>,
+    state: &Arc<DiskState>,
+    limits: &Limits,
+    gauge: Option<Gauge>,
+) {
+    let worker = Worker { store, inbox, counters, limits, gauge };
+    let result = catch_unwind(AssertUnwindSafe(move || worker.run(jobs, state)));
+    match result {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => inbox.stop(Stop::Failed(NodeError::Store(error))),
+        Err(_) => inbox.stop(Stop::Failed(NodeError::Panicked("disk"))),
+    }
+}
+
+struct Worker<'a, Mc: Machine, S> {
+    store: S,
+    inbox: &'a Inbox<Mc>,
+    counters: &'a Arc<Counters>,
+    limits: &'a Limits,
+    gauge: Option<Gauge>,
+}
+
+impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
+    fn run(mut self, jobs: &Jobs<Mc::Cell, Mc::Entry>, state: &Arc<DiskState>) -> Result<(), StoreError> {
+        let counters = self.counters;
+        let mut scrubber = Scrubber::new(Arc::clone(counters), Arc::clone(state), self.limits);
+        let patience = if self.gauge.is_some() { gauge::INTERVAL } else { Duration::MAX };
+        let mut until_scrub = scrubber.run(&mut self)?;
+        loop {
+            let job = block_for(patience.min(until_scrub), jobs.pop());
+            let _busy = state.busy();
+            match job {
+                Some(Some((job, _hold))) => self.carry_out(job, &mut scrubber)?,
+                None => self.measure(),
+                Some(None) => return scrubber.close(&mut self),
+            }
+            until_scrub = scrubber.run(&mut self)?;
+        }
+    }
+
+    fn carry_out(
+        &mut self,
+        job: Job<Mc::Cell, Mc::Entry>,
+        scrubber: &mut Scrubber,
+    ) -> Result<(), StoreError> {
+        match job {
+            Job::Write(mut records) => {
+                let started = Stopwatch::start();
+                self.store.write(&records)?;
+                let time = started.elapsed();
+                event!(trace, "{} records written in {time:?}", records.len());
+                self.counters.on_batch(time);
+                self.counters.records.add(records.len());
+                records.clear();
+                // First, so that the machine knows the space before it writes more.
+                self.measure();
+                let mut calls = Calls::new();
+                self.inbox.push_written(records, &mut calls);
+                self.inbox.agenda.call(&calls);
+            }
+            Job::Load { log, from, upto } => {
+                let read =
+                    |entries: &mut _| self.store.load(log, from..=upto, self.limits.load_bytes, entries);
+                let entries = scrubber.load(self, EntryName { group: None, log, index: from }, read)?;
+                self.counters.loads.increment();
+                self.inbox.push_loaded(Loaded { log, from, entries });
+            }
+            Job::PrepareStop(ticket) => scrubber.delay_stop(None, ticket),
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self) {
+        if let Some(gauge) = &mut self.gauge {
+            gauge.measure(&self.store);
+        }
+    }
+}
+
+impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> {
+    fn scrub(&mut self) -> Result<Option<(ScrubStep, Option<GroupId>)>, StoreError> {
+        Ok(self.store.scrub()?.map(|step| (step, None)))
+    }
+
+    fn check_files(&mut self, limit: usize) -> Result<Vec<(ScrubStep, Option<GroupId>)>, StoreError> {
+        Ok(self.store.check_files(limit)?.into_iter().map(|step| (step, None)).collect())
+    }
+
+    fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {
+        // A range, as a peer would need it. A single page may be readable beside a bad sector.
+        let mut entries = Vec::new();
+        let loaded =
+            self.store.load(log, index..=index.saturating_add(1), self.limits.load_bytes, &mut entries);
+        if entries.is_empty() { loaded } else { Ok(()) }
+    }
+
+    fn tolerates(&self, entry: EntryName) -> bool {
+        Mc::damage_request(entry.log, entry.index).is_some()
+    }
+
+    fn report(&self, entry: EntryName) {
+        if let Some(request) = Mc::damage_request(entry.log, entry.index) {
+            let _ = self.inbox.request(request);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The health of any node: whether it runs, and which peers it reaches.
+
+use core::fmt;
+use core::time::Duration;
+
+use super::disk::{DiskState, StoreDamage};
+use super::error::NodeError;
+use super::node::Handle;
+use crate::driver::network::peers::{Directory, PeerHealth};
+use crate::driver::runtime::metrics::{Counters, Metrics};
+use crate::id::NodeId;
+use crate::machine::Machine;
+
+/// The text of the health names a call of the disk that lasts longer.
+const SLOW_DISK: Duration = Duration::from_secs(1);
+/// A node no longer counts as running once a call of its disk has lasted so long. The liveness of a service has the same limit.
+const HUNG_DISK: Duration = Duration::from_secs(60);
+
+/// Whether a node runs, and which peers it reaches: for probes and operators. `Display` gives lines for people.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// This node.
+    pub node: NodeId,
+    /// Whether it runs.
+    pub condition: NodeCondition,
+    /// Its peers, by ascending id. A node that has stopped has none.
+    pub peers: Vec<PeerHealth>,
+    /// The counters of the driver.
+    pub metrics: Metrics,
+    /// How long the present call of its disk has lasted. Zero between calls.
+    pub disk_busy_for: Duration,
+    /// The entries that its store cannot read, up to 32.
+    pub damage: Vec<StoreDamage>,
+}
+
+/// Whether a node runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum NodeCondition {
+    /// It accepts requests.
+    Running,
+    /// It refuses requests, and has not stopped yet.
+    Stopping,
+    /// It has stopped as requested.
+    Stopped,
+    /// It has stopped, and `join` returns this error.
+    Failed(NodeError),
+}
+
+impl NodeHealth {
+    /// `outcome` is what `join` returns, once the node has stopped.
+    pub(in crate::driver) fn new(
+        peers: &dyn Directory,
+        is_stopping: bool,
+        outcome: Option<Result<(), NodeError>>,
+        counters: &Counters,
+        disk: &DiskState,
+    ) -> Self {
+        let condition = match outcome {
+            Some(Ok(())) => NodeCondition::Stopped,
+            Some(Err(error)) => NodeCondition::Failed(error),
+            None if is_stopping => NodeCondition::Stopping,
+            None => NodeCondition::Running,
+        };
+        Self {
+            node: peers.me(),
+            condition,
+            peers: peers.health(),
+            metrics: counters.snapshot(),
+            disk_busy_for: disk.busy_for(),
+            damage: disk.damage(),
+        }
+    }
+
+    /// Whether the node accepts requests, and its disk has not hung for a minute: the answer for a liveness probe.
+    #[must_use]
+    pub const fn is_running(&self) -> bool {
+        matches!(self.condition, NodeCondition::Running) && self.disk_busy_for.as_secs() < HUNG_DISK.as_secs()
+    }
+}
+
+impl<Mc: Machine> Handle<Mc> {
+    /// Whether the node runs, and which peers it reaches.
+    #[must_use]
+    pub fn health(&self) -> NodeHealth {
+        let shared = &self.shared;
+        let is_stopping = shared.drain.is_stopping() || shared.inbox.is_stopping();
+        NodeHealth::new(
+            &*shared.peers,
+            is_stopping,
+            shared.outcome.read(Clone::clone),
+            &shared.counters,
+            &shared.disk,
+        )
+    }
+}
+
+impl fmt::Display for NodeHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: ", self.node)?;
+        match &self.condition {
+            NodeCondition::Running => f.write_str("running")?,
+            NodeCondition::Stopping => f.write_str("stopping")?,
+            NodeCondition::Stopped => f.write_str("stopped")?,
+            NodeCondition::Failed(error) => write!(f, "failed: {error}")?,
+        }
+        if self.disk_busy_for > SLOW_DISK {
+            write!(f, "\nthe disk has hung for {:.1?}: check the device", self.disk_busy_for)?;
+        }
+        self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
+        self.peers.iter().try_for_each(|PeerHealth { node, endpoint, is_connected }| {
+            write!(f, "\n{node} at {endpoint}: {}", if *is_connected { "connected" } else { "not connected" })
+        })
+    }
+}

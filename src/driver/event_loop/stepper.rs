@@ -1,0 +1,241 @@
+//! A lane of the event loop: passes the inputs of an inbox to a [`TypedNode`], and its outputs to the other tasks.
+
+use std::sync::Arc;
+
+use super::disk::Job;
+use super::drain::Ticket;
+use super::inbox::{Burst, Loaded, Patience, Stop};
+use super::node::Shared;
+use super::{Driven, Lane, Outlook, SLICE, Visit};
+use crate::driver::network::listener::Remote;
+use crate::driver::runtime::limits::Limits;
+use crate::driver::runtime::{Stopwatch, random};
+use crate::id::{LogId, NodeId};
+use crate::internal::node::{self, Departure};
+use crate::machine::Origin;
+use crate::node::TypedNode;
+use crate::time::Time;
+
+/// The most timers of one visit. Under a paused clock, a timer that is set again without a delay is always due.
+const TIMERS_MAX: usize = 64;
+
+/// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
+pub(in crate::driver) trait Application<Mc: Driven>: Send + 'static {
+    fn on_notice(&mut self, notice: Mc::Notice, node: &Shared<Mc>);
+
+    /// The event loop has processed a burst of inputs.
+    fn after_burst(&mut self) {}
+
+    /// The state of the machine after a visit, for metrics. It is ahead of the disk.
+    fn observe(&mut self, _machine: &Mc) {}
+
+    /// The urgent messages that may wait until the next timer, in the present state of `machine`.
+    fn patience(&self, _machine: &Mc) -> Patience<Mc::Message> {
+        None
+    }
+
+    /// Whether `timer` continues long work, and so waits for the turn of its lane.
+    fn is_work(&self, _timer: Mc::Timer) -> bool {
+        false
+    }
+
+    /// Whether a clean stop lets the machine repair its store.
+    fn repairs_before_stop(&self) -> bool {
+        Mc::damage_request(LogId(0), 0).is_some()
+    }
+}
+
+/// The way from a lane to the network and the disk. Nothing here blocks.
+pub(in crate::driver) trait Outlet<M, V, E>: Send {
+    fn send(&mut self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool);
+
+    fn submit(&mut self, job: Job<V, E>);
+}
+
+/// A node, and its channels to the other tasks.
+pub(in crate::driver) struct Stepper<Mc: Driven> {
+    node: TypedNode<Mc>,
+    shared: Arc<Shared<Mc>>,
+    application: Box<dyn Application<Mc>>,
+    /// Dropped after the machine and the application: that completes the stop.
+    outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
+    /// The inputs that were taken from the inbox and not stepped yet.
+    burst: Burst<Mc>,
+    is_started: bool,
+    /// Whether the inbox has a [`Patience`].
+    is_patient: bool,
+    /// False while the application has too many notices to receive.
+    intake: bool,
+    /// Goes to the disk thread when a clean stop begins. Memory may have the last copy of what a lost file held.
+    repair_ticket: Option<Ticket>,
+}
+
+impl<Mc: Driven> Lane for Stepper<Mc> {
+    fn visit(&mut self, visit: Visit) -> Option<Outlook> {
+        if !core::mem::replace(&mut self.is_started, true) {
+            node::start(&mut self.node, self.shared.now());
+            self.carry_out();
+        }
+        self.intake = self.shared.backpressure.accepts_input(self.intake);
+        // A call that arrives during a burst is answered after it.
+        let is_resumed = !self.burst.is_empty();
+        match visit {
+            Visit::Urgent => self.step_urgent_messages(),
+            Visit::Full if is_resumed => self.step_burst(),
+            Visit::Full => self.begin_burst()?,
+        }
+        self.step_due_timers(visit);
+        if let Some(ticket) = self.repair_ticket.take_if(|_| self.shared.drain.is_stopping()) {
+            self.outlet.submit(Job::PrepareStop(ticket));
+        }
+        if self.burst.is_empty() {
+            self.begin_batch();
+            self.application.after_burst();
+        }
+        self.intake = self.shared.backpressure.accepts_input(self.intake);
+        self.application.observe(self.node.machine());
+        let patience = self.application.patience(self.node.machine());
+        if core::mem::replace(&mut self.is_patient, patience.is_some()) != patience.is_some() {
+            self.shared.inbox.set_patience(patience);
+        }
+        let has_backlog = is_resumed || !self.burst.is_empty();
+        let due = |is_work| node::next_timer(&self.node, |timer| self.application.is_work(timer) == is_work);
+        let timer = due(false).into_iter().chain(self.shared.drain.check()).min();
+        Some(Outlook { timer, work: if has_backlog { Some(Time::ZERO) } else { due(true) } })
+    }
+
+    fn stop(&self, stop: Stop) {
+        self.shared.inbox.stop(stop);
+    }
+}
+
+impl<Mc: Driven> Stepper<Mc> {
+    /// Hands `machine` to the event loop of its inbox.
+    pub(in crate::driver) fn start(
+        machine: Mc,
+        shared: Arc<Shared<Mc>>,
+        application: Box<dyn Application<Mc>>,
+        outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
+        limits: &Limits,
+    ) {
+        let inbox = Arc::clone(&shared.inbox);
+        let node = TypedNode::new(shared.peers.me(), machine, random())
+            .with_wire_encoding(limits.message_bytes as usize)
+            .with_batch_records(limits.batch_records);
+        let repair_ticket = shared.drain.accept().filter(|_| application.repairs_before_stop());
+        let stepper = Self {
+            node,
+            shared,
+            application,
+            outlet,
+            burst: Burst::default(),
+            is_started: false,
+            is_patient: false,
+            intake: true,
+            repair_ticket,
+        };
+        inbox.agenda.add(inbox.lane, Box::new(stepper));
+    }
+
+    /// Takes all inputs that wait, and begins to step them. Returns `None` if the node is stopping.
+    fn begin_burst(&mut self) -> Option<()> {
+        self.shared.inbox.take(&mut self.burst, self.intake).then_some(())?;
+        if let Some(records) = self.burst.written.take() {
+            self.node.written(records);
+            self.carry_out();
+            // Start the next batch at once, before the rest of the inputs is processed.
+            self.begin_batch();
+        }
+        while let Some((from, message)) = self.burst.urgent.pop_front() {
+            self.receive(from, message);
+        }
+        self.step_burst();
+        Some(())
+    }
+
+    /// Steps the inputs of the burst, for a [`SLICE`].
+    fn step_burst(&mut self) {
+        let began = Stopwatch::start();
+        loop {
+            if let Some(Loaded { log, from, entries }) = self.burst.loaded.pop_front() {
+                self.node.loaded(log, from, entries, self.shared.now());
+                self.carry_out();
+            } else if let Some((from, message)) = self.burst.messages.pop_front() {
+                self.receive(from, message);
+            } else if let Some(request) = self.burst.requests.pop_front() {
+                self.shared.counters.requests.increment();
+                self.node.request(request, self.shared.now());
+            }
+            if self.burst.is_empty() {
+                // Outputs come after all requests, so that a machine can combine what it sends for them.
+                return self.carry_out();
+            }
+            if began.elapsed() >= SLICE {
+                return;
+            }
+        }
+    }
+
+    fn receive(&mut self, (from, origin): Remote, message: Mc::Message) {
+        if self.node.receive(from, origin, message, self.shared.now()) {
+            self.carry_out();
+        }
+    }
+
+    fn step_urgent_messages(&mut self) {
+        self.shared.inbox.take_urgent(self.intake.then_some(&mut self.burst.urgent));
+        while let Some((from, message)) = self.burst.urgent.pop_front() {
+            self.receive(from, message);
+        }
+    }
+
+    /// Steps the timers that are due. Those that continue long work come last, and only in the turn of this lane.
+    fn step_due_timers(&mut self, visit: Visit) {
+        // Read the clock only once: a timer that is set again without a delay then waits for the next round.
+        let now = self.shared.now();
+        if node::next_timer(&self.node, |_| true).is_none_or(|due| due > now) {
+            return;
+        }
+        // After a slow step, the heartbeat that resets an election timer may already wait in the inbox.
+        self.step_urgent_messages();
+        for _ in 0..TIMERS_MAX {
+            let mut expire = |is_work| {
+                let wanted = |timer| self.application.is_work(timer) == is_work;
+                node::expire(&mut self.node, now, wanted, || self.shared.now())
+            };
+            if !(expire(false) || (visit == Visit::Full && expire(true))) {
+                return;
+            }
+            self.carry_out();
+        }
+    }
+
+    /// Carries out the outputs that may leave now, in order.
+    fn carry_out(&mut self) {
+        loop {
+            let departure = node::next_departure(&mut self.node, || self.shared.now());
+            if let steps @ 1.. = node::take_steps(&mut self.node) {
+                self.shared.counters.steps.add(steps);
+            }
+            match departure {
+                Some(Departure::Send(to, origin, message)) => {
+                    let is_urgent = Mc::is_urgent(&message);
+                    self.outlet.send(to, message, origin, is_urgent);
+                }
+                Some(Departure::Notify(notice)) => {
+                    self.shared.counters.notices.increment();
+                    self.application.on_notice(notice, &self.shared);
+                }
+                Some(Departure::Load(log, from, upto)) => self.outlet.submit(Job::Load { log, from, upto }),
+                None => return,
+            }
+        }
+    }
+
+    /// Sends the next batch to the disk thread, unless that is still writing the last one.
+    fn begin_batch(&mut self) {
+        if let Some(records) = node::next_batch(&mut self.node) {
+            self.outlet.submit(Job::Write(records));
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Reports of problems with the connections between nodes that only an operator can solve.
+
+use core::fmt;
+use core::panic::RefUnwindSafe;
+use core::time::Duration;
+use std::sync::{Arc, Mutex};
+
+use crate::driver::runtime::{Throttle, lock, print_problem};
+use crate::id::NodeId;
+
+/// The shortest time between two lines on standard error about one problem. A node tries to connect several times a second.
+const PRINT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A problem with the connections between nodes. The node continues, and tries again. The text names the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LinkError {
+    /// What has failed.
+    pub kind: LinkErrorKind,
+    /// The peer that this node tried to reach. `None` for an incoming connection, and for a problem of this node.
+    pub peer: Option<NodeId>,
+    text: String,
+}
+
+/// The kind of a [`LinkError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum LinkErrorKind {
+    /// A host name does not resolve.
+    Unresolved,
+    /// The node cannot accept connections: its link has failed, or most likely the process has no free file descriptor.
+    Accept,
+    /// The other side's certificate is not valid, or names another node or cluster.
+    WrongCertificate,
+    /// TLS has failed for another reason: the other side has refused this node's certificate, or has no TLS.
+    Handshake,
+    /// A connection is in plain text, but this node requires TLS.
+    PlainText,
+    /// This node's certificate files have changed, and are invalid.
+    Reload,
+    /// This node's certificate has expired, or will soon.
+    Expiring,
+    /// The peer is a host of many groups and this node is not, or the reverse.
+    OtherKind,
+    /// The sender belongs to another sharded cluster with the same cluster id.
+    OtherCluster,
+    /// A frame or a certificate names another sender than the [link](crate::driver::link) has verified.
+    WrongSender,
+    /// The application's [link](crate::driver::link) cannot connect, for another reason than a peer that is down.
+    Connect,
+    /// This node's own name resolves to a loopback address, at which its peers on other hosts cannot reach it.
+    Loopback,
+    /// The sender runs a release that is too old for this sharded cluster.
+    Outdated,
+}
+
+impl LinkError {
+    pub(in crate::driver) const fn new(kind: LinkErrorKind, peer: Option<NodeId>, text: String) -> Self {
+        Self { kind, peer, text }
+    }
+}
+
+impl fmt::Display for LinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl core::error::Error for LinkError {}
+
+/// Receives each [`LinkError`]. The default prints to standard error, at most one line a minute for each kind and peer.
+#[derive(Clone)]
+pub struct OnLinkError(Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>);
+
+impl OnLinkError {
+    /// Calls `report` in a task of the node, so it must not block: print with a [`LogQueue`](crate::driver::LogQueue).
+    /// Any host that reaches the node's port can cause calls.
+    pub fn new(report: impl FnMut(LinkError) + Send + 'static) -> Self {
+        let report = Mutex::new(report);
+        Self(Arc::new(move |error| lock(&report)(error)))
+    }
+
+    pub(in crate::driver) fn report(&self, error: LinkError) {
+        event!(warn, "{error}");
+        self.0(error);
+    }
+}
+
+impl Default for OnLinkError {
+    fn default() -> Self {
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
+        Self::new(move |error| {
+            if throttle.admits((error.kind, error.peer)) {
+                print_problem(&error);
+            }
+        })
+    }
+}
+
+impl fmt::Debug for OnLinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnLinkError").finish_non_exhaustive()
+    }
+}

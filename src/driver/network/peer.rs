@@ -1,0 +1,428 @@
+//! Outgoing messages to one peer: a bounded queue, and a task that maintains a connection and writes frames to it.
+//!
+//! A connection carries messages only from the node that opened it; the peer answers with keep-alives. The task
+//! connects before there is a message to send, and again as soon as it detects that the connection is closed or
+//! [silent](super::connection).
+//!
+//! Attempts to connect overlap, and the first that succeeds is used. A single attempt would wait until TCP repeats a lost
+//! first packet, which takes a second. With a shorter timeout it would never succeed on a link with a longer round trip.
+
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::connection::Connection;
+use super::dialer::Dialer;
+use super::introduction::Introduction;
+use super::link::AnyLink;
+use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
+use super::undeliverable::{OnUndeliverable, Undeliverable};
+use crate::driver::runtime::duplex::{Closer, Duplex};
+use crate::driver::runtime::limits::Limits;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{Tasks, either};
+use crate::machine::{Capabilities, Origin};
+use crate::time::Time;
+use crate::wire::frame::{self, Address};
+
+/// The maximum number of attempts to connect to one peer that run at the same time.
+const ATTEMPTS_MAX: u32 = 8;
+
+/// The queue of messages to one peer.
+pub(super) struct Outbox<M> {
+    queue: Monitor<Queue<M>>,
+    messages_max: usize,
+}
+
+struct Queue<M> {
+    messages: VecDeque<M>,
+    stop: bool,
+    /// This node's origin when the latest message was queued.
+    origin: Option<Origin>,
+    /// Whether the peer has answered on the open connection.
+    is_answered: bool,
+    /// What the peer has announced on its latest connection, which may have ended.
+    capabilities: Option<Capabilities>,
+    /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
+    closer: Option<Closer>,
+    /// That connection, until the task takes it.
+    opened: Option<Duplex>,
+}
+
+impl<M> Outbox<M> {
+    pub(super) fn new(messages_max: usize) -> Self {
+        let queue = Queue {
+            messages: VecDeque::new(),
+            stop: false,
+            origin: None,
+            is_answered: false,
+            capabilities: None,
+            closer: None,
+            opened: None,
+        };
+        Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
+    }
+
+    /// Queues messages. While the queue is full, each replaces the oldest one. Returns how many did.
+    pub(super) fn push(&self, messages: impl IntoIterator<Item = M>, origin: Option<Origin>) -> usize {
+        self.queue.change(|queue| {
+            queue.messages.extend(messages);
+            queue.origin = origin;
+            let excess = queue.messages.len().saturating_sub(self.messages_max);
+            queue.messages.drain(..excess).count()
+        })
+    }
+
+    /// Ends the task, also if it is blocked.
+    pub(super) fn stop(&self) {
+        let closer = self.queue.change(|queue| {
+            queue.stop = true;
+            queue.closer.take()
+        });
+        closer.inspect(|close| close());
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.queue.read(|queue| queue.closer.is_some())
+    }
+
+    /// Whether there is a connection on which the expected node has answered.
+    pub(super) fn is_answered(&self) -> bool {
+        self.queue.read(|queue| queue.is_answered)
+    }
+
+    #[cfg(feature = "sharding")]
+    pub(super) fn announced(&self) -> Option<(Capabilities, bool)> {
+        self.queue.read(|queue| Some((queue.capabilities?, queue.is_answered)))
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.queue.read(|queue| queue.stop)
+    }
+
+    /// Waits for a message. Returns false if the task must end.
+    async fn wait(&self) -> bool {
+        self.queue.until(|queue| (queue.stop || !queue.messages.is_empty()).then_some(!queue.stop)).await
+    }
+
+    /// Waits for an open connection. Returns `None` if the task must end.
+    async fn wait_for_connection(&self) -> Option<Duplex> {
+        self.queue.until(|queue| (queue.stop || queue.opened.is_some()).then(|| queue.opened.take())).await
+    }
+
+    /// Provides an open connection. It is closed at once if there is already one, or if the task must end.
+    fn connected(&self, duplex: Duplex) {
+        let _dropped_after_the_guard = self.queue.change(|queue| {
+            if queue.stop || queue.closer.is_some() {
+                return Some(duplex);
+            }
+            queue.closer = Some(Arc::clone(&duplex.closer));
+            queue.opened.replace(duplex)
+        });
+    }
+
+    /// Removes all messages unless there is a connection, and returns their number.
+    fn clear_unless_connected(&self) -> usize {
+        self.queue.change(|queue| if queue.closer.is_some() { 0 } else { queue.messages.drain(..).count() })
+    }
+}
+
+/// Announced by a host of many groups. Its messages have another format than those of a plain node.
+pub(in crate::driver) const HOST: Capabilities = Capabilities::bit(31);
+
+/// The messages that a node can decode, and how it adapts its own to a peer.
+pub(in crate::driver) struct Dialect<M> {
+    /// A node without capabilities need not wait for those of its peer.
+    pub(in crate::driver) capabilities: Capabilities,
+    /// As [`Machine::for_peer`](crate::machine::Machine::for_peer).
+    pub(in crate::driver) for_peer: fn(M, Capabilities) -> Option<M>,
+}
+
+/// The task of one peer.
+pub(super) struct Writer<M> {
+    pub(super) outbox: Arc<Outbox<M>>,
+    pub(super) tasks: Arc<Tasks>,
+    pub(super) link: AnyLink,
+    pub(super) dialer: Arc<Dialer>,
+    /// Runs before each attempt to connect, and may stop the outbox.
+    pub(super) before_dialing: Box<dyn Fn(Time) + Send + Sync>,
+    /// Whether to connect only once there is a message.
+    pub(super) waits_for_message: bool,
+    pub(super) address: Address,
+    /// This node's own address, if it introduces itself.
+    pub(super) introduction: Option<Introduction>,
+    pub(super) limits: Limits,
+    pub(super) counters: Arc<Counters>,
+    pub(super) dialect: Dialect<M>,
+    pub(super) on_link_error: OnLinkError,
+    pub(super) on_undeliverable: OnUndeliverable,
+    #[cfg(feature = "driver-tls")]
+    pub(super) tls: Option<super::tls::Handshaker>,
+}
+
+impl<M: Serialize + Send + 'static> Writer<M> {
+    /// Connects and writes until the outbox is stopped.
+    pub(super) async fn run(self: Arc<Self>) {
+        let runtime = &self.tasks.runtime;
+        let interval = self.limits.connect_interval.max(self.limits.connect_timeout / ATTEMPTS_MAX);
+        let mut last_attempt: Option<Time> = None;
+        let mut connected_before = false;
+        let mut attempts = 0usize;
+        if self.waits_for_message {
+            self.outbox.wait().await;
+        }
+        while !self.outbox.is_stopped() {
+            let pause =
+                last_attempt.map_or(Duration::ZERO, |last| interval.saturating_sub(runtime.since(last)));
+            if let Some(Some(duplex)) = runtime.timeout(pause, self.outbox.wait_for_connection()).await {
+                event!(debug, "connected");
+                self.counters.connects.increment();
+                if connected_before {
+                    self.counters.reconnects.increment();
+                }
+                connected_before = true;
+                self.use_connection(duplex).await;
+            } else if pause.is_zero() {
+                (self.before_dialing)(runtime.now());
+                if self.outbox.is_stopped() {
+                    return;
+                }
+                last_attempt = Some(runtime.now());
+                let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
+                if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
+                    self.on_attempt_failed();
+                }
+                attempts = attempts.wrapping_add(1);
+            }
+        }
+    }
+
+    /// Tries to connect once.
+    async fn attempt(self: Arc<Self>, number: usize) {
+        let stopped = self.outbox.queue.until(|queue| queue.stop.then_some(()));
+        match self.dialer.connect(&self.link, number, stopped).await {
+            Ok(duplex) => self.outbox.connected(duplex),
+            Err(error) => {
+                event!(debug, "cannot connect: {error}");
+                self.on_attempt_failed();
+            }
+        }
+    }
+
+    fn on_attempt_failed(&self) {
+        self.counters.connects_failed.increment();
+        // Queued messages would be outdated by the time that the peer is reachable again.
+        self.counters.messages_dropped.add(self.outbox.clear_unless_connected());
+    }
+
+    /// Writes to a connection until it ends, then closes it.
+    async fn use_connection(&self, duplex: Duplex) {
+        let other = duplex.remote;
+        if let Err(error) = self.write_until_closed(duplex).await {
+            event!(info, "connection to {other:?} lost: {error}");
+            #[cfg(feature = "driver-tls")]
+            if let Some(tls) = self.tls.as_ref().filter(|_| !self.outbox.is_stopped()) {
+                tls.report_failure(&error, Some(self.address.receiver), other);
+            }
+            if error.kind() == io::ErrorKind::TimedOut {
+                self.counters.connections_silent.increment();
+            }
+        }
+        self.outbox.queue.change(|queue| {
+            queue.closer = None;
+            queue.is_answered = false;
+        });
+    }
+
+    /// Writes queued messages and keep-alives until the task must end. Fails if the connection breaks.
+    async fn write_until_closed(&self, duplex: Duplex) -> io::Result<()> {
+        let mut connection = Connection::new(&self.tasks.runtime, duplex.wire, self.limits.keep_alive)?;
+        #[cfg(feature = "driver-tls")]
+        if let Some(tls) = &self.tls {
+            connection.secure(tls, self.address.receiver).await?;
+        }
+        let mut taken = VecDeque::new();
+        let mut bytes = Vec::new();
+        // The first frame tells the peer who has connected.
+        match &self.introduction {
+            Some(own) => own.encode(self.address, duplex.local, &mut bytes),
+            None => bytes.extend(frame::keep_alive(self.address)),
+        }
+        connection.write_all(&bytes).await?;
+        let mut peer = Capabilities::NONE;
+        if self.dialect.capabilities != Capabilities::NONE || self.introduction.is_some() {
+            peer = connection.read_capabilities(self.address).await?;
+            self.check_kind(peer)?;
+            self.outbox.queue.change(|queue| {
+                queue.is_answered = true;
+                queue.capabilities = Some(peer);
+            });
+        }
+        let mut announced = None;
+        loop {
+            // Detect a restarted peer before messages are lost on the dead connection.
+            connection.check()?;
+            let origin = self.outbox.queue.change(|queue| {
+                core::mem::swap(&mut taken, &mut queue.messages);
+                queue.origin
+            });
+            if let Some(origin) = origin.filter(|_| origin != announced) {
+                announced = Some(origin);
+                let written = connection.write_all(&frame::origin_announcement(self.address, origin)).await;
+                written.inspect_err(|_| self.counters.messages_dropped.add(taken.len()))?;
+            }
+            let written = self.write(&mut connection, peer, &mut taken, &mut bytes).await;
+            self.counters.messages_dropped.add(taken.len());
+            if !written? {
+                connection.write_all(&frame::keep_alive(self.address)).await?;
+            }
+            let goes_on =
+                either(async { Ok(self.outbox.wait().await) }, async { Err(connection.attend().await) });
+            if self.tasks.runtime.timeout(self.limits.keep_alive, goes_on).await.transpose()? == Some(false) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Refuses a connection between a host and a plain node.
+    fn check_kind(&self, peer: Capabilities) -> io::Result<()> {
+        if peer.contains(HOST) == self.dialect.capabilities.contains(HOST) {
+            return Ok(());
+        }
+        let Address { sender, receiver, .. } = self.address;
+        let (host, plain) = if peer.contains(HOST) { (receiver, sender) } else { (sender, receiver) };
+        let text = format!(
+            "{host} is a host of many groups, but {plain} is a plain node: correct the address, or start both in the same way"
+        );
+        self.on_link_error.report(LinkError::new(LinkErrorKind::OtherKind, Some(receiver), text));
+        self.counters.rejected_identity.increment();
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    /// Writes all of `taken`, several frames at a time. Returns whether there was a frame to write.
+    async fn write(
+        &self,
+        connection: &mut Connection<'_>,
+        peer: Capabilities,
+        taken: &mut VecDeque<M>,
+        bytes: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        let is_adapted = self.dialect.capabilities != Capabilities::NONE;
+        let adapt = if is_adapted { self.dialect.for_peer } else { |message, _| Some(message) };
+        let mut has_written = false;
+        while !taken.is_empty() {
+            bytes.clear();
+            let mut frames = 0usize;
+            while bytes.len() < self.limits.write_bytes.max(1) {
+                let Some(message) = taken.pop_front() else { break };
+                let Some(message) = adapt(message, peer) else { continue };
+                match frame::encode(self.address, &message, self.limits.message_bytes, bytes) {
+                    Ok(()) => frames = frames.saturating_add(1),
+                    Err(error) => {
+                        self.on_undeliverable
+                            .report(Undeliverable::NotSent { to: self.address.receiver, error });
+                        self.counters.messages_too_long.increment();
+                    }
+                }
+            }
+            if frames == 0 {
+                continue;
+            }
+            let written = connection.write_all(bytes).await;
+            if written.is_err() {
+                self.counters.messages_dropped.add(frames);
+            }
+            written?;
+            has_written = true;
+            self.counters.writes.increment();
+            self.counters.frames_sent.add(frames);
+            self.counters.bytes_sent.add(bytes.len());
+            // Release the memory that one long message needed.
+            bytes.shrink_to(self.limits.write_bytes.saturating_mul(2));
+        }
+        Ok(has_written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+    use crate::driver::network::dialer::Dialing;
+    use crate::driver::network::link::{Destination, Link, PeerIdentity, pipe};
+    use crate::driver::network::options::Options;
+    use crate::driver::runtime::Runtime;
+    use crate::driver::runtime::monitor::{block_for, block_on};
+    use crate::durable::Identity;
+    use crate::id::{ClusterId, NodeId};
+
+    /// A link whose first attempt has no answer, as if its first packet was lost.
+    #[derive(Default)]
+    struct SlowStart {
+        attempts: AtomicU32,
+        has_connected: Arc<Monitor<bool>>,
+    }
+
+    impl Link for SlowStart {
+        async fn connect(&self, _: &Destination) -> io::Result<Duplex> {
+            if self.attempts.fetch_add(1, Ordering::Relaxed) == 0 {
+                return core::future::pending().await;
+            }
+            self.has_connected.change(|has_connected| *has_connected = true);
+            let (sender, receiver) = pipe();
+            Ok(Duplex::new(sender, receiver))
+        }
+
+        async fn accept(&self) -> io::Result<(PeerIdentity, Duplex)> {
+            core::future::pending().await
+        }
+    }
+
+    #[test]
+    fn a_full_queue_drops_its_oldest_message() {
+        let outbox = Outbox::new(2);
+        assert_eq!(['a', 'b', 'c'].map(|message| outbox.push([message], None)), [0, 0, 1]);
+        assert_eq!(outbox.queue.read(|queue| queue.messages.clone()), ['b', 'c']);
+        assert!(block_on(outbox.wait()));
+        outbox.stop();
+        assert!(!block_on(outbox.wait()));
+    }
+
+    #[test]
+    fn an_attempt_without_an_answer_does_not_delay_the_next() {
+        let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+        let mut options = Options::new(identity);
+        // Only the stop ends the first attempt.
+        options.limits.connect_timeout = Duration::MAX;
+        let link = SlowStart::default();
+        let has_connected = Arc::clone(&link.has_connected);
+        let outbox = Arc::new(Outbox::<u8>::new(1));
+        let tasks = Tasks::new(Runtime::Threads, |_| ());
+        let writer = Writer {
+            outbox: Arc::clone(&outbox),
+            tasks: Arc::clone(&tasks),
+            link: AnyLink::new(link),
+            dialer: Dialing::new(&options).to(NodeId(2), "n2:1".parse().unwrap()),
+            before_dialing: Box::new(|_| ()),
+            waits_for_message: false,
+            address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
+            introduction: None,
+            limits: Limits::default(),
+            dialect: Dialect { capabilities: Capabilities::NONE, for_peer: |message, _| Some(message) },
+            on_link_error: OnLinkError::default(),
+            #[cfg(feature = "driver-tls")]
+            tls: None,
+            on_undeliverable: OnUndeliverable::default(),
+            counters: Arc::new(Counters::new(identity)),
+        };
+        tasks.spawn("writer".to_owned(), None, Arc::new(writer).run()).unwrap();
+        assert!(block_for(Duration::from_secs(60), has_connected.until(|it| it.then_some(()))).is_some());
+        outbox.stop();
+        tasks.join();
+    }
+}

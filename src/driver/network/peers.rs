@@ -1,0 +1,326 @@
+//! The peers of a node: their outgoing queues, and the senders from which frames are accepted.
+//!
+//! Urgent messages have a connection of their own. Overtaking in a queue would not suffice, because megabytes may
+//! already be in the buffers of a socket.
+//!
+//! A *guest* is a peer that is known only by its introduction, such as a client. Guests come and go, so a node forgets those that have
+//! no connection to it. A guest that returns introduces itself again.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use serde::Serialize;
+
+use super::dialer::{Dialer, Dialing};
+use super::endpoint::Endpoint;
+use super::introduction::Introduction;
+use super::link::AnyLink;
+use super::link::tcp::Tcp;
+use super::link_error::OnLinkError;
+use super::options::Options;
+use super::peer::{Dialect, Outbox, Writer};
+use super::routes::{Open, Route, Routes, Visit};
+use super::undeliverable::OnUndeliverable;
+use crate::driver::runtime::limits::Limits;
+use crate::driver::runtime::metrics::Counters;
+use crate::driver::runtime::{Tasks, lock};
+use crate::durable::Identity;
+use crate::id::NodeId;
+use crate::machine::Origin;
+use crate::time::Time;
+use crate::wire::frame::Address;
+
+/// The connection to one peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerHealth {
+    /// The peer.
+    pub node: NodeId,
+    /// The address to which messages go.
+    pub endpoint: Endpoint,
+    /// Whether a connection to that address is open. A silent one is closed after three
+    /// [keep-alive intervals](crate::driver::Limits::keep_alive).
+    pub is_connected: bool,
+}
+
+/// How long a node dials a guest that has no connection to it. That outlasts a reset, or a quick restart of the guest.
+const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The addresses of a node's peers, whatever their messages are.
+pub(in crate::driver) trait Directory: Send + Sync {
+    fn me(&self) -> NodeId;
+
+    /// Adds `peer` with an address from the application, which replaces all earlier ones.
+    fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()>;
+
+    /// Removes `peer` and stops its tasks.
+    fn remove(&self, peer: NodeId);
+
+    fn health(&self) -> Vec<PeerHealth>;
+
+    /// Whether the node runs, and has no address of `peer`.
+    #[cfg(feature = "rpc")]
+    fn lacks(&self, peer: NodeId) -> bool;
+
+    /// The latest [announcement](Options::announce) of a peer, or that of this node.
+    #[cfg(feature = "raft")]
+    fn announcement(&self, node: NodeId) -> Option<String>;
+
+    /// Sets the addresses of a member: the one in the setup, and the one in the log.
+    #[cfg(feature = "raft")]
+    fn assign(
+        &self,
+        peer: NodeId,
+        configured: Option<&Endpoint>,
+        logged: Option<&Endpoint>,
+    ) -> io::Result<()>;
+
+    /// The address at which `peer` answers.
+    #[cfg(feature = "raft")]
+    fn answers_at(&self, peer: NodeId) -> Option<Endpoint>;
+}
+
+/// The peers of one node, each with its queues and tasks.
+pub(in crate::driver) struct Peers<M> {
+    identity: Identity,
+    /// This node's address, if it introduces itself.
+    introduction: Option<Introduction>,
+    dialing: Dialing,
+    #[cfg(feature = "driver-tls")]
+    pub(super) tls: Option<super::tls::Handshaker>,
+    limits: Limits,
+    counters: Arc<Counters>,
+    pub(super) dialect: Dialect<M>,
+    on_link_error: OnLinkError,
+    on_undeliverable: OnUndeliverable,
+    outboxes: Arc<RwLock<BTreeMap<NodeId, Routes<M>>>>,
+    /// `None` once the node has stopped.
+    link: Mutex<Option<AnyLink>>,
+    tasks: Arc<Tasks>,
+}
+
+impl<M: Serialize + Send + 'static> Peers<M> {
+    pub(in crate::driver) fn new(
+        options: &Options,
+        dialect: Dialect<M>,
+        counters: Arc<Counters>,
+        tasks: Arc<Tasks>,
+    ) -> Self {
+        let link = options.link.clone().unwrap_or_else(|| AnyLink::new(Tcp::new(options, None)));
+        Self {
+            identity: options.identity,
+            introduction: Introduction::new(options),
+            dialing: Dialing::new(options),
+            #[cfg(feature = "driver-tls")]
+            tls: super::tls::Handshaker::new(options, &counters),
+            limits: options.limits.clone(),
+            counters,
+            dialect,
+            on_link_error: options.on_link_error.clone(),
+            on_undeliverable: options.on_undeliverable.clone(),
+            outboxes: Arc::default(),
+            link: Mutex::new(Some(link)),
+            tasks,
+        }
+    }
+
+    /// Adds `peer` if necessary, and changes its routes.
+    fn change(
+        &self,
+        peer: NodeId,
+        change: impl FnOnce(&mut Routes<M>, Open<'_, M>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let link = lock(&self.link);
+        let Some(link) = link.as_ref().filter(|_| peer != self.identity.node) else { return Ok(()) };
+        let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
+        change(peers.entry(peer).or_insert_with(Routes::new), &|endpoint| self.open(link, peer, endpoint))
+    }
+
+    fn open(&self, link: &AnyLink, peer: NodeId, endpoint: &Endpoint) -> io::Result<Route<M>> {
+        let dialer = self.dialing.to(peer, endpoint.clone());
+        let others = self.start_writer(link, peer, Arc::clone(&dialer), false)?;
+        let urgent = self.start_writer(link, peer, dialer, true).inspect_err(|_| others.stop())?;
+        Ok(Route { endpoint: endpoint.clone(), urgent, others })
+    }
+
+    /// Starts a task that writes to `peer`, and returns its queue.
+    fn start_writer(
+        &self,
+        link: &AnyLink,
+        peer: NodeId,
+        dialer: Arc<Dialer>,
+        is_urgent: bool,
+    ) -> io::Result<Arc<Outbox<M>>> {
+        let Identity { cluster, node: me } = self.identity;
+        let outbox = Arc::new(Outbox::new(self.limits.messages_out));
+        let writer = Writer {
+            outbox: Arc::clone(&outbox),
+            link: link.clone(),
+            dialer,
+            before_dialing: Box::new(self.expiry_of(peer)),
+            tasks: Arc::clone(&self.tasks),
+            // Most machines have no urgent messages.
+            waits_for_message: is_urgent,
+            address: Address { cluster, sender: me, receiver: peer },
+            introduction: self.introduction.clone(),
+            limits: self.limits.clone(),
+            counters: Arc::clone(&self.counters),
+            dialect: Dialect { ..self.dialect },
+            on_link_error: self.on_link_error.clone(),
+            on_undeliverable: self.on_undeliverable.clone(),
+            #[cfg(feature = "driver-tls")]
+            tls: self.tls.clone(),
+        };
+        let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
+        // A panic stops the node. A node that silently no longer reaches a peer would be worse.
+        self.tasks.spawn(name, Some("peer"), Arc::new(writer).run())?;
+        Ok(outbox)
+    }
+
+    /// A function that removes `peer` if it is a guest that has left.
+    fn expiry_of(&self, peer: NodeId) -> impl Fn(Time) + Send + Sync + 'static {
+        let peers = Arc::downgrade(&self.outboxes);
+        move |now| {
+            let Some(peers) = peers.upgrade() else { return };
+            let mut peers = peers.write().unwrap_or_else(PoisonError::into_inner);
+            let absence = peers.get_mut(&peer).and_then(|routes| routes.absence(now));
+            if absence.is_some_and(|absence| absence >= GUEST_TIMEOUT) {
+                peers.remove(&peer);
+            }
+        }
+    }
+
+    /// Adds a sender that has introduced itself, or updates its address.
+    pub(super) fn meet(
+        &self,
+        peer: NodeId,
+        endpoint: &Endpoint,
+        announcement: Option<&str>,
+    ) -> Option<Visit> {
+        let is_known = self.contains(peer);
+        if !self.accepts_introductions() || !(is_known || self.make_room_for_guest()) {
+            return None;
+        }
+        let mut visit = None;
+        // If there is no thread for it now, it introduces itself again.
+        let _ = self.change(peer, |routes, open| {
+            visit = Some(routes.visit());
+            routes.announcement = announcement.map(str::to_owned);
+            if is_known && endpoint.is_wildcard() { Ok(()) } else { routes.introduce(endpoint, open) }
+        });
+        visit
+    }
+
+    /// At the limit of guests, removes the one that has been absent longest. Returns whether there is room.
+    fn make_room_for_guest(&self) -> bool {
+        let now = self.tasks.runtime.now();
+        let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
+        if peers.values().filter(|routes| routes.is_guest()).count() < self.limits.connections.max(1) {
+            return true;
+        }
+        let absent = peers.iter_mut().filter_map(|(peer, routes)| Some((routes.absence(now)?, *peer)));
+        let Some((_, peer)) = absent.max() else { return false };
+        peers.remove(&peer);
+        true
+    }
+}
+
+impl<M: Serialize + Send + 'static> Directory for Peers<M> {
+    fn me(&self) -> NodeId {
+        self.identity.node
+    }
+
+    fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()> {
+        self.change(peer, |routes, open| routes.pin(endpoint, open))
+    }
+
+    fn remove(&self, peer: NodeId) {
+        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+    }
+
+    fn health(&self) -> Vec<PeerHealth> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let describe = |(node, routes): (&NodeId, &Routes<M>)| {
+            let Route { endpoint, others, .. } = routes.preferred()?;
+            Some(PeerHealth { node: *node, endpoint: endpoint.clone(), is_connected: others.is_connected() })
+        };
+        outboxes.iter().filter_map(describe).collect()
+    }
+
+    #[cfg(feature = "rpc")]
+    fn lacks(&self, peer: NodeId) -> bool {
+        // A stop removes the link, and then all peers.
+        !self.contains(peer) && lock(&self.link).is_some()
+    }
+
+    #[cfg(feature = "raft")]
+    fn announcement(&self, node: NodeId) -> Option<String> {
+        if node == self.me() {
+            return self.introduction.as_ref()?.announcement.clone();
+        }
+        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).get(&node)?.announcement.clone()
+    }
+
+    #[cfg(feature = "raft")]
+    fn assign(
+        &self,
+        peer: NodeId,
+        configured: Option<&Endpoint>,
+        logged: Option<&Endpoint>,
+    ) -> io::Result<()> {
+        self.change(peer, |routes, open| routes.assign(configured, logged, open))
+    }
+
+    #[cfg(feature = "raft")]
+    fn answers_at(&self, peer: NodeId) -> Option<Endpoint> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let route = outboxes.get(&peer)?.preferred()?;
+        route.others.is_answered().then(|| route.endpoint.clone())
+    }
+}
+
+impl<M> Peers<M> {
+    /// Stops all tasks.
+    pub(in crate::driver) fn stop(&self) {
+        let _dropped_after_the_guard = lock(&self.link).take();
+        self.outboxes.write().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Whether unknown senders may introduce themselves.
+    pub(super) const fn accepts_introductions(&self) -> bool {
+        self.introduction.is_some()
+    }
+
+    /// Whether `peer` is a known peer.
+    pub(in crate::driver) fn contains(&self, peer: NodeId) -> bool {
+        self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
+    }
+
+    /// What `peer` announced on its latest connection, and whether that is still open.
+    #[cfg(feature = "sharding")]
+    pub(in crate::driver) fn announced(&self, peer: NodeId) -> Option<(crate::machine::Capabilities, bool)> {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        outboxes.get(&peer)?.preferred()?.others.announced()
+    }
+
+    /// Queues messages. They are dropped if the peer is unknown. If the queue is full, the oldest ones are dropped.
+    pub(in crate::driver) fn send(
+        &self,
+        to: NodeId,
+        messages: impl IntoIterator<Item = M>,
+        origin: Option<Origin>,
+        is_urgent: bool,
+    ) {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let lost = match outboxes.get(&to).and_then(Routes::preferred) {
+            Some(peer) if is_urgent => peer.urgent.push(messages, origin),
+            Some(peer) => peer.others.push(messages, origin),
+            None => messages.into_iter().count(),
+        };
+        if lost > 0 {
+            self.counters.messages_dropped.add(lost);
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Both sides of a TLS handshake, and the reports of their failures.
+
+use core::time::Duration;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConnection, Error, ServerConnection};
+
+use super::credentials::explain;
+use super::{Session, Tls, TlsMode, name};
+use crate::driver::network::link_error::{LinkError, LinkErrorKind, OnLinkError};
+use crate::driver::network::options::Options;
+use crate::driver::network::stream::{Stream, is_timeout};
+use crate::driver::runtime::Runtime;
+use crate::driver::runtime::metrics::Counters;
+use crate::durable::Identity;
+use crate::id::NodeId;
+use crate::time::Time;
+use crate::wire::frame;
+
+/// The first byte of a TLS handshake. A frame begins with another one.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// Secures the connections of one node.
+#[derive(Clone)]
+pub(in crate::driver::network) struct Handshaker {
+    tls: Tls,
+    own: Identity,
+    runtime: Runtime,
+    timeout: Duration,
+    counters: Arc<Counters>,
+    on_error: OnLinkError,
+}
+
+/// How an incoming connection has begun.
+pub(in crate::driver::network) enum Opening {
+    /// With the certificate of this node.
+    Certified(NodeId),
+    /// With this byte of plain text.
+    Plain(u8),
+}
+
+impl Handshaker {
+    /// `None` for a node without TLS.
+    pub(in crate::driver::network) fn new(options: &Options, counters: &Arc<Counters>) -> Option<Self> {
+        Some(Self {
+            tls: options.tls.clone()?,
+            own: options.identity,
+            runtime: options.runtime.clone(),
+            timeout: options.limits.handshake_timeout,
+            counters: Arc::clone(counters),
+            on_error: options.on_link_error.clone(),
+        })
+    }
+
+    /// Secures a connection to `peer`, if the mode says so. The peer checks this node's certificate after this side has finished, so
+    /// a refusal is the error of a later read: pass that to [`report_failure`](Self::report_failure), like the error of this call.
+    pub(in crate::driver::network) async fn connect(
+        &self,
+        stream: &mut Stream<'_>,
+        peer: NodeId,
+    ) -> io::Result<()> {
+        if self.tls.mode == TlsMode::Accept {
+            return Ok(());
+        }
+        let (credentials, expected) = (self.tls.credentials(), Identity { node: peer, ..self.own });
+        let name = ServerName::try_from(name::of(expected)).map_err(io::Error::other)?;
+        let tls = ClientConnection::new(Arc::clone(&credentials.client), name).map_err(io::Error::other)?;
+        stream.session = Some(Box::new(Session::new(tls.into(), Arc::clone(&credentials.is_trusted))));
+        let shaken = self.shake_hands(stream, self.runtime.now()).await.map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refusal(
+                LinkErrorKind::Handshake,
+                "the peer closed it during the TLS handshake: if the peer has no TLS yet, use the mode `accept` here",
+            ),
+            _ => error,
+        });
+        match shaken? {
+            found if found == expected => Ok(()),
+            found => Err(wrong_certificate(&name::mismatch(found, expected))),
+        }
+    }
+
+    /// Secures an incoming connection, unless it begins in plain text and the mode allows that.
+    pub(in crate::driver::network) async fn accept(&self, stream: &mut Stream<'_>) -> io::Result<Opening> {
+        let begun = self.runtime.now();
+        let mut first = [0];
+        while !self.is_done(begun, stream.read(&mut first).await.and_then(require_bytes))? {}
+        match first {
+            [HANDSHAKE_RECORD] => {}
+            [byte] if self.tls.mode != TlsMode::Require => return Ok(Opening::Plain(byte)),
+            [byte] if byte == frame::MAGIC[0] => {
+                let text = "it is in plain text, but this node requires TLS: give that node a certificate and the mode `dial` or `require`";
+                return Err(refusal(LinkErrorKind::PlainText, text));
+            }
+            _ => return Err(refusal(LinkErrorKind::PlainText, "it is not TLS: this port is for nodes only")),
+        }
+        let credentials = self.tls.credentials();
+        let tls = ServerConnection::new(Arc::clone(&credentials.server)).map_err(io::Error::other)?;
+        let session = Session::new(tls.into(), Arc::clone(&credentials.is_trusted));
+        stream.session.insert(Box::new(session)).decrypt(&first)?;
+        match self.shake_hands(stream, begun).await? {
+            found if found.cluster == self.own.cluster => Ok(Opening::Certified(found.node)),
+            found => {
+                Err(wrong_certificate(&name::mismatch(found, Identity { node: found.node, ..self.own })))
+            }
+        }
+    }
+
+    /// Runs the handshake of the stream's session. Returns the node that the other side's certificate names.
+    async fn shake_hands(&self, stream: &mut Stream<'_>, begun: Time) -> io::Result<Identity> {
+        let mut buffer = [0; 4096];
+        loop {
+            while !self.is_done(begun, stream.write(&mut &[][..]).await)? {}
+            let Some(session) = &stream.session else { return Err(io::ErrorKind::NotConnected.into()) };
+            if !session.tls.is_handshaking() {
+                let certificate = session.tls.peer_certificates().and_then(<[_]>::first);
+                let certificate =
+                    certificate.ok_or_else(|| io::Error::other(Error::NoCertificatesPresented))?;
+                return name::identity_in(certificate).map_err(|problem| wrong_certificate(&problem));
+            }
+            if let Err(error) = self.is_done(begun, stream.receive(&mut buffer).await.and_then(require_bytes))
+            {
+                // The alert tells the other side why.
+                let _ = stream.write(&mut &[][..]).await;
+                return Err(error);
+            }
+        }
+    }
+
+    /// Whether a read or write has succeeded. Fails once the whole handshake has taken too long.
+    fn is_done(&self, begun: Time, result: io::Result<bool>) -> io::Result<bool> {
+        match result {
+            Err(error) if !is_timeout(&error) && error.kind() != io::ErrorKind::Interrupted => Err(error),
+            _ if self.runtime.since(begun) >= self.timeout => Err(io::ErrorKind::TimedOut.into()),
+            result => Ok(result.unwrap_or(false)),
+        }
+    }
+
+    /// Reports a frame whose sender is not the node of the connection's certificate.
+    pub(in crate::driver::network) fn report_sender(
+        &self,
+        other: Option<SocketAddr>,
+        certified: NodeId,
+        sender: NodeId,
+    ) {
+        let [found, expected] = [certified, sender].map(|node| Identity { node, ..self.own });
+        self.report_failure(&wrong_certificate(&name::mismatch(found, expected)), None, other);
+    }
+
+    /// Reports why the connection with `other` has failed, if TLS is the cause.
+    pub(in crate::driver::network) fn report_failure(
+        &self,
+        error: &io::Error,
+        peer: Option<NodeId>,
+        other: Option<SocketAddr>,
+    ) {
+        let Some(cause) = error.get_ref() else { return };
+        let Some(cause) =
+            cause.downcast_ref::<LinkError>().cloned().or_else(|| cause.downcast_ref().map(describe))
+        else {
+            return;
+        };
+        self.counters.rejected_tls.increment();
+        let other = other.map_or_else(|| "an unknown address".to_owned(), |other| other.to_string());
+        let text = match peer {
+            Some(peer) => format!("the connection to {peer} at {other} failed: {cause}"),
+            None => format!("a connection from {other} was refused: {cause}"),
+        };
+        self.on_error.report(LinkError::new(cause.kind, peer, text));
+    }
+}
+
+fn require_bytes(count: usize) -> io::Result<bool> {
+    if count == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(true) }
+}
+
+fn refusal(kind: LinkErrorKind, text: &str) -> io::Error {
+    io::Error::other(LinkError::new(kind, None, text.to_owned()))
+}
+
+fn wrong_certificate(problem: &str) -> io::Error {
+    refusal(LinkErrorKind::WrongCertificate, &format!("its certificate {problem}"))
+}
+
+fn describe(error: &Error) -> LinkError {
+    let (kind, text) = match error {
+        Error::InvalidCertificate(name @ CertificateError::NotValidForNameContext { .. }) => (
+            LinkErrorKind::WrongCertificate,
+            format!("{name}: check the address, and give each node its own certificate"),
+        ),
+        Error::InvalidCertificate(_) => {
+            (LinkErrorKind::WrongCertificate, format!("its certificate {}", explain(error)))
+        }
+        Error::AlertReceived(alert) => (
+            LinkErrorKind::Handshake,
+            format!(
+                "the other side answered {alert:?}: see its reports, and check its authorities and this node's certificate"
+            ),
+        ),
+        _ => (
+            LinkErrorKind::Handshake,
+            format!("{error}: check that the other side is a node with a certificate"),
+        ),
+    };
+    LinkError::new(kind, None, text)
+}

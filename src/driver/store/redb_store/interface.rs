@@ -1,0 +1,121 @@
+//! The public store: the database, or the write-ahead log that has superseded it.
+
+use core::ops::RangeInclusive;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Tables;
+use crate::driver::store::wal_store::WalStore;
+use crate::driver::store::{ScrubStep, Store, StoreError};
+use crate::durable::{DurableState, Record, RecoverError};
+use crate::id::{CellId, LogId};
+
+/// A durable store on disk. Each [`write`](Store::write) is one transaction with one sync. If a value would not
+/// read back as written, the write fails with [`StoreError::Encode`], and nothing of its batch is stored.
+///
+/// [`create`](Self::create) creates the store, once in the life of a node; [`open`](Self::open) never does. Opening
+/// succeeds only if every acknowledged batch is there. `docs/operating.md` describes what a power cut together with
+/// damage can still hide.
+///
+/// Each value has a checksum that also covers its key, so reading detects damaged and misplaced values. The database
+/// locks its file: a second process, or a second handle in the same process, cannot open it.
+///
+/// Prefer [`WalStore`] for a new program: it writes less, and returns the space of discarded entries.
+#[derive(Debug)]
+pub struct RedbStore<V, E>(Backend<V, E>);
+
+/// A program may start a service, which migrates its directory, and later open that directory as a `RedbStore`.
+#[derive(Debug)]
+enum Backend<V, E> {
+    Tables(Box<Tables<V, E>>),
+    Wal(Box<WalStore<V, E>>),
+}
+
+impl<V, E> RedbStore<V, E> {
+    pub(in crate::driver::store) fn of_tables(tables: Tables<V, E>) -> Self {
+        Self(Backend::Tables(Box::new(tables)))
+    }
+
+    pub(in crate::driver::store) fn of_wal(wal: WalStore<V, E>) -> Self {
+        Self(Backend::Wal(Box::new(wal)))
+    }
+
+    pub(in crate::driver::store) fn tables(&mut self) -> Option<&mut Tables<V, E>> {
+        match &mut self.0 {
+            Backend::Tables(tables) => Some(tables),
+            Backend::Wal(_) => None,
+        }
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> RedbStore<V, E> {
+    fn store(&self) -> &dyn Store<V, E> {
+        match &self.0 {
+            Backend::Tables(tables) => &**tables,
+            Backend::Wal(wal) => &**wal,
+        }
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> DurableState<V, E>
+    for RedbStore<V, E>
+{
+    fn cell(&self, cell: CellId) -> Result<Option<V>, RecoverError> {
+        self.store().cell(cell)
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, E) -> bool,
+    ) -> Result<(), RecoverError> {
+        self.store().entries(log, from, visit)
+    }
+
+    fn last_entry(&self, log: LogId) -> Result<Option<(u64, E)>, RecoverError> {
+        self.store().last_entry(log)
+    }
+}
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Store<V, E> for RedbStore<V, E> {
+    fn write(&mut self, records: &[Record<V, E>]) -> Result<(), StoreError> {
+        match &mut self.0 {
+            Backend::Tables(tables) => tables.write(records),
+            Backend::Wal(wal) => wal.write(records),
+        }
+    }
+
+    fn load(
+        &self,
+        log: LogId,
+        range: RangeInclusive<u64>,
+        max_bytes: usize,
+        entries: &mut Vec<E>,
+    ) -> Result<(), StoreError> {
+        self.store().load(log, range, max_bytes, entries)
+    }
+
+    fn used_bytes(&self) -> Option<u64> {
+        self.store().used_bytes()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.store().free_bytes()
+    }
+
+    fn scrub(&mut self) -> Result<Option<ScrubStep>, StoreError> {
+        match &mut self.0 {
+            Backend::Tables(_) => Ok(None),
+            Backend::Wal(wal) => wal.scrub(),
+        }
+    }
+
+    fn check_files(&mut self, limit: usize) -> Result<Vec<ScrubStep>, StoreError> {
+        match &mut self.0 {
+            Backend::Tables(_) => Ok(Vec::new()),
+            Backend::Wal(wal) => wal.check_files(limit),
+        }
+    }
+}

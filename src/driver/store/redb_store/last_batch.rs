@@ -1,0 +1,154 @@
+//! The number of the last acknowledged batch, in a small file beside the database.
+//!
+//! If the last commit of the database is damaged, the database falls back to the commit before it, as after a crash
+//! during a write. This number distinguishes the two cases.
+//!
+//! The file has two slots, each with a checksum. They are written in turn, after their batch is durable, and without
+//! a sync. If the process is killed, the last number is still there. A power cut may leave an older number or a torn
+//! slot; an unreadable slot is ignored.
+//!
+//! So damage to the last commit can go unnoticed after a power cut. The database's two-phase commit would narrow that
+//! gap, at the cost of a second sync for each batch. It would not close it: the bit that selects the valid commit has
+//! no checksum.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::PathBuf;
+
+pub(super) use crate::driver::runtime::directory::LAST_BATCH as FILE;
+use crate::driver::runtime::directory::{Access, DirectoryHandle, FileStatus};
+use crate::driver::store::StoreError;
+use crate::wire;
+
+/// The distance between the slots, in bytes: a write to one slot never touches a disk block of the other.
+const SLOT_BYTES: u64 = 4096;
+const SLOTS: u64 = 2;
+/// The length of a slot's content: a version byte, the number and a checksum.
+const VALUE_BYTES: usize = 13;
+
+#[derive(Debug)]
+pub(super) struct LastBatch {
+    file: File,
+    /// Whether the file was written since the last sync.
+    unsynced: bool,
+}
+
+impl LastBatch {
+    /// Locks the file, and creates it if it is missing, so that only one creation runs at a time. The lock lasts
+    /// until the file is closed.
+    pub(super) fn lock(directory: &DirectoryHandle) -> io::Result<File> {
+        let file = directory.open_real_file(FILE, Access::Create)?;
+        file.try_lock()?;
+        Ok(file)
+    }
+
+    /// Initialises the locked file at its full length. Overwrites the rest of an interrupted creation.
+    pub(super) fn create(file: File, number: u64) -> io::Result<Self> {
+        file.set_len(0)?;
+        file.set_len(SLOT_BYTES.saturating_mul(SLOTS))?;
+        let mut created = Self { file, unsynced: false };
+        created.write(number)?;
+        created.file.sync_all()?;
+        created.unsynced = false;
+        Ok(created)
+    }
+
+    /// Opens the file. A missing or shorter file is an error, because no power cut can cause it.
+    pub(super) fn open(directory: &DirectoryHandle) -> Result<Self, StoreError> {
+        let path = directory.path().join(FILE);
+        let opened = directory.open_real_file(FILE, Access::Write);
+        let incomplete = |path: PathBuf| StoreError::Incomplete { path };
+        let file = match opened {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(incomplete(path)),
+            Err(error) => return Err(super::io("opening the number of the last batch", error)),
+        };
+        let len =
+            file.metadata().map_err(|error| super::io("reading the number of the last batch", error))?;
+        if len.len() < SLOT_BYTES.saturating_mul(SLOTS) {
+            return Err(incomplete(path));
+        }
+        Ok(Self { file, unsynced: false })
+    }
+
+    /// The highest number in a readable slot, if any.
+    pub(super) fn read(&mut self) -> io::Result<Option<u64>> {
+        let mut last = None;
+        for slot in 0..SLOTS {
+            let mut bytes = [0; VALUE_BYTES];
+            self.file.seek(SeekFrom::Start(slot.saturating_mul(SLOT_BYTES)))?;
+            self.file.read_exact(&mut bytes)?;
+            let number =
+                wire::decode_with_checksum::<[u8; 8]>(&bytes, &place(slot)).ok().map(u64::from_le_bytes);
+            last = last.max(number);
+        }
+        Ok(last)
+    }
+
+    /// As [`write`](Self::write), also if another program has deleted, replaced or cut the file. A start would refuse the store
+    /// without it.
+    pub(super) fn write_by_name(&mut self, directory: &DirectoryHandle, number: u64) -> io::Result<()> {
+        let length = SLOT_BYTES.saturating_mul(SLOTS);
+        if FileStatus::is_lost(directory.status(FILE), FileStatus::of(&self.file).ok(), length) {
+            self.file = directory.open_real_file(FILE, Access::Create)?;
+            self.file.set_len(length)?;
+            self.file.sync_all()?;
+            directory.sync()?;
+        }
+        self.write(number)
+    }
+
+    /// Records that the batch with this number is durable.
+    pub(super) fn write(&mut self, number: u64) -> io::Result<()> {
+        let slot = number % SLOTS;
+        let mut bytes = Vec::with_capacity(VALUE_BYTES);
+        wire::encode_with_checksum(&number.to_le_bytes(), &place(slot), VALUE_BYTES, &mut bytes)
+            .map_err(io::Error::other)?;
+        self.unsynced = true;
+        self.file.seek(SeekFrom::Start(slot.saturating_mul(SLOT_BYTES)))?;
+        self.file.write_all(&bytes)
+    }
+}
+
+impl Drop for LastBatch {
+    /// Makes the number durable at a clean shutdown. If this sync fails, an older number may be left after a power
+    /// cut.
+    fn drop(&mut self) {
+        if self.unsynced {
+            let _ = self.file.sync_data();
+        }
+    }
+}
+
+fn place(slot: u64) -> [u8; 9] {
+    let mut place = [b'b', 0, 0, 0, 0, 0, 0, 0, 0];
+    place[1..].copy_from_slice(&slot.to_le_bytes());
+    place
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_slot_leaves_the_number_before() {
+        let directory = tempfile::tempdir().unwrap();
+        let handle = DirectoryHandle::open(directory.path()).unwrap();
+        let mut last_batch = LastBatch::create(LastBatch::lock(&handle).unwrap(), 1).unwrap();
+        assert_eq!(last_batch.read().unwrap(), Some(1));
+        for number in [6, 7] {
+            last_batch.write(number).unwrap();
+        }
+        assert_eq!(last_batch.read().unwrap(), Some(7));
+        let path = directory.path().join(FILE);
+        let whole = fs::read(&path).unwrap();
+        for bit in 0..VALUE_BYTES * 8 {
+            let mut damaged = whole.clone();
+            damaged[4096 + bit / 8] ^= 1 << (bit % 8);
+            fs::write(&path, &damaged).unwrap();
+            assert_eq!(last_batch.read().unwrap(), Some(6), "bit {bit}");
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Migration of stores of format 1.
+//!
+//! Format 1 has the same tables, but no batch numbers. Such a store opens with batch number 0, and the transaction of
+//! batch 1 also sets the format. So a crash at any point leaves either the old store or the new one.
+//!
+//! Only the values of Raft differ. Raft cannot recover from them, so its batch 1 is always their conversion.
+//!
+//! # Steps
+//! 1. Let every node catch up on the old release. A Raft node that has no store cannot return under its old id later.
+//! 2. Stop **all** nodes. The messages of the two releases differ, and nodes do not detect that.
+//! 3. Copy each directory. Leave free space of the same size for the migration.
+//! 4. Start the new program with **the same node ids and peers**. Do not run `init`. Format 1 does not name the voters, so the
+//!    first start stores the configured ones permanently.
+//!
+//! The examples need nothing else. Your Raft node must convert its store before recovery.
+//! Terms, votes and entries survive. The migration is one transaction: after a crash or an error, start again. The old release
+//! refuses a migrated store. A copy lacks all later votes and writes, so restore the copies of all nodes or of none.
+//!
+//! # Opening a store
+//! `RedbStore::open` suffices for sagas and transactions. A Raft node makes one
+//! more call before recovery, which has no effect on newer stores:
+//!
+//! | machine | call on the opened store |
+//! |---|---|
+//! | `Raft<C>` | `migrate_raft(&member)` |
+//! | `OnRaft<M>` | `migrate_on_raft::<M>(&member.raft)` |
+//! | Raft with a new type of commands, as in `examples/kv/src/migration.rs` | `migrate_raft_with(&member, convert)` |
+//!
+//! # Programs for format 1
+//! A program that was written for commit 4653545 needs these changes.
+//!
+//! - The driver needs the feature `std`. `RedbStore::open` takes an `Identity`, and only `RedbStore::create` creates a store.
+//! - `Machine::step` takes `&mut impl Context<Self>`. The machines of sagas take a `Member` in place of `Config::me`.
+//! - `Record::Append` and Raft's `Notice::Committed` contain several `entries`.
+//! - `raft::Command`, `commit::Work` and `saga::Data` are `quorate::Payload`. `ConfigError` is one struct.
+//! - Examples are packages: `cargo run -p kv`, `cargo run -p order-saga`.
+//!
+//! The table omits names that only occur in messages, records and checks.
+//!
+//! | module | old to new |
+//! |---|---|
+//! | `durable` | `Corrupt` to `RecoverError`, `Stored` to `DurableState`, `Misfit` to `ApplyError`, `agrees_with` to `check_durable_state` |
+//! | `machine` | `Held` to `AfterPersist`, `Free` to `Immediate`, `send_free` to `send_immediate`, `notify_free` to `notify_immediate` |
+//! | `ledger` | `Port` to `LedgerContext`, `port` to `context`, `is_waiting` to `has_pending`, `held` to `pending` |
+//! | `wire` | `seal` to `encode_with_checksum`, `unseal` to `decode_with_checksum` |
+//! | `driver` | `Busy` to `Full`, `hold` to `pause_writes`, `release` to `resume_writes`, `Options::{cluster,me}` to `identity`, `StoreError::Stopped` to `PreviousWriteFailed` |
+//! | `raft` | `Payload` to `EntryPayload`, `Notice::Leader` to `LeaderChanged`, `election` to `election_timeout`, `heartbeat` to `heartbeat_interval`, `noticed` to `applying` |
+//! | `on_raft` | `Outsider` to `GroupClient`, `ParticipantOutside` to `ParticipantGroupClient`, `name` to `machine_id`, `max_waiting` to `max_pending_steps`, `NotLeading` to `NotLeader`, `Busy` to `Full`, `Leads` to `LeadershipGained`, `Lapsed` to `LeadershipLost`, `Corrupt` to `RecoveryFailed` |
+//! | `commit` | `votes` to `vote_timeout`, `readiness` to `prepare_timeout`, `resend` to `resend_interval`, `Ready` to `Vote`, `Found` to `QueryOutcome`, `Apply` to `Commit`, `Undo` to `Abort`, `Notice::Outcome` to `Decided`, `Unknown` to `OutcomeUnknown`, `Cancelled` to `Accepted`, `Damage` to `HeuristicDamage`, `live` to `in_flight` |
+//! | `commit::paxos` | `common` to `commit`, `asked_first` to `initial_acceptors`, `ballot` to `ballot_timeout`, `linger` to `idle_timeout`, `open_max` to `max_open_transactions` |
+//! | `commit::tcc` | `retry` to `retry_interval`, `lapse` to `reservation_timeout`, `WriteOff` to `AbandonService`, `GiveUp` to `Abandon`, `activities` to `transactions` |
+//! | `saga` | `Outline` to `StepGraph`, `step` to `add_step`, `Key` to `IdempotencyKey`, `Standing` to `SagaState`, `Doubt` to `OnUnknownOutcome`, `attempts` to `max_attempts`, `backoff_max` to `max_backoff`, `Later` to `RetryLater`, `TurnedBack` to `CompensationStarted`, `Shelved` to `DefinitionMissing`, `Happened` to `Succeeded`, `Never` to `WithoutEffect`, `Overdue` to `DeadlineExceeded`, `floor` to `low_watermark` |
+//! | `saga::choreography` | `Name` to `GlobalSagaId`, `Over` to `Forgotten`, `republish` to `resend_interval` |
+//! | `resilience::breaker` | `Notice::Rejected` to `Refused`, `Ignored` to `FinishRefused`, `Lapsed` to `LeaseExpired`, `check` to `validate` |
+
+use super::last_batch::LastBatch;
+use super::{Tables, io};
+use crate::driver::runtime::directory::DirectoryHandle;
+use crate::driver::store::StoreError;
+use crate::wire::DecodeError;
+
+pub(super) const FORMAT: u64 = 1;
+pub(super) const UNCONVERTED: &str =
+    "the store has format 1: call `migrate_raft` or `migrate_on_raft` on it before recovery";
+const DOING: &str = "migrating the store from format 1";
+
+/// Creates the file for the number of the last batch. The caller holds the lock of the database.
+pub(super) fn add_last_batch(directory: &DirectoryHandle) -> Result<(), StoreError> {
+    let acknowledged = match LastBatch::open(directory) {
+        Ok(mut file) => file.read().map_err(|error| io(DOING, error))?,
+        Err(StoreError::Incomplete { .. }) => None,
+        Err(error) => return Err(error),
+    };
+    // The number proves that this database is an older copy of a migrated one. Opening must find it.
+    if acknowledged > Some(0) {
+        return Ok(());
+    }
+    LastBatch::lock(directory)
+        .and_then(|file| LastBatch::create(file, 0))
+        .map_err(|error| io(DOING, error))?;
+    directory.sync().map_err(|error| io(DOING, error))
+}
+
+impl<V, E> Tables<V, E> {
+    pub(super) const fn has_format_1(&self) -> bool {
+        self.batch == 0
+    }
+
+    pub(super) fn unreadable_cell(&self, error: DecodeError) -> StoreError {
+        if self.has_format_1() && error != DecodeError::Checksum {
+            return StoreError::Migration { reason: UNCONVERTED.to_owned() };
+        }
+        StoreError::Decode(error)
+    }
+}
+
+#[cfg(feature = "raft")]
+mod raft {
+    use redb::{ReadableTable, WriteTransaction};
+    use serde::de::DeserializeOwned;
+    use serde::{Deserialize, Serialize};
+
+    use super::super::{CELLS, ENTRIES, RedbStore, VALUE_BYTES_MAX, cell_place, entry_place};
+    use super::{DOING, StoreError, Tables, io};
+    use crate::durable::{DurableState, IDENTITY, Identity, Record};
+    use crate::id::{CellId, LogId, NodeId};
+    use crate::on_raft::Replicated;
+    use crate::raft::{Entry, EntryPayload, HARD_STATE, LOG, Member, Term};
+    use crate::replicated::Data;
+    use crate::wire;
+
+    #[derive(Serialize, Deserialize)]
+    enum OldCell {
+        Identity(Identity),
+        HardState(Term, Option<NodeId>),
+    }
+
+    /// An entry without a command is the one with which a leader begins its term.
+    type OldEntry<C> = (Term, Option<C>);
+
+    #[derive(Serialize, Deserialize)]
+    enum OldRecord<V, E> {
+        Put(CellId, V),
+        Remove(CellId),
+        Append(LogId, u64, E),
+        Truncate(LogId, u64),
+        Discard(LogId, u64),
+    }
+
+    /// The records of a step, and their size in bytes.
+    type OldChange<V, E> = (Vec<OldRecord<V, E>>, usize);
+
+    impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> RedbStore<V, E> {
+        /// Migrates the store of a [`Raft`](crate::raft::Raft) node from format 1, with its term, vote and entries. Call
+        /// it between opening and recovery. It has no effect on a newer store, and a crash undoes it entirely.
+        ///
+        /// Stop all nodes of the old release first. Format 1 does not name the voters, so those of `member` are stored:
+        /// they must be the voters that the cluster has run with.
+        ///
+        /// # Errors
+        /// [`StoreError::Migration`] if `member` or the types do not fit the store. It then still has format 1.
+        /// [`StoreError::Io`] if the disk failed.
+        pub fn migrate_raft(&mut self, member: &Member) -> Result<(), StoreError> {
+            self.tables().map_or(Ok(()), |tables| tables.migrate(member, |_, bytes, _| Some(bytes.to_vec())))
+        }
+
+        /// As [`migrate_raft`](Self::migrate_raft), for a replica of [`OnRaft<M>`](crate::on_raft::OnRaft).
+        ///
+        /// # Errors
+        /// As [`migrate_raft`](Self::migrate_raft).
+        pub fn migrate_on_raft<M: Replicated>(&mut self, member: &Member) -> Result<(), StoreError> {
+            self.migrate_raft_with(member, |(records, bytes): OldChange<M::Cell, M::Entry>| {
+                let records = records.into_iter().map(|record| match record {
+                    OldRecord::Put(cell, value) => Record::Put { cell, value },
+                    OldRecord::Remove(cell) => Record::Remove { cell },
+                    OldRecord::Append(log, index, entry) => Record::append(log, index, entry),
+                    OldRecord::Truncate(log, from) => Record::Truncate { log, from },
+                    OldRecord::Discard(log, upto) => Record::Discard { log, upto },
+                });
+                Some((records.collect::<Vec<_>>(), bytes))
+            })
+        }
+
+        /// As [`migrate_raft`](Self::migrate_raft), for an application whose commands have another type now. `convert`
+        /// must return the same command on every node.
+        ///
+        /// # Errors
+        /// As [`migrate_raft`](Self::migrate_raft), and if `convert` returns `None`.
+        pub fn migrate_raft_with<Old: Data, New: Serialize>(
+            &mut self,
+            member: &Member,
+            convert: impl Fn(Old) -> Option<New>,
+        ) -> Result<(), StoreError> {
+            let Some(tables) = self.tables() else { return Ok(()) };
+            tables.migrate(member, |side, bytes, place| {
+                let (term, command): OldEntry<Old> = side.decode(bytes, place)?;
+                let payload = match command {
+                    Some(command) => EntryPayload::Command(convert(command)?),
+                    None => EntryPayload::Noop,
+                };
+                side.encode(&Entry { term, payload }, place)
+            })
+        }
+    }
+
+    impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Tables<V, E> {
+        /// `convert` receives the bytes of an entry and their place.
+        fn migrate(
+            &mut self,
+            member: &Member,
+            convert: impl Fn(Side, &[u8], &[u8]) -> Option<Vec<u8>>,
+        ) -> Result<(), StoreError> {
+            // The format alone does not decide: the application may have written a cell of its own since opening.
+            if !self.has_format_1() && self.cell(IDENTITY).is_ok() {
+                return Ok(());
+            }
+            member.config.validate(member.me).map_err(|error| refuse(error.to_string()))?;
+            let indexes = self.logs.get(&LOG).and_then(|log| Some(log.first..log.end()?)).unwrap_or_default();
+            self.write_batch(|store| {
+                let write = store.begin()?;
+                let side = convert_cells::<V>(&write, member)?;
+                let mut entries = write.open_table(ENTRIES).map_err(|error| io(DOING, error))?;
+                for index in indexes {
+                    let (key, place) = ((LOG.0, index), entry_place(LOG, index));
+                    let new = entries
+                        .get(key)
+                        .map_err(|error| io(DOING, error))?
+                        .and_then(|old| convert(side, old.value(), &place))
+                        .filter(|new| wire::decode_from_storage::<E>(new, &place).is_ok())
+                        .ok_or_else(|| {
+                            refuse(format!("entry {index} is unreadable: check the type of the commands"))
+                        })?;
+                    entries.insert(key, new.as_slice()).map_err(|error| io(DOING, error))?;
+                }
+                drop(entries);
+                store.commit(write)
+            })
+        }
+    }
+
+    /// Adds the voters and their stores. All stores get the same fixed id, so the nodes need not agree on anything. A disk
+    /// that is emptied later draws a random id, and is rejected.
+    fn convert_cells<V: Serialize + DeserializeOwned>(
+        write: &WriteTransaction,
+        member: &Member,
+    ) -> Result<Side, StoreError> {
+        let mut cells = write.open_table(CELLS).map_err(|error| io(DOING, error))?;
+        let own = Identity { cluster: member.config.cluster, node: member.me };
+        let voters = &member.config.voters;
+        let not_raft =
+            || refuse("its cells are not those of Raft: check the directory and the types".to_owned());
+        let unlisted = |node| refuse(format!("{node} was a voter, but is not configured: name all voters"));
+        if !voters.contains(&member.me) {
+            return Err(unlisted(member.me));
+        }
+        let convert = |side: Side| {
+            let new = member.registered_records::<()>().into_iter().map(|record| {
+                let Record::Put { cell, value } = record else { return None };
+                let bytes = side.encode(&value, &cell_place(cell))?;
+                wire::decode_from_storage::<V>(&bytes, &cell_place(cell)).ok().map(|_| (cell, bytes))
+            });
+            Some((side, new.collect::<Option<Vec<_>>>()?))
+        };
+        let mut old = Vec::new();
+        for cell in [IDENTITY, HARD_STATE] {
+            let found = cells.get(cell.0).map_err(|error| io(DOING, error))?;
+            old.extend(found.map(|bytes| (bytes.value().to_vec(), cell_place(cell))));
+        }
+        let decode = |side: Side| old.iter().map(|(bytes, place)| side.decode(bytes, place)).collect();
+        let mut sides = Side::ALL.into_iter().filter_map(|side| Option::zip(decode(side), convert(side)));
+        let (old, (side, new)): (Vec<OldCell>, _) = sides.next().ok_or_else(not_raft)?;
+        for cell in old {
+            match cell {
+                OldCell::Identity(found) if found != own => return Err(StoreError::Foreign { found }),
+                OldCell::HardState(_, Some(vote)) if !voters.contains(&vote) => return Err(unlisted(vote)),
+                _ => {}
+            }
+        }
+        for (cell, bytes) in new {
+            cells.insert(cell.0, bytes.as_slice()).map_err(|error| io(DOING, error))?;
+        }
+        Ok(side)
+    }
+
+    /// The variant that precedes each value, if the machine is one side of an [`Either`](crate::either::Either).
+    #[derive(Clone, Copy)]
+    struct Side(Option<u8>);
+
+    impl Side {
+        const ALL: [Self; 3] = [Self(None), Self(Some(0)), Self(Some(1))];
+
+        fn decode<T: Serialize + DeserializeOwned>(self, bytes: &[u8], place: &[u8]) -> Option<T> {
+            let Some(side) = self.0 else { return wire::decode_from_storage(bytes, place).ok() };
+            let (found, value): (u8, T) = wire::decode_from_storage(bytes, place).ok()?;
+            (found == side).then_some(value)
+        }
+
+        fn encode(self, value: &impl Serialize, place: &[u8]) -> Option<Vec<u8>> {
+            let mut bytes = Vec::new();
+            let encoded = match self.0 {
+                Some(side) => wire::encode_with_checksum(&(side, value), place, VALUE_BYTES_MAX, &mut bytes),
+                None => wire::encode_with_checksum(value, place, VALUE_BYTES_MAX, &mut bytes),
+            };
+            encoded.ok().map(|()| bytes)
+        }
+    }
+
+    const fn refuse(reason: String) -> StoreError {
+        StoreError::Migration { reason }
+    }
+}

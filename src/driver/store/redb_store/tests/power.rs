@@ -1,0 +1,116 @@
+//! Simulates power cuts: any part of the unsynced writes reaches the disk. The store must open with every
+//! acknowledged batch.
+
+use super::disk::Change;
+use super::*;
+use crate::driver::store::redb_store::last_batch;
+
+/// The size of a disk's atomic write, in bytes.
+const SECTOR: usize = 512;
+
+/// Writes a `last-batch` file with slots of any age in `written`, or torn between two of them, because writes to this
+/// file are never synced.
+fn leave_last_batch(written: &[Vec<u8>], directory: &Path, entropy: &mut Rng) {
+    let mut any = |bound: usize| entropy.next_u32() as usize % bound;
+    let mut left = written[0].clone();
+    for (slot, bytes) in left.chunks_mut(4096).enumerate() {
+        let mut aged = || &written[written.len() - 1 - any(written.len().min(4))][slot * 4096..];
+        let (front, back) = (aged(), aged());
+        let torn = any(16);
+        bytes.copy_from_slice(&back[..4096]);
+        bytes[..torn].copy_from_slice(&front[..torn]);
+    }
+    fs::write(directory.join(last_batch::FILE), left).unwrap();
+}
+
+/// Applies to `bytes` what a power cut leaves of `changes`: each sector is old or new, and some writes are torn.
+fn cut(bytes: &mut Vec<u8>, changes: &[Change], entropy: &mut Rng) {
+    let likely = entropy.next_u32() % 5;
+    let mut reached = || entropy.next_u32() % 4 < likely;
+    for change in changes {
+        let Change::Write { offset, data } = change else {
+            if reached() {
+                change.apply(bytes);
+            }
+            continue;
+        };
+        let mut start = 0;
+        while start < data.len() {
+            let end = data.len().min(start + SECTOR - (offset + start) % SECTOR);
+            let torn = if reached() { end } else { start };
+            // A write beyond the end of the file is lost together with the change of its length.
+            if offset + end <= bytes.len() {
+                bytes[offset + start..offset + torn].copy_from_slice(&data[start..torn]);
+            }
+            start = end;
+        }
+    }
+}
+
+/// Cuts the power several times before each sync among `changes`, and once after the last. The store must open each
+/// time. `check` receives the store, and whether all changes were complete. `last_batches` has all states of the
+/// `last-batch` file before the changes; the later ones are added.
+pub(super) fn cut_everywhere<V, E>(
+    mut durable: Vec<u8>,
+    changes: &[Change],
+    last_batches: &mut Vec<Vec<u8>>,
+    entropy: &mut Rng,
+    mut check: impl FnMut(Tables<V, E>, bool),
+) {
+    let directory = tempfile::tempdir().unwrap();
+    for pending in changes.split_inclusive(|change| matches!(change, Change::Sync { .. })) {
+        let sync = pending.last().and_then(|change| match change {
+            Change::Sync { last_batch } => Some(last_batch.clone()),
+            _ => None,
+        });
+        last_batches.extend(sync);
+        for _ in 0..5 {
+            let mut bytes = durable.clone();
+            cut(&mut bytes, pending, entropy);
+            leave_last_batch(last_batches, directory.path(), entropy);
+            let store = Memory::new(bytes, directory.path()).open_as();
+            check(store.expect("a power cut is no damage"), false);
+        }
+        pending.iter().for_each(|change| change.apply(&mut durable));
+    }
+    leave_last_batch(last_batches, directory.path(), entropy);
+    check(Memory::new(durable, directory.path()).open_as().expect("nothing is missing"), true);
+}
+
+#[test]
+fn a_power_cut_loses_nothing_acknowledged_and_is_never_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(create(directory.path()));
+    let mut disk = Memory::copy(directory.path());
+    let last_batch = || fs::read(directory.path().join(last_batch::FILE)).unwrap();
+    let mut last_batches = vec![last_batch()];
+    let mut entropy = Rng::seeded(1);
+    let (mut image, mut early) = (Image::default(), 0);
+    for _ in 0..3 {
+        // Open the store. After the first round, this repairs the file of a killed process.
+        let durable = disk.bytes();
+        let mut store = disk.open().unwrap();
+        let same = |store: Disk, _| assert_same(&store, &image);
+        cut_everywhere(durable, &disk.take_changes(), &mut last_batches, &mut entropy, same);
+        for _ in 0..8 {
+            let (durable, acknowledged) = (disk.bytes(), image.clone());
+            let count = 1 + entropy.next_u32() % 40;
+            let records = (0..count).map(|_| damage::record_that_fits(&mut image, &mut entropy));
+            store.write(&records.collect::<Vec<_>>()).unwrap();
+            let (changes, batch) = (disk.take_changes(), store.batch);
+            let complete_or_not = |store: Disk, complete: bool| {
+                let is_new = store.batch == batch;
+                assert!(is_new || !complete, "an acknowledged batch is lost");
+                assert_same(&store, if is_new { &image } else { &acknowledged });
+                early += usize::from(is_new && !complete);
+            };
+            cut_everywhere(durable, &changes, &mut last_batches, &mut entropy, complete_or_not);
+            last_batches.push(last_batch());
+        }
+        // The process is killed: the database does not close its file.
+        let killed = disk.bytes();
+        drop(store);
+        disk = Memory::new(killed, directory.path());
+    }
+    assert!(early > 0, "all that was written was lost before every sync");
+}

@@ -1,0 +1,102 @@
+//! Migration from a database of format 1 or 2. `installation.rs` lists its steps.
+
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::catalog::Catalog;
+use super::head::{self, Head};
+use super::index::{Index, Log};
+use super::installation::{DOING, begin, discard, is_installed, publish, write_notice};
+use super::volume::{Access, Directory, Volume};
+use super::{FORMAT, Format, Sizes, Wal, WalStore, failed};
+use crate::driver::store::redb_store::{RedbStore, Tables};
+use crate::driver::store::{Store, StoreError};
+use crate::durable::{Identity, Record};
+use crate::id::CellId;
+
+/// The bytes of entries that a migration copies in one batch.
+const COPY_BYTES: usize = 1 << 20;
+
+impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<V, E> {
+    /// Migrates the directory of a [`RedbStore`], after `prepare` has run on it. Has no effect on a migrated directory.
+    /// A Raft node with a store of format 1 calls `migrate_raft` or one of its variants in `prepare`.
+    ///
+    /// The migration copies all values, so it needs free space for them, and `V` and `E` must be their real types. After
+    /// a crash at any point, it continues or begins again. Afterwards, releases without `WalStore` refuse the directory.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), and the error of `prepare`. If the copy fails, the old store remains in use.
+    pub fn migrate(
+        directory: &Path,
+        identity: Identity,
+        prepare: impl FnOnce(&mut RedbStore<V, E>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut old = match open_tables(directory, || Tables::open(directory, identity))? {
+            Some(tables) => RedbStore::of_tables(tables),
+            None => return Ok(()),
+        };
+        prepare(&mut old)?;
+        let Some(old) = old.tables() else { return Ok(()) };
+        migrate(Directory::boxed(old.directory().clone()), Sizes::DEFAULT, identity, old)
+    }
+}
+
+/// Calls `open` for the database in `directory`. `None` if a write-ahead log has superseded the database.
+pub(in crate::driver) fn open_tables<V, E>(
+    directory: &Path,
+    open: impl FnOnce() -> Result<Tables<V, E>, StoreError>,
+) -> Result<Option<Tables<V, E>>, StoreError> {
+    if is_installed(&*Directory::existing(directory)?)? {
+        return Ok(None);
+    }
+    match open() {
+        Err(StoreError::UnknownFormat { found: FORMAT }) => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+/// The lock of `old` excludes other migrations.
+pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
+    volume: Box<dyn Volume>,
+    sizes: Sizes,
+    identity: Identity,
+    old: &mut Tables<V, E>,
+) -> Result<(), StoreError> {
+    let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity, Format::Plain);
+    // An empty log retains its next index.
+    let logs = old.first_indices().map(|(log, first)| (log, Log::empty(first))).collect();
+    let mut wal = begin(
+        volume,
+        head.map_err(failed(DOING))?,
+        sizes,
+        Catalog::plain(Index { logs, ..Index::default() }),
+    )?;
+    // On a full disk, the database needs the space back.
+    copy(old, &mut wal).inspect_err(|_| drop(discard(&*wal.volume)))?;
+    old.supersede()?;
+    publish(&*wal.volume, wal.head.format).map_err(failed(DOING))
+}
+
+fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
+    old: &Tables<V, E>,
+    wal: &mut Wal,
+) -> Result<(), StoreError> {
+    let mut cells = Vec::<Record<V, E>>::new();
+    for cell in (0..=u8::MAX).map(CellId) {
+        cells.extend(old.read_cell(cell)?.map(|value| Record::Put { cell, value }));
+    }
+    wal.write(&cells, true)?;
+    for (log, first) in old.first_indices() {
+        let mut next = Some(first);
+        while let Some(index) = next {
+            let mut entries = Vec::new();
+            old.load(log, index..=u64::MAX, COPY_BYTES, &mut entries)?;
+            next = index.checked_add(entries.len() as u64).filter(|_| !entries.is_empty());
+            wal.write::<V, E>(&[Record::Append { log, index, entries: entries.into() }], true)?;
+        }
+    }
+    // Once the database is superseded, nothing else may need free space.
+    wal.head.sync().and_then(|()| write_notice(&*wal.volume, Format::Plain)).map_err(failed(DOING))
+}

@@ -1,0 +1,234 @@
+//! All I/O of the store. Tests replace it, to tear, reorder and fail each call.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::driver::runtime::directory::{Claim, DATABASE, DirectoryHandle};
+use crate::driver::runtime::files::File;
+use crate::driver::runtime::monitor::{Channel, block_on};
+use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
+use crate::driver::store::StoreError;
+use crate::driver::store::directory::open_directory;
+
+pub(super) use crate::driver::runtime::directory::{Access, FileStatus};
+
+/// A directory. Changes of its names are durable only after [`sync`](Self::sync).
+pub(super) trait Volume: Send + Sync {
+    fn path(&self) -> &Path;
+    /// The names in the directory, with the length of each file.
+    fn list(&self) -> io::Result<BTreeMap<String, u64>>;
+    fn status(&self, name: &str) -> io::Result<FileStatus>;
+    fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>>;
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Removes a file without waiting, at the latest when the volume is dropped. After a failure the file remains.
+    fn remove_later(&mut self, name: &str);
+    fn sync(&self) -> io::Result<()>;
+    fn free_bytes(&self) -> Option<u64>;
+    /// See [`DirectoryHandle::claim`].
+    fn claim(&self, name: &str) -> Option<Claim>;
+    /// Gives the device time to recover from a failed read, or a shortage time to pass.
+    fn pause(&self, time: Duration);
+}
+
+/// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
+pub(super) trait VolumeFile: Send + Sync {
+    fn status(&self) -> io::Result<FileStatus>;
+    /// A byte that was written a moment ago, and so costs no access to the device.
+    fn cached_byte(&mut self, offset: u64) -> Option<u8>;
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    fn set_len(&mut self, len: u64) -> io::Result<()>;
+    fn sync(&mut self) -> io::Result<()>;
+    /// Locks the file, which was opened with `access`, until it is closed. False if it is locked already. Readers share their
+    /// lock, because NFS grants an exclusive one only on a file that is open for writing.
+    fn try_lock(&mut self, access: Access) -> io::Result<bool>;
+    /// Closing alone may not release the lock: a child process that is being started shares the open file.
+    fn unlock(&mut self) -> io::Result<()>;
+
+    /// As [`read`](Self::read), but not from the page cache, where the system allows that.
+    fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.read(offset, bytes)
+    }
+
+    /// Switches copy-on-write off for this empty file, where the system allows that.
+    fn overwrite_in_place(&mut self) {}
+}
+
+/// A directory of the operating system.
+pub(super) struct Directory {
+    handle: DirectoryHandle,
+    /// The thread that deletes files, from the first deletion on.
+    deleter: Option<(Arc<Channel<String>>, Joinable)>,
+}
+
+impl Directory {
+    pub(super) fn boxed(handle: DirectoryHandle) -> Box<dyn Volume> {
+        Box::new(Self { handle, deleter: None })
+    }
+
+    /// Opens the directory of an existing store of a single node.
+    pub(super) fn existing(path: &Path) -> Result<Box<dyn Volume>, StoreError> {
+        open_directory(path, DATABASE).map(Self::boxed)
+    }
+}
+
+impl Volume for Directory {
+    fn pause(&self, time: Duration) {
+        block_thread(time);
+    }
+
+    fn path(&self) -> &Path {
+        self.handle.path()
+    }
+
+    fn list(&self) -> io::Result<BTreeMap<String, u64>> {
+        self.handle.list()
+    }
+
+    fn status(&self, name: &str) -> io::Result<FileStatus> {
+        self.handle.status(name)
+    }
+
+    fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>> {
+        Ok(Box::new(self.handle.open_file(name, access)?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.handle.rename(from, to)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.handle.remove(name)
+    }
+
+    fn remove_later(&mut self, name: &str) {
+        if self.deleter.is_none() {
+            let names = Arc::new(Channel::<String>::new());
+            let queued = Arc::clone(&names);
+            let handle = self.handle.clone();
+            let work = move || {
+                while let Some(name) = block_on(queued.pop()) {
+                    delete(&handle, &name);
+                }
+            };
+            let thread = spawn_joinable("quorate-delete".to_owned(), Box::new(work));
+            self.deleter = thread.ok().map(|thread| (names, thread));
+        }
+        match &self.deleter {
+            Some((names, _)) => names.push(name.to_owned(), usize::MAX),
+            None => delete(&self.handle, name),
+        }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.handle.sync()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.handle.free_bytes()
+    }
+
+    fn claim(&self, name: &str) -> Option<Claim> {
+        self.handle.claim(name)
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if let Some((names, thread)) = self.deleter.take() {
+            names.close();
+            thread.join();
+        }
+    }
+}
+
+fn delete(directory: &DirectoryHandle, name: &str) {
+    if let Err(error) = directory.remove(name)
+        && error.kind() != ErrorKind::NotFound
+    {
+        event!(
+            warn,
+            "cannot delete {}: {error}. The next start tries again",
+            directory.path().join(name).display()
+        );
+    }
+}
+
+/// Whether `error` reports a lack of space.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Whether `error` says nothing about the file: `ENFILE` and `EMFILE`, which have these numbers on every Unix.
+pub(in crate::driver) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
+}
+
+/// The pauses between the attempts of a call that lacks a descriptor or space: 30 s together.
+pub(in crate::driver) fn shortage_pauses() -> impl Iterator<Item = Duration> {
+    core::iter::repeat_n(Duration::from_millis(100), 300)
+}
+
+/// Repeats `attempt` while it fails for a shortage, which may pass.
+pub(super) fn outwait<T>(
+    volume: &dyn Volume,
+    is_shortage: fn(&io::Error) -> bool,
+    mut attempt: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    for pause in shortage_pauses() {
+        match attempt() {
+            Err(error) if is_shortage(&error) => volume.pause(pause),
+            result => return result,
+        }
+    }
+    attempt()
+}
+
+impl VolumeFile for File {
+    fn status(&self) -> io::Result<FileStatus> {
+        Self::status(self)
+    }
+
+    fn cached_byte(&mut self, offset: u64) -> Option<u8> {
+        Self::cached_byte(self, offset)
+    }
+
+    fn read_device(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.evict(offset, bytes.len() as u64);
+        VolumeFile::read(self, offset, bytes)
+    }
+
+    fn overwrite_in_place(&mut self) {
+        self.forbid_copy_on_write();
+    }
+
+    fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.seek(SeekFrom::Start(offset))?;
+        self.read_exact(bytes)
+    }
+
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.seek(SeekFrom::Start(offset))?;
+        self.write_all(bytes)
+    }
+
+    fn set_len(&mut self, len: u64) -> io::Result<()> {
+        Self::set_len(self, len)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.sync_data()
+    }
+
+    fn try_lock(&mut self, access: Access) -> io::Result<bool> {
+        Self::try_lock(self, access)
+    }
+
+    fn unlock(&mut self) -> io::Result<()> {
+        Self::unlock(self)
+    }
+}
