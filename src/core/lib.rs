@@ -68,6 +68,8 @@ mod run;
 pub mod saga;
 #[cfg(all(feature = "saga", feature = "raft", feature = "wire"))]
 pub mod saga_on_raft;
+#[cfg(any(feature = "coordination", feature = "sharding"))]
+mod sequence;
 #[cfg(feature = "serde")]
 mod serial;
 #[cfg(feature = "sharding")]

@@ -51,7 +51,6 @@ mod key;
 mod leases;
 mod request;
 mod response;
-mod sequence;
 mod snapshot;
 mod store;
 mod txn;

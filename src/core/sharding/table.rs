@@ -48,7 +48,7 @@ fn bytes_of<V: Data>(key: &Key, value: &V) -> u64 {
 
 impl<V> Default for Table<V> {
     fn default() -> Self {
-        Self { tree: Tree::weighing(|it: &Weighed<V>| it.bytes), unweighed: VecDeque::new() }
+        Self { tree: Tree::weighing(|(_, it): &(Key, Weighed<V>)| it.bytes), unweighed: VecDeque::new() }
     }
 }
 

@@ -7,9 +7,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::sequence::Sequence;
 use super::{KeyRange, KeyValue, KeyspaceError, OVERHEAD_BYTES, Revision};
 use crate::raft::Index;
+use crate::sequence::Sequence;
 use trail::Trail;
 
 pub(crate) use blocks::{Block, KeyOrder};

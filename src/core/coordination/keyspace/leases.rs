@@ -7,8 +7,8 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::sequence::Sequence;
 use super::{KeyspaceError, LeaseId};
+use crate::sequence::Sequence;
 
 /// The keyspace chooses ids after this one, far from the small numbers that clients choose.
 const FIRST_ID: u64 = 1 << 56;

@@ -6,10 +6,10 @@ use core::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::sequence::Sequence;
 use super::{
     Found, Get, History, KeyEvent, KeyRange, KeyValue, LeaseId, OVERHEAD_BYTES, Revision, SortBy, SortOrder,
 };
+use crate::sequence::Sequence;
 
 /// All sequences share the bytes of their entries.
 #[derive(Clone, Debug, Default)]

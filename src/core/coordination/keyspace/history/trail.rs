@@ -10,7 +10,7 @@ use core::mem::take;
 use serde_bytes::Bytes;
 
 use crate::coordination::keyspace::Revision;
-use crate::coordination::keyspace::sequence::Sequence;
+use crate::sequence::Sequence;
 
 /// Room for about 250,000 keys of 30 bytes.
 const MAX_BYTES: usize = 8 << 20;
