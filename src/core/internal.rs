@@ -20,6 +20,12 @@ pub use crate::__require as require;
 pub use crate::ambient::replace_ambient;
 pub use crate::durable::rereads::{ReadAttempts, ReadFailure};
 pub use crate::machine::inner::InnerContext;
+#[cfg(feature = "serde")]
+pub use crate::serial::bytes;
+
+pub mod versions {
+    pub use crate::versions::*;
+}
 
 #[inline]
 pub fn nanos(duration: core::time::Duration) -> u64 {

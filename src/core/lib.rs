@@ -86,6 +86,7 @@ mod shared;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod time;
+mod versions;
 #[cfg(feature = "wire")]
 pub mod wire;
 

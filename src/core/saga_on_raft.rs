@@ -43,6 +43,7 @@ use crate::on_raft::{OnRaft, Replicated};
 use crate::replicated::Data;
 use crate::saga::workflow::{self, Command, Engine, Event, MAX_NAME_BYTES};
 use crate::saga::{Entry, MAX_STEPS, Orchestrator, SagaState};
+use crate::versions::{ARCHIVE_LEVEL, SAGA_LEVEL};
 
 /// A replica of an orchestrator.
 pub type OrchestratorOnRaft<D> = OnRaft<Orchestrator<D>>;
@@ -80,8 +81,8 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
 ///
 /// Level 2 moves ended sagas to an archive: see [`sagas_per_block`](workflow::Config::sagas_per_block).
 impl Replicated for Engine {
-    const LEVEL: u8 = workflow::LEVEL;
-    const PARTS_LEVEL: Option<u8> = Some(2);
+    const LEVEL: u8 = SAGA_LEVEL;
+    const PARTS_LEVEL: Option<u8> = Some(ARCHIVE_LEVEL);
 
     fn level_cell(level: u8) -> Option<workflow::Cell> {
         Some(workflow::Cell::Level(level))

@@ -1,4 +1,6 @@
-//! Deserialization that checks what it reads.
+//! Helpers for serde: byte strings, and deserialization that checks what it reads.
+
+pub mod bytes;
 
 /// Implements `Deserialize` for a struct: reads its fields, listed in the order of their declaration, and then requires
 /// each check to succeed. So every value that exists is valid. Fields after a semicolon are not serialized and get their

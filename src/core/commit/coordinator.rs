@@ -18,12 +18,13 @@ use smallvec::SmallVec;
 
 use super::config::{Config, ConfigError, Member};
 use super::ids::{Mode, Outcome, TxId, Vote};
-use super::message::{ANNOUNCEMENTS, Message, WRITE_OFFS};
+use super::message::Message;
 use super::{Payload, Rejection};
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
+use crate::versions::{ANNOUNCEMENTS, WRITE_OFFS};
 
 pub use api::{Notice, Refusal, Request, Timer};
 pub(super) use recovery::read_reserved_number;

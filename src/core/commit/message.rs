@@ -5,12 +5,6 @@ use alloc::string::String;
 use super::ids::{Mode, Nodes, Outcome, TxId, Vote};
 #[cfg(feature = "check")]
 use crate::id::{Permutation, Permute};
-use crate::machine::Capabilities;
-
-/// The node decodes [`Message::WrittenOff`].
-pub(super) const WRITE_OFFS: Capabilities = Capabilities::bit(24);
-/// The node decodes [`Message::Announce`].
-pub(super) const ANNOUNCEMENTS: Capabilities = Capabilities::bit(25);
 
 /// A message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

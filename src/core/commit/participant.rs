@@ -13,12 +13,13 @@ mod vote;
 
 use super::config::{Config, ConfigError, Member};
 use super::ids::{Nodes, Outcome, TxId};
-use super::message::{ANNOUNCEMENTS, Message, WRITE_OFFS};
+use super::message::Message;
 use super::{Payload, Rejection};
 use crate::durable::{Identity, Journal};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine};
 use crate::shared::Shared;
+use crate::versions::{ANNOUNCEMENTS, WRITE_OFFS};
 
 pub use api::{Notice, Refusal, Request, Timer};
 pub use recovery::{Cell, Entry, LOW_WATERMARKS};

@@ -159,6 +159,7 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Origin};
 use crate::shared::Shared;
 use crate::time::Delay;
+use crate::versions::{CHUNKS, EPOCH_ENDS, HOLDERS, RUNS, SEALS, SHORT_DIGESTS};
 
 pub use api::{Changes, Message, Notice, Purpose, Request, Timer};
 pub use config::{Config, Incarnation};
@@ -378,27 +379,23 @@ where
     type Entry = Changes<S>;
     type Notice = Notice<S>;
 
-    const CAPABILITIES: Capabilities = transfer::CHUNKS
-        .union(relay::HOLDERS)
-        .union(collector::SEALS)
-        .union(packing::RUNS)
-        .union(short::SHORT_DIGESTS)
-        .union(ends::EPOCH_ENDS);
+    const CAPABILITIES: Capabilities =
+        CHUNKS.union(HOLDERS).union(SEALS).union(RUNS).union(SHORT_DIGESTS).union(EPOCH_ENDS);
 
     fn for_peer(message: Message<S>, peer: Capabilities) -> Option<Message<S>> {
-        let reads_short = peer.contains(short::SHORT_DIGESTS);
+        let reads_short = peer.contains(SHORT_DIGESTS);
         match message {
             Message::Short(short) if !reads_short => Self::for_peer(short.into_whole()?, peer),
-            Message::State { .. } if !peer.contains(ends::EPOCH_ENDS) => {
+            Message::State { .. } if !peer.contains(EPOCH_ENDS) => {
                 Self::for_peer(message.split_ends().0, peer)
             }
             Message::AskDigest if !reads_short => None,
             Message::Transfer(part) if part.offers_digest() && !reads_short => None,
-            Message::Transfer(part) if !peer.contains(transfer::CHUNKS) => part.into_exchange(),
-            Message::Holders { .. } if !peer.contains(relay::HOLDERS) => None,
-            Message::AskCollector | Message::Collector { .. } if !peer.contains(collector::SEALS) => None,
-            Message::AskBridges | Message::Bridges if !peer.contains(packing::RUNS) => None,
-            message if peer.contains(packing::RUNS) => Some(message.packed(peer)),
+            Message::Transfer(part) if !peer.contains(CHUNKS) => part.into_exchange(),
+            Message::Holders { .. } if !peer.contains(HOLDERS) => None,
+            Message::AskCollector | Message::Collector { .. } if !peer.contains(SEALS) => None,
+            Message::AskBridges | Message::Bridges if !peer.contains(RUNS) => None,
+            message if peer.contains(RUNS) => Some(message.packed(peer)),
             message => Some(message),
         }
     }

@@ -3,8 +3,7 @@
 /// The optional messages that a node can decode, as a set of 64 bits.
 ///
 /// A node [announces](super::Machine::CAPABILITIES) its set on each connection, and a sender
-/// [adapts](super::Machine::for_peer) its messages to that set. Bits 0 to 31 belong to this crate: 0 to 7 to Raft, 8 to 15,
-/// 20, 21, 23, 29 and 30 to machines on Raft, 16 to 19, 22 and 27 to CRDTs, 24 to 26 to atomic commit, 28 and 31 to the driver.
+/// [adapts](super::Machine::for_peer) its messages to that set. Bits 0 to 31 belong to this crate.
 /// Bits 32 to 63 are for your machines. A bit never changes its meaning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

@@ -10,12 +10,10 @@ use alloc::vec::Vec;
 use super::{Change, ChangeOf, Message, Notice, OnRaft, Replicated};
 use crate::durable::{Image, Record};
 use crate::id::{CellId, NodeId};
-use crate::machine::{Capabilities, Context};
+use crate::machine::Context;
 use crate::raft::{self, Commands};
 use crate::time::Time;
 
-/// The replica accepts the reports of levels.
-pub(super) const LEVELS: Capabilities = Capabilities::bit(20);
 /// The cell of the active level.
 const LEVEL_CELL: CellId = CellId(u8::MAX);
 
@@ -37,7 +35,7 @@ pub(super) const fn reported_level<M: Replicated>(message: &raft::Message<Change
     }
 }
 
-/// Whether only a replica with [`LEVELS`] can decode `message`. Every record of a higher level follows the level in the log, so
+/// Whether only a replica with [`LEVELS`](crate::versions::LEVELS) can decode `message`. Every record of a higher level follows the level in the log, so
 /// an older replica gets none of them.
 pub(super) fn needs_levels<M: Replicated>(message: &raft::Message<ChangeOf<M>>) -> bool {
     match message {

@@ -3,22 +3,21 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::Disk;
 use super::api::{Message, Notice, Timer};
 use super::config::{Member, ReplicaConfig, SPARE};
 use super::leadership::{Leadership, MachineContext, Wait};
-use super::level::{LEVELS, Levels, needs_levels, reported_level};
+use super::level::{Levels, needs_levels, reported_level};
 use super::managed::{ORDER, Order};
 use super::retirement::Retirement;
-use super::{ChangeOf, ConfigError, OnRaft, Replicated};
+use super::{ChangeOf, ConfigError, Disk, OnRaft, Replicated};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
-use crate::id::NodeId;
-use crate::id::RequestId;
+use crate::id::{NodeId, RequestId};
 use crate::ledger::{Output, OutputOf};
 use crate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Origin, Release};
 use crate::raft::{self, Commands, Index, Position, Raft};
 use crate::replicated::applier::{Applier, Event, Host};
 use crate::shared::Shared;
+use crate::versions::LEVELS;
 use crate::wire::Encoding;
 
 /// The ids of this layer's requests to Raft.

@@ -12,17 +12,17 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
 
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::Data;
 use crate::wire::{EncodeError, Encoding};
 use crate::{Payload, Run};
 
 /// An encoded command. Clones share the bytes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
-pub struct Encoded(pub(crate) Arc<[u8]>);
+pub struct Encoded(#[serde(with = "crate::serial::bytes")] pub(crate) Arc<[u8]>);
 
 impl Encoded {
     /// Encodes `command`. `None` if it cannot be encoded, or does not read back as written.
@@ -136,36 +136,5 @@ impl<I> Hash for Encoder<I> {
 impl<I> fmt::Debug for Encoder<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Encoder").finish_non_exhaustive()
-    }
-}
-
-/// The bytes are copied as a whole. A derived implementation would visit each of them.
-impl Serialize for Encoded {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Encoded {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(BytesVisitor)
-    }
-}
-
-struct BytesVisitor;
-
-impl<'de> Visitor<'de> for BytesVisitor {
-    type Value = Encoded;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the bytes of a command")
-    }
-
-    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Encoded, E> {
-        Ok(Encoded(bytes.into()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Encoded, A::Error> {
-        core::iter::from_fn(|| bytes.next_element::<u8>().transpose()).collect::<Result<_, _>>().map(Encoded)
     }
 }

@@ -7,12 +7,12 @@ use super::application::Application;
 use super::applier::Replicated;
 use super::archive::Sealed;
 use super::codec::{Encoder, take_parts};
-use super::level::LEVEL;
 use super::parts::Part;
 use super::replica::EncoderOf;
 use super::sessions::{Outcome, Sessions};
 use super::{Config, Halt, Operation};
 use crate::raft::{Chunk, Entry, Index, Position};
+use crate::versions::SERVICE_LEVEL;
 use crate::wire::Encoding;
 
 /// A state with its sessions, to which a snapshot and then entries are applied.
@@ -32,7 +32,7 @@ impl<S: Application> Detached<S> {
     /// The `empty` state, which waits for the chunks of the snapshot up to `last`, if there is one.
     pub(super) fn new(empty: S, config: &Config, last: Position) -> Self {
         let max_version = empty.constants().version.min(config.max_version);
-        let max_level = LEVEL.min(config.max_level);
+        let max_level = SERVICE_LEVEL.min(config.max_level);
         Self {
             state: Sessions::new(empty),
             last,

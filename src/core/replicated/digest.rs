@@ -5,7 +5,7 @@
 //!   go on asking until it agrees.
 //! - A replica that agrees with a majority is no longer suspected.
 //!
-//! Both a suspected and an outvoted replica count as diverged. A member that is silent, or lacks [`DISPUTES`], counts for neither side.
+//! Both a suspected and an outvoted replica count as diverged. A member that is silent, or lacks [`DISPUTES`](crate::versions::DISPUTES), counts for neither side.
 //! Equal replicas send none of these messages.
 
 use alloc::collections::BTreeMap;
@@ -14,13 +14,11 @@ use super::application::Application;
 use super::pending::IGNORED;
 use super::{Message, Notice, Operation, Replica};
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
+use crate::machine::Context;
 use crate::quorum::SlotSet;
 use crate::raft::{Index, Status};
 use crate::time::Time;
 
-/// [`Message::DisputeDigest`], [`Message::ReportDigest`] and [`Message::AskComparison`].
-pub(super) const DISPUTES: Capabilities = Capabilities::bit(13);
 /// The digests that are retained of each member. One that lags by more intervals is not compared.
 const REPORTS_MAX: usize = 8;
 

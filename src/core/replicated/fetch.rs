@@ -15,13 +15,10 @@ use super::application::Application;
 use super::archive::{ARCHIVE, page_in, size_of_page};
 use super::{Halt, Message, Notice, Operation, PageOffset, Replica, Timer};
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context, Input};
+use crate::machine::{Context, Input};
 use crate::raft::lagging::Gap;
 use crate::raft::{self, Chunk, Entry};
 use crate::time::Delay;
-
-/// The messages of this file.
-pub(super) const PAGES: Capabilities = Capabilities::bit(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]

@@ -12,23 +12,16 @@ use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Machine};
 use crate::raft::{self, Raft};
 use crate::time::Time;
+use crate::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, SERVICE_LEVEL, VERSION_REPLY};
 use crate::wire::Encoding;
 
-/// The highest level of this release.
-pub(super) const LEVEL: u32 = 2;
-/// The messages, operations and snapshots of level 1.
-pub(super) const LEVEL_1: Capabilities = Capabilities::bit(8);
-/// The messages, operations and snapshots of level 2.
-const LEVEL_2: Capabilities = Capabilities::bit(12);
-/// [`Message::SupportsVersion`], which no node of level 0 sends.
-const VERSION_REPLY: Capabilities = Capabilities::bit(11);
 /// The capabilities of every replica, whatever its state machine is.
 pub const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
     .union(LEVEL_1)
     .union(LEVEL_2)
-    .union(super::quota::ROOM)
-    .union(super::fetch::PAGES)
-    .union(super::digest::DISPUTES)
+    .union(ROOM)
+    .union(PAGES)
+    .union(DISPUTES)
     .union(VERSION_REPLY);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
 pub(super) const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
@@ -49,7 +42,7 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn supported_level(&self) -> u32 {
-        LEVEL.min(self.config.max_level)
+        SERVICE_LEVEL.min(self.config.max_level)
     }
 
     /// Whether a member may be unable to decode this node's commands.
@@ -130,7 +123,7 @@ impl<S: Application> Replica<S> {
         let store = self.raft().origin().map_or(0, |origin| origin.store);
         // The low bits of the clock must reach all bits of the offset: 2^64 divided by the golden ratio spreads them.
         let nanos = u64::try_from(now.since(Time::ZERO).as_nanos()).unwrap_or(0);
-        ActiveLevel::new(LEVEL, store ^ nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15)).id_offset
+        ActiveLevel::new(SERVICE_LEVEL, store ^ nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15)).id_offset
     }
 }
 
@@ -154,13 +147,13 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
             Some(Message::Supports(version))
         }
         Message::DisputeDigest { .. } | Message::ReportDigest { .. } | Message::AskComparison
-            if !peer.contains(super::digest::DISPUTES) =>
+            if !peer.contains(DISPUTES) =>
         {
             None
         }
-        Message::Room(_) if !peer.contains(super::quota::ROOM) => None,
+        Message::Room(_) if !peer.contains(ROOM) => None,
         Message::CoveringSnapshot { .. } | Message::FetchPages(_) | Message::Pages { .. }
-            if !peer.contains(super::fetch::PAGES) =>
+            if !peer.contains(PAGES) =>
         {
             None
         }
@@ -180,7 +173,7 @@ const fn level_of(peer: Capabilities) -> u32 {
 }
 
 fn exceeds_level(message: &raft::Message<Operation>, level: u32) -> bool {
-    level < LEVEL
+    level < SERVICE_LEVEL
         && matches!(message, raft::Message::AppendEntries { entries, .. }
             if entries.iter().filter_map(raft::Entry::command).any(|operation| operation.level() > level))
 }

@@ -17,10 +17,8 @@ use super::application::Application;
 use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
+use crate::machine::Context;
 
-/// [`Message::Room`].
-pub(super) const ROOM: Capabilities = Capabilities::bit(9);
 /// The reserve is a quarter of the disk, up to this size.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
 /// More room than this is not reported to peers.

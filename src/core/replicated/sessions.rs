@@ -10,12 +10,12 @@ use core::time::Duration;
 use super::application::{Application, Retainable};
 use super::applier::Replicated;
 use super::archive::Sealed;
-use super::level::LEVEL;
 use super::parts::Parts;
 use super::session::Session;
 use super::{ActiveLevel, Cause, CommandNumber, Encoded, Operation, Rules, SessionId, SessionLimits};
 use crate::id::NodeId;
 use crate::raft::{Chunk, Index};
+use crate::versions::SERVICE_LEVEL;
 
 /// The replicated state: the application's state `S`, its version, and the sessions with their responses `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -228,7 +228,7 @@ impl<S: Application> Sessions<S, S::Response> {
 
     /// Passes the level to the application. The replica halts at a level that this release does not know.
     pub(super) fn announce_level(&mut self) {
-        if (2..=LEVEL).contains(&self.rules.level) {
+        if (2..=SERVICE_LEVEL).contains(&self.rules.level) {
             self.application.set_level(ActiveLevel::new(self.rules.level, self.id_offset));
         }
     }

@@ -93,6 +93,7 @@ use crate::id::{NodeId, id, no_nodes_inside};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::shared::Shared;
 use crate::time::{Delay, nanos};
+use crate::versions::SAGA_LEVEL;
 
 pub use api::{Call, Command, Filter, Notice, Refusal, Remedy, Request, Returned};
 pub use block::SagaBlock;
@@ -121,9 +122,6 @@ impl WallTime {
 
 /// The engine asks for the time at least this often while anything waits, because the wall clock may jump.
 const MAX_NAP: Duration = Duration::from_secs(1);
-
-/// The level of an engine that is not replicated, and the highest one on Raft.
-pub(crate) const LEVEL: u8 = 2;
 
 /// Runs sagas under the keys of the application. See [the module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -154,7 +152,7 @@ pub struct Engine {
     clock: Clock,
     /// The value of [`Cell::Time`].
     recorded_time: WallTime,
-    /// Below [`LEVEL`], an earlier release may continue the records.
+    /// Below [`SAGA_LEVEL`], an earlier release may continue the records.
     level: u8,
     drain: Drain,
     /// The calls whose restarts the next request takes back.
@@ -231,7 +229,7 @@ impl Engine {
             archive: Archive::default(),
             clock: Clock::default(),
             recorded_time: WallTime(0),
-            level: LEVEL,
+            level: SAGA_LEVEL,
             drain: Drain::NotRequested,
             survived: Vec::new(),
         })

@@ -36,16 +36,11 @@ use crate::raft::{Refusal, Term};
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Status, WallTime, Workflow};
 use crate::time::{Delay, Time};
+use crate::versions::{FORWARDING, SURVIVAL};
 use leader::Interest;
 
 pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Timer, Verdict};
 
-/// The node decodes forwarded requests, and their replies.
-const FORWARDING: Capabilities = Capabilities::bit(21);
-/// From this level of the engine on, every leader has that capability.
-const FORWARDING_LEVEL: u8 = 2;
-/// The node decodes [`Message::Survived`].
-const SURVIVAL: Capabilities = Capabilities::bit(29);
 /// The precision of deadlines, and the pause after a declined attempt.
 const TICK: Duration = Duration::from_millis(100);
 /// The wall clock may jump, so a reading is renewed at this age.

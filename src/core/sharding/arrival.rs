@@ -9,10 +9,8 @@ use super::member::{Member, Values};
 use super::step::{Action, Body, Reply};
 use super::tree::Tree;
 use super::{Key, KeyRange, Keyed, Obstacle, Step, StepReply};
+use crate::versions::ARRIVAL_LEVEL;
 use crate::wire;
-
-/// The level of the log from which a group follows the rules of this file, and a stopped source records expiries.
-pub(crate) const ARRIVAL_LEVEL: u32 = 2;
 
 /// Keys with their encoded values. `None` is a deletion.
 pub(super) type Changes = Vec<(Key, Option<Bytes>)>;

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::arrival::{ARRIVAL_LEVEL, Changes, convert};
+use super::arrival::{Changes, convert};
 use super::key::{Bytes, Span};
 use super::keyed::measure_shard;
 use super::member::{Member, Role, Values};
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::raft::Index;
 use crate::replicated::{ActiveLevel, CommandNumber, PartOf, StateMachine};
+use crate::versions::ARRIVAL_LEVEL;
 use crate::wire::Encoding;
 
 /// The state machine of a Raft group that owns shards of `S`.

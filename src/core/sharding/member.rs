@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::arrival::{ARRIVAL_LEVEL, Changes};
+use super::arrival::Changes;
 use super::key::{Bytes, Span};
 use super::ranges::Ranges;
 use super::sessions::{Sessions, Slot};
@@ -15,6 +15,7 @@ use super::step::{Action, Body, Cursor, Piece, Reply, Scan};
 use super::tree::Tree;
 use super::{Export, GroupLimits, Key, KeyRange, MoveId, Obstacle, Refusal, Route, Step};
 use crate::raft::Index;
+use crate::versions::ARRIVAL_LEVEL;
 use crate::wire;
 
 /// A group remembers the next owners of this many shards.

@@ -52,10 +52,7 @@ pub use backup::{BackupCall, Captures, Cut, Spool};
 pub use backup_attempts::{BackupAttempts, BackupFailure};
 pub use backup_file::{BACKUP_MAGIC, BackupHeader, Block, Blocks, ShardBackup};
 pub use briefing::{Briefing, BriefingCopy};
-pub use calls::{
-    Answer, BRIEFINGS, Call, Failure, GroupCall, MapCall, News, Note, OPERATIONS, Outcome, Paused,
-    SELF_REPAIR, SURVIVORS,
-};
+pub use calls::{Answer, Call, Failure, GroupCall, MapCall, News, Note, Outcome, Paused};
 pub use checkup::{Checkup, NodeReport};
 pub use contacts::{Contacts, Turns};
 pub use error::{Error, Moved, Objection};

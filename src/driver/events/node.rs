@@ -13,12 +13,10 @@ use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone
 use crate::events::{EventCommand, EventLog, EventQuery};
 use crate::id::ClusterId;
 use crate::internal::events::{Call, Next, Outcome, RETRY_TIMING, Stepped, attempts_of};
+use crate::internal::versions::LAST_LEVEL_OF_VERSION_0;
 use crate::raft::Index;
 use crate::replicated::Error;
 use crate::replicated::client::Attempts;
-
-/// The highest level of a release whose [`EventLog`] has only version 0.
-const LAST_LEVEL_OF_VERSION_0: u32 = 1;
 
 /// The handle of an event store. Clones refer to the same node, which stops when the last one is dropped.
 ///

@@ -25,6 +25,7 @@ use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Tasks, either};
+use crate::internal::versions::HOST;
 use crate::machine::{Capabilities, Origin};
 use crate::time::Time;
 use crate::wire::frame::{self, Address};
@@ -130,9 +131,6 @@ impl<M> Outbox<M> {
         self.queue.change(|queue| if queue.closer.is_some() { 0 } else { queue.messages.drain(..).count() })
     }
 }
-
-/// Announced by a host of many groups. Its messages have another format than those of a plain node.
-pub(in crate::driver) const HOST: Capabilities = Capabilities::bit(31);
 
 /// The messages that a node can decode, and how it adapts its own to a peer.
 pub(in crate::driver) struct Dialect<M> {

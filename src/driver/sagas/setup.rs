@@ -28,6 +28,7 @@ use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 #[cfg(feature = "raft")]
 use crate::internal::gateway::{self, Gateway, Submission};
+use crate::internal::versions::ARCHIVE_LEVEL;
 use crate::saga::workflow::{Config, Engine, Request};
 use crate::wire::Encoding;
 
@@ -191,7 +192,7 @@ impl Setup {
         crate::internal::saga::set_adaptive_values(&mut config);
         // A store without a group has no level. It remains readable for earlier releases as long as it has no archive.
         #[cfg(feature = "raft")]
-        if self.raft.is_none() && self.max_level < 2 {
+        if self.raft.is_none() && self.max_level < ARCHIVE_LEVEL {
             config.sagas_per_block = 0;
         }
         if config.sagas_per_block > 0 {

@@ -29,9 +29,7 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::inner::InnerContext;
 use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Machine, Never};
 use crate::time::Delay;
-
-/// The node decodes [`Message::Declined`].
-const REASONS: Capabilities = Capabilities::bit(26);
+use crate::versions::REASONS;
 
 /// The bounds of one resource's part of a transaction.
 pub trait Work: Payload + Serialize + DeserializeOwned {}

@@ -10,9 +10,7 @@ use crate::durable::{DurableState, Image, Recover, RecoverError};
 use crate::id::{CellId, LogId};
 use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, RecordOf};
 use crate::on_raft::Replicated;
-
-/// From this level on, the log has the receipts of branches.
-const RECEIPTS_LEVEL: u8 = 1;
+use crate::versions::RECEIPTS_LEVEL;
 
 type Inner = Host<Packed, Coordinator<Packed>>;
 

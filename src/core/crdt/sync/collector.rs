@@ -16,10 +16,7 @@ use crate::crdt::DotStore;
 use crate::crdt::kernel::Part;
 use crate::durable::Record;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
-
-/// The peer seals tombstones before it collects them, and decodes [`Message::AskCollector`] and [`Message::Collector`].
-pub(super) const SEALS: Capabilities = Capabilities::bit(18);
+use crate::machine::Context;
 
 impl<S: DotStore> AntiEntropy<S> {
     /// The collecting member, if it may run an older release.

@@ -15,10 +15,7 @@ use crate::clock::{Actor, CausalContext, DotRange, Epoch};
 use crate::crdt::DotStore;
 use crate::durable::Record;
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
-
-/// The peer decodes [`Message::State`].
-pub(super) const EPOCH_ENDS: Capabilities = Capabilities::bit(27);
+use crate::machine::Context;
 
 /// Where the epochs ended that the latest prunings of each node have forgotten. See [backups](super#backups).
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,7 +61,7 @@ impl EpochEnds {
 }
 
 impl<S> Message<S> {
-    /// The form for a peer without [`EPOCH_ENDS`], and the ends that it lacks.
+    /// The form for a peer without [`EPOCH_ENDS`](crate::versions::EPOCH_ENDS), and the ends that it lacks.
     pub(super) fn split_ends(self) -> (Self, EpochEnds) {
         match self {
             Self::State { digest, purpose, snapshot, ends } => {

@@ -8,11 +8,8 @@ use crate::crdt::kernel::Part;
 use crate::crdt::packing::Form;
 use crate::machine::Capabilities;
 
-/// The peer decodes packed changes, [`Message::AskBridges`] and [`Message::Bridges`].
-pub(super) const RUNS: Capabilities = Capabilities::bit(19);
-
 impl<S: DotStore> Message<S> {
-    /// The form for a peer with [`RUNS`].
+    /// The form for a peer with [`RUNS`](crate::versions::RUNS).
     pub(super) fn packed(mut self, peer: Capabilities) -> Self {
         match &mut self {
             Self::Exchange { changes, .. } => changes.pack(),

@@ -21,10 +21,7 @@ use super::short::Body;
 use super::{AntiEntropy, Digest, EpochEnds, Purpose};
 use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
-use crate::machine::{Capabilities, Context};
-
-/// The peer decodes [`Message::Holders`](super::Message::Holders).
-pub(super) const HOLDERS: Capabilities = Capabilities::bit(17);
+use crate::machine::Context;
 
 /// The volatile state of a bounded fan-out. It remains empty in a small group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -19,8 +19,6 @@ use crate::crdt::store::Derived;
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
 
-/// The peer decodes [`Message::Short`], [`Message::AskDigest`], and the offer of a digest in chunks.
-pub(super) const SHORT_DIGESTS: Capabilities = Capabilities::bit(22);
 /// The most bytes that the events of one epoch take in a message.
 const EPOCH_BYTES: usize = 32;
 

@@ -14,17 +14,13 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::ends::EPOCH_ENDS;
-use super::packing::RUNS;
-use super::short;
-use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose};
+use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose, short};
 use crate::clock::Epoch;
 use crate::crdt::DotStore;
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context};
+use crate::versions::{EPOCH_ENDS, RUNS};
 
-/// The peer decodes [`Message::Transfer`].
-pub(super) const CHUNKS: Capabilities = Capabilities::bit(16);
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// Both sides drop a transfer after so many sync intervals without a message.
 const ABANDONED_INTERVALS: u32 = 120;
@@ -83,7 +79,7 @@ enum Body {
     },
     Chunk {
         offset: u64,
-        #[cfg_attr(feature = "serde", serde(with = "crate::crdt::serial::bytes"))]
+        #[cfg_attr(feature = "serde", serde(with = "crate::serial::bytes"))]
         bytes: Vec<u8>,
     },
     Reply(Reply),

@@ -18,11 +18,10 @@ use crate::durable::{DurableState, Record, RecoverError, replay};
 use crate::id::LogId;
 use crate::machine::Context;
 use crate::saga::SagaId;
+use crate::versions::ARCHIVE_LEVEL;
 
 /// The default store gives this log files of its own, so a block retains no segment of the journal.
 const BLOCKS: LogId = LogId(1);
-/// The level from which all replicas can read blocks.
-const LEVEL: u8 = 2;
 /// The most blocks that expire in one step, so that a step stays short.
 const BLOCKS_PER_STEP: usize = 16;
 
@@ -50,7 +49,7 @@ impl Engine {
 
     /// Whether a release without an archive must be able to read all records.
     pub(super) fn may_be_downgraded(&self) -> bool {
-        self.level < LEVEL || self.config.sagas_per_block == 0
+        self.level < ARCHIVE_LEVEL || self.config.sagas_per_block == 0
     }
 
     /// Moves the sagas that have ended first into a new block, once there are enough.

@@ -9,6 +9,7 @@ use super::lanes::Waiting;
 use super::{Call, Drain, Engine, Event, Notice, Plan, PlanStep, Returned, WallTime, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
+use crate::versions::ADAPTIVE_LEVEL;
 
 /// The most sagas that one step wakes, so that a step stays short.
 const ALARMS_PER_STEP: usize = 256;
@@ -252,7 +253,7 @@ impl Engine {
             }
             Withdrawal::Unstorable(reason) => {
                 saga.withdraw_call(step, &reason, has_begun);
-                if runs_forward && kind == Kind::Compensatable && self.level == 0 {
+                if runs_forward && kind == Kind::Compensatable && self.level < ADAPTIVE_LEVEL {
                     // An engine of level 0 does not expect such a step to be stuck: it would cancel the saga after its end.
                     saga.is_paused = true;
                 } else if runs_forward {

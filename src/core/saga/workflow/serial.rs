@@ -5,9 +5,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 
-use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::saga::SagaState;
@@ -83,38 +81,6 @@ fn map_input<A, B>(state: SagaState<A>, map: impl FnOnce(A) -> B) -> SagaState<B
 }
 
 /// A value that serde handles in one piece.
-pub(super) struct ByteString(Arc<[u8]>);
-
-impl Serialize for ByteString {
-    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        out.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for ByteString {
-    fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-        source.deserialize_byte_buf(BytesOrSequence)
-    }
-}
-
-struct BytesOrSequence;
-
-impl<'de> Visitor<'de> for BytesOrSequence {
-    type Value = ByteString;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("bytes")
-    }
-
-    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<ByteString, E> {
-        Ok(ByteString(bytes.into()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<ByteString, A::Error> {
-        let mut bytes = Vec::new();
-        while let Some(byte) = sequence.next_element()? {
-            bytes.push(byte);
-        }
-        Ok(ByteString(bytes.into()))
-    }
-}
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct ByteString(#[serde(with = "crate::serial::bytes")] Arc<[u8]>);

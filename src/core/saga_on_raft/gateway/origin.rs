@@ -8,9 +8,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 use core::ops::Bound::{Excluded, Unbounded};
 
-use super::{
-    FORWARDING_LEVEL, Failure, Fallback, Gateway, Message, Notice, SagaCopy, Stop, Submission, Verdict,
-};
+use super::{Failure, Fallback, Gateway, Message, Notice, SagaCopy, Stop, Submission, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Target};
@@ -18,6 +16,7 @@ use crate::raft::Term;
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Command, Refusal, Workflow};
 use crate::time::Time;
+use crate::versions::FORWARDING_LEVEL;
 use crate::wire::encoded_bytes;
 
 /// The most waits that one tick visits. This bounds the load of their renewal.

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupCall, Briefing, Hindrance, NodeReport, Objection, Progress, Request};
 use crate::id::{GroupId, NodeId};
-use crate::machine::Capabilities;
 use crate::raft::{self, Position, StoreId};
 use crate::replicated::parcel::Parcel;
 use crate::replicated::{self, Cause, Encoded};
@@ -22,21 +21,12 @@ use crate::wire;
 /// What the host adds to a note.
 const OVERHEAD_BYTES: usize = 64;
 
-/// The calls and answers that are not *basic*, and the changes of the layout that concern repairs.
-pub const OPERATIONS: Capabilities = Capabilities::bit(15);
-/// The node relays the messages of groups around broken links, and [ends](super::OfferWatch) a move that its group has missed.
-pub const SELF_REPAIR: Capabilities = Capabilities::bit(14);
-/// The node answers [`Call::Survivor`], and knows [`Change::Bypass`](crate::sharding::Change::Bypass).
-pub const SURVIVORS: Capabilities = Capabilities::bit(23);
-/// The node answers [`MapCall::Brief`].
-pub const BRIEFINGS: Capabilities = Capabilities::bit(30);
-
 /// Releases share a cluster, so a new variant of the types in this file goes last.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Note {
     Call(u64, Call),
     Outcome(u64, Outcome),
-    /// The sender cannot reach this node. The receiver passes the letters on, once. Both need [`SELF_REPAIR`].
+    /// The sender cannot reach this node. The receiver passes the letters on, once. Both need [`SELF_REPAIR`](crate::versions::SELF_REPAIR).
     Relay(NodeId, Parcel),
     /// The letters of this node, which cannot reach the receiver.
     Relayed(NodeId, Parcel),
@@ -54,13 +44,13 @@ pub enum Call {
     Relayed(NodeId, MapCall),
     /// For a node with replicas, from the backup with this id.
     Backup(u64, BackupCall),
-    /// For a member of this lost group, which needs [`SURVIVORS`]. It applies its whole log to a copy, and retains that as a snapshot
+    /// For a member of this lost group, which needs [`SURVIVORS`](crate::versions::SURVIVORS). It applies its whole log to a copy, and retains that as a snapshot
     /// of the backup with this id.
     Survivor(u64, GroupId),
 }
 
 impl Call {
-    /// Whether a node without [`OPERATIONS`] can decode it.
+    /// Whether a node without [`OPERATIONS`](crate::versions::OPERATIONS) can decode it.
     pub const fn is_basic(&self) -> bool {
         match self {
             Self::Group(..) | Self::Map(MapCall::Command(_) | MapCall::Follow { .. } | MapCall::Progress) => {
@@ -107,7 +97,7 @@ pub enum MapCall {
     /// Stops the planner for a few report intervals, or prolongs that pause.
     Pause,
     Resume,
-    /// A report with the caller's last briefing, for a leader with [`BRIEFINGS`]. It is never relayed.
+    /// A report with the caller's last briefing, for a leader with [`BRIEFINGS`](crate::versions::BRIEFINGS). It is never relayed.
     Brief(NodeReport, Box<Briefing>),
 }
 

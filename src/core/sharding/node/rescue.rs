@@ -19,7 +19,6 @@ use super::{BackupHeader, Claims, Remedy};
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::replicated::StateMachine;
 use crate::replicated::backup::founder::next_index;
-use crate::sharding::arrival::ARRIVAL_LEVEL;
 use crate::sharding::member::Role;
 use crate::sharding::sessions::Sessions;
 use crate::sharding::source::Source;
@@ -28,6 +27,7 @@ use crate::sharding::{
     Change, Epoch, Group, KeyRange, Keyed, Layout, Measure, MoveId, MovePhase, Mover, MoverCall, NodeInfo,
     Obstacle, Partitioning, Shard, ShardMove, Step, StepReply,
 };
+use crate::versions::ARRIVAL_LEVEL;
 
 /// The only member of the first group of a cluster that is founded for a restore. No such node ever runs.
 pub(super) const PLACEHOLDER: NodeId = NodeId(u64::MAX);
@@ -75,7 +75,7 @@ pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Chan
     is_due.then(|| add_absent_node(predecessor_id(backup)))
 }
 
-/// A node that may be unable to read the layout after the `change` of a rescue, because it lacks [`SURVIVORS`](super::SURVIVORS).
+/// A node that may be unable to read the layout after the `change` of a rescue, because it lacks [`SURVIVORS`](crate::versions::SURVIVORS).
 pub fn outdated_reader(
     layout: &Layout,
     change: &Change,

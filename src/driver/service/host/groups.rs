@@ -185,7 +185,8 @@ impl Notes {
     /// Passes the letters of `from` on to `to`. They are dropped unless the link is open, and `to` can read them.
     #[cfg(feature = "sharding")]
     pub(in crate::driver) fn relay(&self, from: NodeId, to: NodeId, parcel: Parcel, message_bytes: u32) {
-        use crate::internal::sharding::{Note, SELF_REPAIR};
+        use crate::internal::sharding::Note;
+        use crate::internal::versions::SELF_REPAIR;
 
         let announced =
             self.0.peers.announced(to).filter(|(it, is_open)| *is_open && it.contains(SELF_REPAIR));

@@ -11,12 +11,13 @@ use super::keeper::Order;
 use crate::driver::event_loop::disk::Job;
 use crate::driver::event_loop::stepper::Outlet;
 use crate::driver::event_loop::{Commons, Lane};
-use crate::driver::network::peer::{Dialect, HOST};
+use crate::driver::network::peer::Dialect;
 use crate::driver::network::peers::Peers;
 use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
 use crate::driver::runtime::{Runtime, catch_unwind, lock, spawn_thread};
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{CAPABILITIES, Letter, Parcel, Parcels};
+use crate::internal::versions::HOST;
 use crate::machine::{Capabilities, Origin};
 use crate::raft::{Cell, Entry};
 use crate::replicated::{Message, Operation};
@@ -26,10 +27,10 @@ pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The notes that this host can read, beyond the basic ones.
 #[cfg(feature = "sharding")]
-const NOTES: Capabilities = crate::internal::sharding::OPERATIONS
-    .union(crate::internal::sharding::SELF_REPAIR)
-    .union(crate::internal::sharding::SURVIVORS)
-    .union(crate::internal::sharding::BRIEFINGS);
+const NOTES: Capabilities = crate::internal::versions::OPERATIONS
+    .union(crate::internal::versions::SELF_REPAIR)
+    .union(crate::internal::versions::SURVIVORS)
+    .union(crate::internal::versions::BRIEFINGS);
 #[cfg(not(feature = "sharding"))]
 const NOTES: Capabilities = Capabilities::NONE;
 

@@ -1,0 +1,77 @@
+//! All capability bits and levels of this crate. Peers and stores know these numbers, so none may change or be reused.
+//!
+//! A capability names what one node can decode. A level names what all members of a group do with their log.
+
+use crate::machine::Capabilities;
+
+/// Defines the constants of one table, and a test that no two of them have the same number.
+macro_rules! table {
+    ($test:ident: $type:ty, $of_number:expr; $($number:literal $name:ident $meaning:literal)*) => {
+        $(
+            #[doc = $meaning]
+            pub const $name: $type = $of_number($number);
+        )*
+
+        #[test]
+        fn $test() {
+            let numbers = [$($number),*];
+            assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}: take a free number, and sort the rows");
+        }
+    };
+}
+
+// Bits 0 to 7 are reserved for Raft, and those from 32 on belong to applications.
+table! {
+    no_capabilities_collide: Capabilities, Capabilities::bit;
+     8 LEVEL_1        "Services: the messages, operations and snapshots of level 1."
+     9 ROOM           "Services: `Room`."
+    10 PAGES          "Services: the transfer of pages of the archive."
+    11 VERSION_REPLY  "Services: `SupportsVersion`, which no node of level 0 sends."
+    12 LEVEL_2        "Services: the messages, operations and snapshots of level 2."
+    13 DISPUTES       "Services: `DisputeDigest`, `ReportDigest` and `AskComparison`."
+    14 SELF_REPAIR    "Shards: the node relays messages around broken links, and ends a move that its group has missed."
+    15 OPERATIONS     "Shards: the calls and answers that are not basic, and the changes of the layout that concern repairs."
+    16 CHUNKS         "CRDTs: `Transfer`."
+    17 HOLDERS        "CRDTs: `Holders`."
+    18 SEALS          "CRDTs: `AskCollector` and `Collector`. The node seals tombstones before it collects them."
+    19 RUNS           "CRDTs: packed changes, `AskBridges` and `Bridges`."
+    20 LEVELS         "Machines on Raft: the reports of levels."
+    21 FORWARDING     "Sagas: forwarded requests, and their replies."
+    22 SHORT_DIGESTS  "CRDTs: `Short`, `AskDigest`, and the offer of a digest in chunks."
+    23 SURVIVORS      "Shards: `Call::Survivor` and `Change::Bypass`."
+    24 WRITE_OFFS     "Atomic commit: `WrittenOff`."
+    25 ANNOUNCEMENTS  "Atomic commit: `Announce`."
+    26 REASONS        "Atomic commit: `Declined`."
+    27 EPOCH_ENDS     "CRDTs: `State`."
+    29 SURVIVAL       "Sagas: `Survived`."
+    30 BRIEFINGS      "Shards: `MapCall::Brief`."
+    31 HOST           "A host of many groups. Its messages have another format than those of a plain node."
+}
+
+table! {
+    no_levels_of_services_collide: u32, core::convert::identity;
+    1 RULES_LEVEL        "The limits of sessions are in the log. Replicas compare digests, and use the encoding of the state machine."
+    2 UNIQUE_IDS_LEVEL   "The ids of sessions and leases have a random offset."
+}
+
+table! {
+    no_levels_of_sagas_collide: u8, core::convert::identity;
+    1 ADAPTIVE_LEVEL     "Values are stored with the names of their fields, and a compensatable step can be stuck."
+    2 ARCHIVE_LEVEL      "Ended sagas move to an archive, and snapshots come in parts."
+}
+
+table! {
+    no_levels_of_transactions_collide: u8, core::convert::identity;
+    1 RECEIPTS_LEVEL     "The log has the receipts of branches."
+}
+
+/// The highest level of services.
+pub const SERVICE_LEVEL: u32 = UNIQUE_IDS_LEVEL;
+/// From this level of a service, a group of shards converts arriving values, and a stopped source records expiries.
+pub const ARRIVAL_LEVEL: u32 = UNIQUE_IDS_LEVEL;
+/// Up to this level of a service, a member's event log may have only version 0.
+pub const LAST_LEVEL_OF_VERSION_0: u32 = RULES_LEVEL;
+/// The highest level of sagas. An engine that is not replicated has it.
+pub const SAGA_LEVEL: u8 = ARCHIVE_LEVEL;
+/// From this level of sagas, every leader has [`FORWARDING`].
+pub const FORWARDING_LEVEL: u8 = ARCHIVE_LEVEL;
