@@ -34,7 +34,7 @@ pub fn nanos(duration: core::time::Duration) -> u64 {
 
 #[cfg(all(feature = "raft", feature = "wire"))]
 pub mod on_raft {
-    pub use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Forwarder, Porter, Target};
+    pub use crate::on_raft::forwarding::{Attempt, Deduplicator, Expiry, Forwarder, PendingRequest, Target};
     pub use crate::on_raft::health::PULSE;
     pub use crate::on_raft::stored::stored_image;
 }
@@ -91,7 +91,7 @@ pub mod wire {
 
 #[cfg(feature = "saga")]
 pub mod saga {
-    pub use crate::saga::workflow::calls::{CallTable, Sequel};
+    pub use crate::saga::workflow::calls::{AfterCall, CallTable};
     pub use crate::saga::workflow::failures::shortened;
     pub use crate::saga::workflow::lanes::LaneId;
 

@@ -47,7 +47,7 @@
 // | `follow.rs` | heartbeats, which also fetch the layout |
 // | `keeper.rs`, `saved.rs` | the groups, peers and saved layout of this node |
 // | `leader.rs`, `supervisor.rs` | the leader of a data group, and that of the map |
-// | `link.rs`, `border.rs` | calls between nodes, and the rejection of other clusters |
+// | `link.rs`, `gate.rs` | calls between nodes, and the rejection of other clusters |
 // | `backup.rs`, `backup_file.rs`, `pause.rs` | backups, and the pause of the planner |
 // | `recovery.rs`, `survivors.rs`, `salvage.rs`, `recovery_error.rs` | lost groups, and a lost map |
 // | `monitoring.rs` | probes and metrics |
@@ -55,8 +55,8 @@
 
 mod backup;
 mod backup_file;
-mod border;
 mod follow;
+mod gate;
 mod keeper;
 mod leader;
 mod link;

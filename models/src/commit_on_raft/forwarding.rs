@@ -5,7 +5,7 @@
 
 use quorate::durable::{Record, RecoverError};
 use quorate::id::{CellId, NodeId, Permutation, Permute};
-use quorate::internal::on_raft::{Attempt, Errand, Expiry, Forwarder, Porter, Target};
+use quorate::internal::on_raft::{Attempt, Deduplicator, Expiry, Forwarder, PendingRequest, Target};
 use quorate::ledger::Output;
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::raft::Term;
@@ -36,7 +36,7 @@ pub(super) struct Relay {
     start: u64,
     forwarder: Forwarder<usize>,
     target: Target,
-    porter: Porter,
+    deduplicator: Deduplicator,
     verdict: Verdict,
 }
 
@@ -87,10 +87,10 @@ impl Machine for Relay {
         match input {
             Input::Start => {
                 cx.persist(Record::Put { cell: STARTS, value: self.start });
-                self.porter.lead(Term(self.start));
+                self.deduplicator.lead(Term(self.start));
             }
             Input::Request(Request::Write(request)) => {
-                self.forwarder.submit(Errand { request, is_write: true, bytes: 1, deadline });
+                self.forwarder.submit(PendingRequest { request, is_write: true, bytes: 1, deadline });
             }
             Input::Request(Request::Tick(term)) => {
                 self.target.term = term;
@@ -101,8 +101,8 @@ impl Machine for Relay {
             Input::Message { from, message } => self.on_message(from, message, cx),
             Input::Loaded { .. } => {}
         }
-        while let Some((attempt, errand)) = self.forwarder.next_attempt(self.target) {
-            cx.send(LEADER, Message::Ask(attempt, errand.request));
+        while let Some((attempt, pending)) = self.forwarder.next_attempt(self.target) {
+            cx.send(LEADER, Message::Ask(attempt, pending.request));
         }
     }
 }
@@ -119,7 +119,7 @@ impl Relay {
     fn on_message(&mut self, from: NodeId, message: Message, cx: &mut impl Context<Self>) {
         match message {
             Message::Ask(attempt, write) => {
-                if !self.porter.admit(from, attempt) {
+                if !self.deduplicator.admit(from, attempt) {
                     return;
                 }
                 if self.verdict != Verdict::Declined {
@@ -186,7 +186,7 @@ impl Spec for ForwardingSpec {
             start,
             forwarder: Forwarder::new(node, start),
             target: Target { leader: LEADER, term: Term(1) },
-            porter: Porter::default(),
+            deduplicator: Deduplicator::default(),
             verdict: Verdict::Done,
         })
     }

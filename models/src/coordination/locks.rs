@@ -3,7 +3,7 @@
 
 // | file | concern |
 // |---|---|
-// | `party.rs` | drives one tenure, as the adapter does |
+// | `party.rs` | drives one ownership, as the adapter does |
 // | `model.rs` | applications, their resource, a watcher and an operator |
 // | `properties.rs` | what is claimed |
 // | `fuzz.rs` | fuzz targets |

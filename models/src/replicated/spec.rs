@@ -15,11 +15,12 @@ use super::properties::{self, Goal};
 use super::{History, Increment, Node, Request};
 use crate::raft::is_stale_reply;
 use crate::waivers;
+use quorate::internal::replicated::ASK_LEVEL;
 use quorate_check::check::Bounds;
 use quorate_check::node::{Frozen, ImageOf};
 use quorate_check::spec::{
     Environment, Extensions, InitialState, Observation, PhaseLabel, Property, ReductionClaims, Rendering,
-    Spec, Waiver,
+    Shown, Spec, Waiver,
 };
 use quorate_check::world::{Action, ActionOf, World};
 
@@ -281,6 +282,13 @@ impl ReductionClaims<Self> for ReplicatedSpec {
 }
 
 impl Rendering<Self> for ReplicatedSpec {
+    fn show(&self, shown: &Shown<'_, Self>) -> String {
+        match shown {
+            Shown::Message(&ASK_LEVEL) => "AskLevel".to_owned(),
+            _ => shown.debug(),
+        }
+    }
+
     fn phase_label(&self, machine: &Node) -> Option<PhaseLabel> {
         let (role, hue) = if machine.raft().is_leader() { ("leader", 145) } else { ("replica", 215) };
         Some(PhaseLabel { label: format!("{role}, {}", machine.raft().term()), hue })

@@ -66,7 +66,7 @@ pub fn world(bytes: &[u8]) -> Outcome {
 pub fn node(bytes: &[u8]) -> Outcome {
     let models = [
         state_machine::fuzz::<arrivals::Arrivals>,
-        state_machine::fuzz::<identity::Border>,
+        state_machine::fuzz::<identity::GatedNode>,
         state_machine::fuzz::<keeper::Store>,
         state_machine::fuzz::<operator::Operator>,
         state_machine::fuzz::<steward::Office>,

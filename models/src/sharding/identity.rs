@@ -73,7 +73,7 @@ pub(super) enum Action {
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Border {
+pub(super) struct GatedNode {
     start: Option<Start>,
     gate: Gate,
     has_layout: bool,
@@ -81,10 +81,10 @@ pub(super) struct Border {
     peers: [Release; 2],
 }
 
-pub(super) fn world() -> (Border, Scope) {
+pub(super) fn world() -> (GatedNode, Scope) {
     let saved = Saved::new(OWN + ME.0, Vec::new());
     let gate = saved.gate(ME);
-    (Border { start: None, gate, has_layout: false, saved, peers: [Release::Old; 2] }, Scope::new(1))
+    (GatedNode { start: None, gate, has_layout: false, saved, peers: [Release::Old; 2] }, Scope::new(1))
 }
 
 fn layout_of(cluster: u64) -> Layout {
@@ -101,7 +101,7 @@ fn layout_of(cluster: u64) -> Layout {
     layout
 }
 
-impl Border {
+impl GatedNode {
     fn restart(&mut self) {
         self.gate = self.saved.gate(ME);
         self.has_layout = false;
@@ -147,7 +147,7 @@ impl Border {
     }
 }
 
-impl Model for Border {
+impl Model for GatedNode {
     type State = ShardMap;
     type Action = Action;
     type Tag = ();

@@ -46,13 +46,15 @@ use crate::id::{LogId, NodeId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin,
 };
-use crate::on_raft::forwarding::{Forwarder, Porter};
+use crate::on_raft::forwarding::{Deduplicator, Forwarder};
 use crate::on_raft::yielding::{YIELD, Yielding};
 use crate::on_raft::{self, Managed, OnRaft};
 use crate::time::{Delay, Time};
 use crate::wire::Encoding;
 
-pub use api::{Charter, Message, Notice, Packed, PeerMessage, Progress, Question, Request, Tenure, Timer};
+pub use api::{
+    HostedConfig, LeaderEpoch, Message, Notice, Packed, PeerMessage, Progress, Question, Request, Timer,
+};
 pub use shared::SharedHost;
 pub use verdict::Verdict;
 
@@ -69,18 +71,18 @@ type GroupNotice = <Group as Machine>::Notice;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica<W> {
     group: Group,
-    charter: Arc<Charter>,
+    hosted_config: Arc<HostedConfig>,
     /// The notices of `group` that are not handled yet. Empty between steps.
     notices: VecDeque<GroupNotice>,
     /// The number of leaderships since the start.
-    tenure: Tenure,
+    leader_epoch: LeaderEpoch,
     leading: Option<Leading>,
     /// The names and owners of the resources that any leadership since the start may have called.
     called: BTreeMap<Slot, (String, Owner)>,
     /// The limits of prepared branches, by the name of the resource.
     max_prepared: BTreeMap<String, usize>,
     asking: Asking,
-    porter: Porter,
+    deduplicator: Deduplicator,
     stop: Stop,
     yielding: Yielding<Slot>,
     is_ticking: bool,
@@ -98,21 +100,21 @@ enum Stop {
 
 impl<W: Work> Replica<W> {
     pub fn recover(
-        member: on_raft::Member<Arc<Charter>>,
+        member: on_raft::Member<Arc<HostedConfig>>,
         store: &dyn DurableState<<Self as Machine>::Cell, <Self as Machine>::Entry>,
     ) -> Result<Self, RecoverError> {
-        let charter = Arc::clone(&member.machine);
+        let hosted_config = Arc::clone(&member.machine);
         Ok(Self {
-            asking: Asking::new(Forwarder::new(member.raft.me, charter.random)),
-            yielding: Yielding::new(member.raft.me, charter.leader_timeout),
+            asking: Asking::new(Forwarder::new(member.raft.me, hosted_config.random)),
+            yielding: Yielding::new(member.raft.me, hosted_config.leader_timeout),
             group: Group::recover(member, store, 0)?,
-            charter,
+            hosted_config,
             notices: VecDeque::new(),
-            tenure: Tenure(0),
+            leader_epoch: LeaderEpoch(0),
             leading: None,
             called: BTreeMap::new(),
             max_prepared: BTreeMap::new(),
-            porter: Porter::default(),
+            deduplicator: Deduplicator::default(),
             stop: Stop::NotRequested,
             is_ticking: false,
             work: PhantomData,
@@ -134,7 +136,7 @@ impl<W: Work> Replica<W> {
     fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {
         match request {
             Request::Ask(id, question) => self.ask(id, question, cx),
-            Request::Progress(tenure, progress) => self.on_progress(tenure, progress, cx),
+            Request::Progress(leader_epoch, progress) => self.on_progress(leader_epoch, progress, cx),
             Request::LimitPrepared { resource, limit } => self.limit_prepared(resource, limit),
             Request::ChangeMembers { id, changes } => {
                 self.step_group(Input::Request(on_raft::Request::ChangeMembers { id, changes }), cx);
@@ -146,7 +148,7 @@ impl<W: Work> Replica<W> {
                 self.step_group(Input::Request(on_raft::Request::Damaged { log, index }), cx);
             }
             Request::Drain if self.stop == Stop::NotRequested => {
-                self.stop = Stop::Draining(cx.now().after(self.charter.drain_timeout));
+                self.stop = Stop::Draining(cx.now().after(self.hosted_config.drain_timeout));
                 if let Some(leading) = &mut self.leading {
                     leading.backlog.push_back(hosted::Request::Drain);
                 }

@@ -11,7 +11,7 @@
 // | `renewals.rs` | batches of renewals, and what their results mean |
 // | `watchers.rs`, `range_index.rs` | the cursors of watches, and which of them a write concerns |
 // | `watchers/compaction.rs` | which watches a compaction ends |
-// | `tenure.rs` | what the application learns about a lock or a registration |
+// | `ownership.rs` | what the application learns about a lock or a registration |
 // | `follower.rs` | observers and settings |
 // | `runs.rs` | the steps of a job's runner |
 // | `dispenser.rs`, `mark.rs` | callers that wait for ids, and the mark in a local store |
@@ -20,10 +20,10 @@ mod commands;
 mod dispenser;
 mod follower;
 mod mark;
+mod ownership;
 mod range_index;
 mod renewals;
 mod runs;
-mod tenure;
 mod watchers;
 
 use crate::replicated::{Cause, Error};
@@ -32,9 +32,9 @@ pub use commands::{check_depth, needs_lease_id, with_lease_id};
 pub use dispenser::{Dispenser, granted_range};
 pub use follower::{Follower, decode_setting, encode_setting};
 pub use mark::WorkerMark;
+pub use ownership::{Ownership, Report};
 pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, renewal_result};
 pub use runs::{ClaimedRun, JobAbsence, JobClaim, JobStep, pause_of_runner};
-pub use tenure::{Report, Tenure};
 pub use watchers::{Unread, WatchId, Watchers};
 
 /// The error of a request that a stopped node has not sent.

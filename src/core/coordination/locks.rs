@@ -95,7 +95,7 @@ struct Attempt {
     sharing: Option<Sharing>,
     entrance: Entrance,
     /// The write that a read of the queue has made necessary.
-    errand: Option<Errand>,
+    write: Option<LeasedWrite>,
     confirmed_at: Option<Revision>,
     /// Whether another call with the caller's lease has deleted the first key of this contender.
     is_repeated: bool,
@@ -122,7 +122,7 @@ enum Entrance {
 
 /// A write of a call under the caller's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Errand {
+enum LeasedWrite {
     /// Reads the key through the log, after a replica has shown it at the front.
     Confirm,
     /// Answers the challenge with this revision.
@@ -417,8 +417,8 @@ impl Contender {
                 (Pending::Register, attempt.publication.write(put(lease)))
             }
             (Some(lease), None) => (Pending::Enter, Move::Write(enter(put(lease), attempt.entrance))),
-            (Some(lease), Some(place)) if attempt.errand.is_some() => {
-                let (pending, next) = attempt.errand.take()?.write(&claim.key(lease), place);
+            (Some(lease), Some(place)) if attempt.write.is_some() => {
+                let (pending, next) = attempt.write.take()?.write(&claim.key(lease), place);
                 self.pending = Some(pending);
                 return Some(next);
             }
@@ -467,7 +467,7 @@ impl Contender {
         let from = found.revision.next();
         let vigil = if older.len() < permits && conflict.is_none() {
             if claim.lease.is_some() && attempt.confirmed_at.is_none() {
-                attempt.errand = Some(Errand::Confirm);
+                attempt.write = Some(LeasedWrite::Confirm);
                 return Ok(());
             }
             attempt.entry = Some(own.clone());
@@ -482,7 +482,7 @@ impl Contender {
         };
         let must_answer = attempt.sharing.as_ref().is_some_and(|sharing| sharing.must_answer(own));
         if must_answer && claim.has_challenges() && attempt.entry.is_none() {
-            attempt.errand = Some(Errand::Answer(own.mod_revision()));
+            attempt.write = Some(LeasedWrite::Answer(own.mod_revision()));
         }
         attempt.watch = Some(vigil);
         Ok(())
@@ -550,7 +550,7 @@ impl Contender {
     }
 }
 
-impl Errand {
+impl LeasedWrite {
     fn write(self, key: &[u8], place: Revision) -> (Pending, Move) {
         match self {
             Self::Confirm => {

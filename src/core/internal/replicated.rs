@@ -10,7 +10,7 @@ pub use crate::replicated::backup::sources::{UtcTime, plan_service};
 pub use crate::replicated::budget::TIME_SLICE;
 pub use crate::replicated::codec::PartSource;
 pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
-pub use crate::replicated::level::CAPABILITIES;
+pub use crate::replicated::level::{ASK_LEVEL, CAPABILITIES};
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
 pub use crate::replicated::sharing::{Census, SnapshotTurns, Survey};
 pub use crate::replicated::stopping::{StopReport, Stopping};

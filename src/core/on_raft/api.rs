@@ -1,5 +1,7 @@
 //! Messages between replicas and the nodes that communicate with them, timers, and notices to the application.
 
+use core::fmt;
+
 use alloc::sync::Arc;
 
 use crate::durable::RecoverError;
@@ -7,7 +9,7 @@ use crate::id::{NodeId, RequestId};
 use crate::raft::{self, Term};
 
 /// A message to or from a replica.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -19,6 +21,19 @@ pub enum Message<C, X> {
     Inner(X),
     /// From a replica to itself: a chunk of a snapshot is durable, so the next one may be saved.
     ChunkSaved,
+}
+
+impl<C: fmt::Debug, X: fmt::Debug> fmt::Debug for Message<C, X> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Raft(message @ raft::Message::Persisted { cell }) => {
+                write!(f, "Raft({message:?}), which from another replica means: supports level {}", cell.0)
+            }
+            Self::Raft(message) => f.debug_tuple("Raft").field(message).finish(),
+            Self::Inner(message) => f.debug_tuple("Inner").field(message).finish(),
+            Self::ChunkSaved => f.write_str("ChunkSaved"),
+        }
+    }
 }
 
 /// The timers of a replica.

@@ -1,6 +1,6 @@
 //! Request forwarding with at-most-once execution: a replica passes the requests of its application to the leader.
 //!
-//! The origin has a [`Forwarder`], and the leader a [`Porter`]. Neither stores anything on disk. Two rules make a write run at most
+//! The origin has a [`Forwarder`], and the leader a [`Deduplicator`]. Neither stores anything on disk. Two rules make a write run at most
 //! once, although messages are lost, duplicated and reordered:
 //!
 //! 1. **A leader admits each attempt at most once.** It either runs the request, or declines it. If it cannot know whether it has
@@ -46,7 +46,7 @@ pub struct Target {
 /// A request without a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, missing_docs, reason = "no part of the interface")]
-pub struct Errand<R> {
+pub struct PendingRequest<R> {
     pub request: R,
     pub is_write: bool,
     pub bytes: usize,
@@ -71,7 +71,7 @@ pub struct Forwarder<R> {
     submissions: u64,
     attempts: u64,
     /// The requests without a current attempt, in the order of their submission.
-    queue: BTreeMap<u64, Errand<R>>,
+    queue: BTreeMap<u64, PendingRequest<R>>,
     /// The others, by the number of that attempt.
     flights: BTreeMap<u64, Flight<R>>,
     flying_bytes: usize,
@@ -81,7 +81,7 @@ pub struct Forwarder<R> {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Flight<R> {
-    errand: Errand<R>,
+    pending: PendingRequest<R>,
     /// Its key in the queue.
     place: u64,
     target: Target,
@@ -106,27 +106,27 @@ impl<R> Forwarder<R> {
     }
 
     /// Queues a request.
-    pub fn submit(&mut self, errand: Errand<R>) {
+    pub fn submit(&mut self, pending: PendingRequest<R>) {
         self.submissions = self.submissions.wrapping_add(1);
-        self.queue.insert(self.submissions, errand);
+        self.queue.insert(self.submissions, pending);
     }
 
     /// Begins the next attempt. If this node leads, there is no window and no deadline: the owner replies to each attempt.
-    pub fn next_attempt(&mut self, target: Target) -> Option<(Attempt, &Errand<R>)> {
+    pub fn next_attempt(&mut self, target: Target) -> Option<(Attempt, &PendingRequest<R>)> {
         if self.declining == Some(target) || (target.leader != self.me && self.is_window_full()) {
             return None;
         }
-        let (place, errand) = self.queue.pop_first()?;
+        let (place, pending) = self.queue.pop_first()?;
         self.attempts = self.attempts.wrapping_add(1);
-        self.flying_bytes = self.flying_bytes.saturating_add(errand.bytes);
+        self.flying_bytes = self.flying_bytes.saturating_add(pending.bytes);
         let attempt = Attempt { run: self.run, number: self.attempts, term: target.term };
         let flight = self.flights.entry(attempt.number).or_insert(Flight {
-            deadline: errand.deadline,
-            errand,
+            deadline: pending.deadline,
+            pending,
             place,
             target,
         });
-        Some((attempt, &flight.errand))
+        Some((attempt, &flight.pending))
     }
 
     /// Gives an attempt a deadline of its own. Otherwise one that has waited long in the queue has no time for its reply.
@@ -136,20 +136,20 @@ impl<R> Forwarder<R> {
 
     /// The leader has replied. Returns the request, unless the attempt is outdated.
     pub fn answered(&mut self, attempt: Attempt) -> Option<R> {
-        self.land(attempt).map(|flight| flight.errand.request)
+        self.land(attempt).map(|flight| flight.pending.request)
     }
 
     /// The leader has not run the attempt, and never will. The request waits for another one.
     pub fn declined(&mut self, attempt: Attempt) {
         if let Some(flight) = self.land(attempt) {
             self.declining = Some(flight.target);
-            self.queue.insert(flight.place, flight.errand);
+            self.queue.insert(flight.place, flight.pending);
         }
     }
 
     /// The leadership has ended during the attempt. Repeats a read, and returns a write: its outcome is unknown.
     pub fn interrupted(&mut self, attempt: Attempt) -> Option<R> {
-        if self.flights.get(&attempt.number)?.errand.is_write {
+        if self.flights.get(&attempt.number)?.pending.is_write {
             return self.answered(attempt);
         }
         self.declined(attempt);
@@ -163,7 +163,7 @@ impl<R> Forwarder<R> {
         for (&number, flight) in self.flights.iter_mut().filter(|(_, it)| it.target.leader != self.me) {
             let attempt = Attempt { run: self.run, number, term: flight.target.term };
             let is_replaced = target.is_some_and(|target| target.term > attempt.term);
-            if is_replaced && !flight.errand.is_write {
+            if is_replaced && !flight.pending.is_write {
                 outdated.push(attempt);
             } else if now >= flight.deadline {
                 overdue.push(attempt);
@@ -176,11 +176,11 @@ impl<R> Forwarder<R> {
 
         let unanswered = overdue.into_iter().filter_map(|attempt| self.answered(attempt));
         let mut expired: Vec<_> = unanswered.map(|request| (request, Expiry::Unanswered)).collect();
-        for (place, errand) in core::mem::take(&mut self.queue) {
-            if now >= errand.deadline {
-                expired.push((errand.request, Expiry::Unsent));
+        for (place, pending) in core::mem::take(&mut self.queue) {
+            if now >= pending.deadline {
+                expired.push((pending.request, Expiry::Unsent));
             } else {
-                self.queue.insert(place, errand);
+                self.queue.insert(place, pending);
             }
         }
         expired
@@ -188,7 +188,7 @@ impl<R> Forwarder<R> {
 
     /// Removes the oldest request without a current attempt. It has changed nothing.
     pub fn withdraw(&mut self) -> Option<R> {
-        self.queue.pop_first().map(|(_, errand)| errand.request)
+        self.queue.pop_first().map(|(_, pending)| pending.request)
     }
 
     /// Whether further requests to another node wait for replies.
@@ -214,21 +214,21 @@ impl<R> Forwarder<R> {
             return None;
         }
         let flight = self.flights.remove(&attempt.number)?;
-        self.flying_bytes = self.flying_bytes.saturating_sub(flight.errand.bytes);
+        self.flying_bytes = self.flying_bytes.saturating_sub(flight.pending.bytes);
         Some(flight)
     }
 }
 
 /// Admits each attempt at most once. Its owner passes only the attempts of members, which bounds the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Porter {
+pub struct Deduplicator {
     /// The last term that this node has led since its start. No other run of any node leads that term.
     term: Option<Term>,
     /// For each origin, the number of the latest admitted attempt of each run.
     latest: BTreeMap<NodeId, BTreeMap<u64, u64>>,
 }
 
-impl Porter {
+impl Deduplicator {
     /// This node leads `term`. The table outlasts the leadership, so that late attempts can still be declined.
     pub fn lead(&mut self, term: Term) {
         if self.term.replace(term) != Some(term) {

@@ -26,8 +26,15 @@ pub(super) struct Levels {
     notified: u8,
 }
 
-/// The level that `message` reports, if it is from another replica. [`Message`] cannot get another variant, so a report has the
-/// form of a message that Raft sends only to itself.
+impl<C, X> Message<C, X> {
+    /// Reports the highest level of the sender. This enum is exhaustive, so the report has the form of a message that Raft sends only
+    /// to itself.
+    const fn supports_level(level: u8) -> Self {
+        Self::Raft(raft::Message::Persisted { cell: CellId(level) })
+    }
+}
+
+/// The level that `message` [reports](Message::supports_level), if it is from another replica.
 pub(super) const fn reported_level<M: Replicated>(message: &raft::Message<ChangeOf<M>>) -> Option<u8> {
     match message {
         raft::Message::Persisted { cell } if M::LEVEL > 0 => Some(cell.0),
@@ -78,8 +85,7 @@ impl<M: Replicated> OnRaft<M> {
         );
         if asks && is_member && self.level() < self.config.max_level {
             // Immediate: the report describes the program, not its disk.
-            let report = raft::Message::Persisted { cell: CellId(self.config.max_level) };
-            cx.send_immediate(from, Message::Raft(report));
+            cx.send_immediate(from, Message::supports_level(self.config.max_level));
         }
         self.applier.step(crate::machine::Input::Message { from, message }, cx);
     }

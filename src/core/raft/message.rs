@@ -166,6 +166,8 @@ pub enum Message<C> {
         term: Term,
     },
     /// From a node to itself: a cell is durable. Used for cells that are written at most once between two starts.
+    ///
+    /// Between two replicas of `on_raft`, it reports the level of the sender instead.
     Persisted {
         /// The cell.
         #[cfg_attr(feature = "check", permute(skip))]

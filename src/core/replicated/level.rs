@@ -24,7 +24,7 @@ pub const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
     .union(DISPUTES)
     .union(VERSION_REPLY);
 /// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
-pub(super) const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
+pub const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 
 /// What a leader knows about the levels of the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

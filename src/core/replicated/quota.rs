@@ -234,7 +234,8 @@ impl<S: Application> Replica<S> {
         };
         // An almost empty disk may still be too small for the leader's snapshot.
         let shown = if self.quota.minority.is_declining() { 0 } else { room.min(AMPLE_BYTES) };
-        if take(&mut disk.is_report_due) || shown.abs_diff(disk.reported) > disk.reported / 8 {
+        let is_report_due = take(&mut disk.is_report_due);
+        if is_report_due || shown.abs_diff(disk.reported) > disk.reported / 8 {
             disk.reported = shown;
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(shown)));
         }

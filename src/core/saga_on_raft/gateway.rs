@@ -29,7 +29,7 @@ use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{
     Capabilities, Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Origin, Release,
 };
-use crate::on_raft::forwarding::{Attempt, Forwarder, Porter};
+use crate::on_raft::forwarding::{Attempt, Deduplicator, Forwarder};
 use crate::on_raft::yielding::Yielding;
 use crate::on_raft::{self, Managed};
 use crate::raft::{Refusal, Term};
@@ -74,7 +74,7 @@ pub struct Gateway {
     /// The term of the latest leader, and how many waits were not visited since it leads.
     resubscribing: (Option<Term>, usize),
 
-    porter: Porter,
+    deduplicator: Deduplicator,
     last_id: RequestId,
     /// The attempts that wait for the engine, by the id that they have there. The replica's `max_pending_steps` bounds them.
     served: BTreeMap<RequestId, leader::Served>,
@@ -237,7 +237,7 @@ impl Gateway {
         });
         self.replica.step(input, &mut inner);
         if self.replica().raft().is_leader() {
-            self.porter.lead(self.replica().raft().term());
+            self.deduplicator.lead(self.replica().raft().term());
         }
     }
 
@@ -359,7 +359,7 @@ impl Recover for Gateway {
             waits: BTreeMap::new(),
             cursor: SagaId(0),
             resubscribing: (None, 0),
-            porter: Porter::default(),
+            deduplicator: Deduplicator::default(),
             last_id: RequestId(0),
             served: BTreeMap::new(),
             subscribers: BTreeMap::new(),

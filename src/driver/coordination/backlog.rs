@@ -15,9 +15,9 @@ pub(super) struct Backlog {
     /// Revocations of cancelled waiters, and of dropped guards, registrations and leases.
     clean_ups: usize,
     unsent: usize,
-    /// The running tenures, by their numbers.
-    tenures: BTreeMap<u64, Arc<holder::Shared>>,
-    last_tenure: u64,
+    /// The running ownerships, by their numbers.
+    ownerships: BTreeMap<u64, Arc<holder::Shared>>,
+    last_ownership: u64,
     has_stop_begun: bool,
 }
 
@@ -40,20 +40,20 @@ impl KeyspaceNode {
         is_accepted.then(|| Unsent(&self.shared.backlog))
     }
 
-    /// Returns the number of a new tenure. `None` during a stop, which would leave its key behind.
-    pub(super) fn accept_tenure(&self, tenure: &Arc<holder::Shared>) -> Option<u64> {
+    /// Returns the number of a new ownership. `None` during a stop, which would leave its key behind.
+    pub(super) fn accept_ownership(&self, ownership: &Arc<holder::Shared>) -> Option<u64> {
         self.shared.backlog.change(|backlog| {
             if backlog.has_stop_begun {
                 return None;
             }
-            backlog.last_tenure += 1;
-            backlog.tenures.insert(backlog.last_tenure, Arc::clone(tenure));
-            Some(backlog.last_tenure)
+            backlog.last_ownership += 1;
+            backlog.ownerships.insert(backlog.last_ownership, Arc::clone(ownership));
+            Some(backlog.last_ownership)
         })
     }
 
-    pub(super) fn forget_tenure(&self, number: u64) {
-        self.shared.backlog.change(|backlog| backlog.tenures.remove(&number));
+    pub(super) fn forget_ownership(&self, number: u64) {
+        self.shared.backlog.change(|backlog| backlog.ownerships.remove(&number));
     }
 
     /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
@@ -67,11 +67,11 @@ impl KeyspaceNode {
 
     /// Begins a stop, and cancels the waiters. Returns the longest wait for the unsent writes, and the longest wait in all.
     pub(super) fn begin_stop(&self) -> (Duration, Duration) {
-        let tenures = self.shared.backlog.change(|backlog| {
+        let ownerships = self.shared.backlog.change(|backlog| {
             backlog.has_stop_begun = true;
-            backlog.tenures.clone()
+            backlog.ownerships.clone()
         });
-        tenures.into_values().for_each(|tenure| tenure.cancel_waiter(self));
+        ownerships.into_values().for_each(|ownership| ownership.cancel_waiter(self));
         let wait = if self.is_stopped() { Duration::ZERO } else { self.retry_timeout / 3 };
         (wait.min(UNSENT_WAIT), wait)
     }

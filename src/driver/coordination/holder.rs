@@ -1,4 +1,4 @@
-//! Runs a [`Tenure`] on the background task of a node, so that it renews and cleans up whatever the application does.
+//! Runs an [`Ownership`] on the background task of a node, so that it renews and cleans up whatever the application does.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -11,17 +11,17 @@ use crate::coordination::keyspace::{Answer, KeyRange, Query, Revision};
 use crate::coordination::locks::{Claim, Contender, Move, RecipeError, Standing};
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Boxed, Sleep, lock};
-use crate::internal::coordination::{Report, STOPPED, Tenure};
+use crate::internal::coordination::{Ownership, Report, STOPPED};
 use crate::time::Time;
 
-/// The application's end of a running tenure. Dropping it releases the contender.
+/// The application's end of a running ownership. Dropping it releases the contender.
 #[derive(Debug)]
 pub(super) struct Holding {
     node: KeyspaceNode,
     shared: Arc<Shared>,
 }
 
-/// What the application, the runner and a clean stop share of one tenure.
+/// What the application, the runner and a clean stop share of one ownership.
 #[derive(Debug)]
 pub(super) struct Shared {
     state: Mutex<State>,
@@ -31,14 +31,14 @@ pub(super) struct Shared {
 
 #[derive(Debug)]
 struct State {
-    tenure: Tenure,
+    ownership: Ownership,
     runner: Option<Waker>,
 }
 
 impl Shared {
-    fn change<R>(&self, change: impl FnOnce(&mut Tenure) -> R) -> R {
+    fn change<R>(&self, change: impl FnOnce(&mut Ownership) -> R) -> R {
         let mut state = lock(&self.state);
-        let result = change(&mut state.tenure);
+        let result = change(&mut state.ownership);
         let runner = state.runner.take();
         drop(state);
         runner.into_iter().for_each(Waker::wake);
@@ -48,18 +48,18 @@ impl Shared {
 
     /// Removes a waiter from its queue. The stop of `node` waits for that.
     pub(super) fn cancel_waiter(self: Arc<Self>, node: &KeyspaceNode) {
-        if self.change(Tenure::cancel_waiter) {
-            node.clean_up(async move { self.news.until(|()| lock(&self.state).tenure.released()).await });
+        if self.change(Ownership::cancel_waiter) {
+            node.clean_up(async move { self.news.until(|()| lock(&self.state).ownership.released()).await });
         }
     }
 }
 
 impl Holding {
     pub(super) fn start(node: KeyspaceNode, claim: Claim) -> Result<Self, RecipeError> {
-        let state = State { tenure: Tenure::new(claim)?, runner: None };
+        let state = State { ownership: Ownership::new(claim)?, runner: None };
         let shared = Arc::new(Shared { state: Mutex::new(state), news: Monitor::default() });
         let mut runner = Runner {
-            number: node.accept_tenure(&shared).ok_or(RecipeError::Unavailable(STOPPED))?,
+            number: node.accept_ownership(&shared).ok_or(RecipeError::Unavailable(STOPPED))?,
             node: node.background(),
             shared: Arc::clone(&shared),
             calls: Vec::new(),
@@ -72,50 +72,50 @@ impl Holding {
     }
 
     /// Reads the clock under the lock, so that the contender receives the readings in order.
-    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&mut Tenure, Time) -> R) -> R {
-        inspect(&mut lock(&self.shared.state).tenure, self.node.now())
+    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&mut Ownership, Time) -> R) -> R {
+        inspect(&mut lock(&self.shared.state).ownership, self.node.now())
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Contender)) {
-        self.shared.change(|tenure| change(&mut tenure.contender));
+        self.shared.change(|ownership| change(&mut ownership.contender));
     }
 
     /// Waits until `check` has a result. The call does not delay the release.
     pub(super) fn until<R: Send + 'static, E: Send + 'static>(
         &self,
-        check: fn(&mut Tenure, Time) -> Option<Result<R, E>>,
+        check: fn(&mut Ownership, Time) -> Option<Result<R, E>>,
     ) -> KeyspaceCall<R, E> {
         let shared = Arc::clone(&self.shared);
         let node = self.node.background();
         KeyspaceCall::lazy(async move {
-            shared.news.until(|()| check(&mut lock(&shared.state).tenure, node.now())).await
+            shared.news.until(|()| check(&mut lock(&shared.state).ownership, node.now())).await
         })
     }
 
     /// Sets the value, and waits until the keyspace has it.
     pub(super) fn publish(&self, value: Vec<u8>) -> KeyspaceCall<(), RecipeError> {
         self.change(|contender| contender.set_value(value));
-        self.until(Tenure::published)
+        self.until(Ownership::published)
     }
 
     /// Releases at once. The call waits for the clean-up, and retains the node until then.
     pub(super) fn release(self) -> KeyspaceCall<(), RecipeError> {
         self.change(Contender::release);
-        KeyspaceCall::lazy(async move { self.until(|tenure, _| tenure.released()).await })
+        KeyspaceCall::lazy(async move { self.until(|ownership, _| ownership.released()).await })
     }
 }
 
 impl Drop for Holding {
     fn drop(&mut self) {
         self.change(Contender::release);
-        if self.inspect(|tenure, _| tenure.released().is_none()) {
-            self.node.clean_up(self.until(|tenure, _| tenure.released()));
+        if self.inspect(|ownership, _| ownership.released().is_none()) {
+            self.node.clean_up(self.until(|ownership, _| ownership.released()));
         }
     }
 }
 
 struct Runner {
-    /// The number of the tenure in the backlog of its node.
+    /// The number of the ownership in the backlog of its node.
     number: u64,
     node: KeyspaceNode,
     shared: Arc<Shared>,
@@ -132,8 +132,8 @@ impl Runner {
             let shared = Arc::clone(&self.shared);
             let mut state = lock(&shared.state);
             let now = self.node.now();
-            let next = state.tenure.poll(now);
-            let contender = &mut state.tenure.contender;
+            let next = state.ownership.poll(now);
+            let contender = &mut state.ownership.contender;
             let news = (contender.standing(now).clone(), contender.is_published());
             let watched = contender.watched().map(|(keys, from)| (keys.to_vec(), from));
             state.runner = Some(cx.waker().clone());
@@ -156,7 +156,7 @@ impl Runner {
                 }
                 return Poll::Pending;
             };
-            lock(&shared.state).tenure.report(report, self.node.now());
+            lock(&shared.state).ownership.report(report, self.node.now());
         }
         Poll::Ready(())
     }
@@ -202,8 +202,8 @@ impl Runner {
 
 impl Drop for Runner {
     fn drop(&mut self) {
-        self.node.forget_tenure(self.number);
-        lock(&self.shared.state).tenure.stop();
+        self.node.forget_ownership(self.number);
+        lock(&self.shared.state).ownership.stop();
         self.shared.news.change(|()| ());
     }
 }

@@ -7,7 +7,7 @@ use super::{KeyspaceCall, KeyspaceNode};
 use crate::coordination::keyspace::{Compare, KeyValue, LeaseId, Operand, Relation, Revision};
 use crate::coordination::locks::{Claim, Contender};
 use crate::coordination::{FencingToken, LeaseTerms, RecipeError};
-use crate::internal::coordination::{STOPPED, Tenure};
+use crate::internal::coordination::{Ownership, STOPPED};
 
 /// Locks, semaphores and elections. Contenders are served in the order of their arrival. No lock is reentrant.
 impl KeyspaceNode {
@@ -77,10 +77,11 @@ impl KeyspaceNode {
         acquire.claim.lease = Some(lease);
         KeyspaceCall::lazy(async move {
             acquire.claim.level = acquire.node.service().health().status.level;
-            let LockGuard { tenure, entry } = acquire.await?;
-            let revision =
-                tenure.inspect(|tenure, _| tenure.contender.confirmed_at()).ok_or(RecipeError::KeyLost)?;
-            tenure.change(Contender::detach);
+            let LockGuard { ownership, entry } = acquire.await?;
+            let revision = ownership
+                .inspect(|ownership, _| ownership.contender.confirmed_at())
+                .ok_or(RecipeError::KeyLost)?;
+            ownership.change(Contender::detach);
             Ok((entry, revision))
         })
     }
@@ -146,8 +147,8 @@ impl IntoFuture for Acquire {
     fn into_future(self) -> Self::IntoFuture {
         let Self { node, claim, timeout } = self;
         KeyspaceCall::lazy(async move {
-            let tenure = Holding::start(node.clone(), claim)?;
-            let held = tenure.until(Tenure::acquired);
+            let ownership = Holding::start(node.clone(), claim)?;
+            let held = ownership.until(Ownership::acquired);
             let result = match timeout {
                 Some(timeout) => match node.timeout(timeout, held).await {
                     Some(result) => result,
@@ -158,9 +159,9 @@ impl IntoFuture for Acquire {
             };
             if result == Err(RecipeError::Busy) {
                 // Otherwise the caller's next try could find this key, and fail although the lock is free.
-                return tenure.release().await.and(Err(RecipeError::Busy));
+                return ownership.release().await.and(Err(RecipeError::Busy));
             }
-            result.map(|entry| LockGuard { tenure, entry })
+            result.map(|entry| LockGuard { ownership, entry })
         })
     }
 }
@@ -173,7 +174,7 @@ impl IntoFuture for Acquire {
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
-    tenure: Holding,
+    ownership: Holding,
     entry: KeyValue,
 }
 
@@ -201,28 +202,28 @@ impl LockGuard {
     /// Whether the lock is still held, by this node's clock. Once false, it stays false.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        self.tenure.inspect(Tenure::is_valid)
+        self.ownership.inspect(Ownership::is_valid)
     }
 
     /// The time for which the lock is held even without another renewal; zero once it is not valid.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.tenure.inspect(Tenure::remaining)
+        self.ownership.inspect(Ownership::remaining)
     }
 
     /// Waits until the guard is not valid, and returns the reason. If renewals fail, that is about a tenth of the TTL before
     /// the lease can expire.
     pub fn lost(&self) -> KeyspaceCall<core::convert::Infallible, RecipeError> {
-        self.tenure.until(|tenure, now| tenure.verdict(now)?.err().map(Err))
+        self.ownership.until(|ownership, now| ownership.verdict(now)?.err().map(Err))
     }
 
     /// Replaces the value that observers see. The write starts at once. If it fails, the guard ends.
     pub fn proclaim(&self, value: impl Into<Vec<u8>>) -> KeyspaceCall<(), RecipeError> {
-        self.tenure.publish(value.into())
+        self.ownership.publish(value.into())
     }
 
     /// Releases the lock at once. The call waits until the keyspace has deleted the key.
     pub fn release(self) -> KeyspaceCall<(), RecipeError> {
-        self.tenure.release()
+        self.ownership.release()
     }
 }

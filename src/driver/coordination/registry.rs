@@ -15,7 +15,7 @@ use crate::coordination::registry::Mirror;
 use crate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::{block_for, block_on};
-use crate::internal::coordination::{Follower, Tenure, decode_setting, encode_setting};
+use crate::internal::coordination::{Follower, Ownership, decode_setting, encode_setting};
 
 /// The registry, observers and configuration.
 impl KeyspaceNode {
@@ -35,9 +35,9 @@ impl KeyspaceNode {
         KeyspaceCall::lazy(async move {
             let mut claim = claim?;
             claim.terms = terms;
-            let tenure = Holding::start(node, claim)?;
-            tenure.until(Tenure::acquired).await?;
-            Ok(Registration { tenure, instance: Mutex::new(instance) })
+            let ownership = Holding::start(node, claim)?;
+            ownership.until(Ownership::acquired).await?;
+            Ok(Registration { ownership, instance: Mutex::new(instance) })
         })
     }
 
@@ -77,7 +77,7 @@ impl KeyspaceNode {
 #[derive(Debug)]
 #[must_use = "dropping the registration removes the instance"]
 pub struct Registration {
-    tenure: Holding,
+    ownership: Holding,
     instance: Mutex<Instance>,
 }
 
@@ -91,7 +91,7 @@ impl Registration {
         match changed.to_text() {
             Ok(text) => {
                 *current = changed;
-                self.tenure.publish(text.into_bytes())
+                self.ownership.publish(text.into_bytes())
             }
             Err(error) => KeyspaceCall::lazy(async { Err(error.into()) }),
         }
@@ -108,12 +108,12 @@ impl Registration {
     /// The latest failure, while the node registers the instance again or repeats an update. [`RecipeError::LeaseLost`] also if no
     /// renewal has succeeded for a TTL. The instance may still be listed.
     pub fn check(&self) -> Result<(), RecipeError> {
-        self.tenure.inspect(Tenure::trouble).map_or(Ok(()), Err)
+        self.ownership.inspect(Ownership::trouble).map_or(Ok(()), Err)
     }
 
     /// Removes the instance at once. The call waits until the keyspace has deleted it.
     pub fn deregister(self) -> KeyspaceCall<(), RecipeError> {
-        self.tenure.release()
+        self.ownership.release()
     }
 }
 

@@ -215,7 +215,8 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             {
                 return CloseReason::Silent;
             }
-            if core::mem::take(&mut incoming.has_frame) || incoming.decoder.pending() == 0 {
+            let has_frame = core::mem::take(&mut incoming.has_frame);
+            if has_frame || incoming.decoder.pending() == 0 {
                 incomplete_since = runtime.now();
             } else if runtime.since(incomplete_since) >= self.limits.frame_timeout {
                 return CloseReason::Silent;

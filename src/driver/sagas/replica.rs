@@ -197,9 +197,10 @@ impl Setup {
             forwards: self.forwards_requests,
             drain_time,
         };
-        let (watched, desk) = Watched::new(Gateway::recover(config, &store, 0)?, self.nodes, &self.options);
-        let cluster = desk.handle();
-        router.desk = desk;
+        let (watched, monitor) =
+            Watched::new(Gateway::recover(config, &store, 0)?, self.nodes, &self.options);
+        let cluster = monitor.handle();
+        router.monitor = monitor;
         let handle =
             launch(self.options, watched, store, ReplicaRouter { router, leaderships: 0, excluded: None })?;
         let cluster = cluster.attach(&handle);
@@ -249,7 +250,7 @@ impl Application<Watched<Gateway>> for ReplicaRouter {
 impl ReplicaRouter {
     fn on_replica(&mut self, notice: on_raft::Notice<Request, Notice>, node: &Shared<Watched<Gateway>>) {
         let router = &mut self.router;
-        router.desk.on_notice(&notice, node);
+        router.monitor.on_notice(&notice, node);
         match notice {
             // The gateway decides when a wait or a stop ends.
             on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),

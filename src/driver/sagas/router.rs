@@ -14,7 +14,7 @@ use crate::driver::event_loop::stepper::Application;
 use crate::driver::network::options::Options;
 use crate::driver::runtime::{Callers, catch_unwind, lock};
 #[cfg(feature = "raft")]
-use crate::driver::service::{Event, cluster::Desk};
+use crate::driver::service::{Event, cluster::ClusterMonitor};
 use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
@@ -139,13 +139,13 @@ pub(super) struct Router {
     /// The callers that wait for the end of a saga.
     waiters: BTreeMap<SagaId, Vec<Promise<Report, Error>>>,
     #[cfg(feature = "raft")]
-    pub(super) desk: Desk,
+    pub(super) monitor: ClusterMonitor,
 }
 
 impl Router {
     #[cfg_attr(
         not(feature = "raft"),
-        allow(unused_variables, clippy::missing_const_for_fn, reason = "only the desk needs options")
+        allow(unused_variables, clippy::missing_const_for_fn, reason = "only the monitor needs options")
     )]
     pub(super) fn new(requests: Arc<Requests>, workers: Arc<Workers>, options: &Options) -> Self {
         Self {
@@ -153,7 +153,7 @@ impl Router {
             workers,
             waiters: BTreeMap::new(),
             #[cfg(feature = "raft")]
-            desk: Desk::alone(options),
+            monitor: ClusterMonitor::alone(options),
         }
     }
 
@@ -203,7 +203,7 @@ impl Router {
         lock(&self.requests.statistics).count(status);
         if matches!(status, Status::Stuck | Status::Paused) {
             #[cfg(feature = "raft")]
-            self.desk.report(Event::NeedsOperator {
+            self.monitor.report(Event::NeedsOperator {
                 key: report.key().to_owned(),
                 description: report.to_string(),
             });
@@ -228,7 +228,7 @@ impl Router {
         let errors = lock(&self.workers.failures).measure(engine);
         for error in errors {
             #[cfg(feature = "raft")]
-            self.desk.report(Event::StepFailed { key: error.key, description: error.description });
+            self.monitor.report(Event::StepFailed { key: error.key, description: error.description });
             #[cfg(not(feature = "raft"))]
             event!(warn, "a step has failed: {}", error.description);
         }

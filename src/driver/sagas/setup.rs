@@ -173,7 +173,7 @@ impl Setup {
         let engine = Engine::recover(Member { me: identity.node, config }, &store, 0)?;
         require_room(&engine, store.free_bytes()).map_err(StartError::Store)?;
         #[cfg(feature = "raft")]
-        let cluster = router.desk.handle();
+        let cluster = router.monitor.handle();
         let handle = launch(self.options, engine, store, router)?;
         Ok(Sagas(Arc::new(Node {
             #[cfg(feature = "raft")]

@@ -12,7 +12,7 @@ use super::step::{FailedReads, Invocation};
 use crate::driver::event_loop::error::StartError;
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{Abort, Pool, Runtime, Tasks, catch_unwind, lock, reached};
-use crate::internal::saga::{CallTable, LaneId, Sequel};
+use crate::internal::saga::{AfterCall, CallTable, LaneId};
 use crate::saga::workflow::{Call, Command, Returned};
 use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
@@ -243,14 +243,14 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let result = self.result.take();
         let mut state = lock(&self.workers.state);
-        let sequel = state.table.end(&self.call, result);
+        let after_call = state.table.end(&self.call, result);
         state.tasks.remove(&(self.call.saga.id, self.call.step));
         let is_stopped = state.is_stopped;
         drop(state);
-        match sequel {
-            Sequel::Answer(returned) => self.workers.answer(&self.call, returned),
-            Sequel::Start(next) => self.workers.run(next),
-            Sequel::Nothing => {}
+        match after_call {
+            AfterCall::Answer(returned) => self.workers.answer(&self.call, returned),
+            AfterCall::Start(next) => self.workers.run(next),
+            AfterCall::Nothing => {}
         }
         if is_stopped {
             self.workers.news.change(|()| {});

@@ -1,6 +1,6 @@
 //! The members, health and events of a node that runs a machine [on Raft](crate::on_raft), such as sagas.
 //!
-//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`Desk`], and gives operators the [`Cluster`].
+//! An adapter wraps its machine in [`Watched`], passes the replica's notices to the [`ClusterMonitor`], and gives operators the [`Cluster`].
 #![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
 
 use core::convert::identity;
@@ -165,9 +165,9 @@ impl State {
 }
 
 /// The side of a [`Cluster`] inside the event loop. Drop it when the node stops.
-pub(in crate::driver) struct Desk(Arc<State>);
+pub(in crate::driver) struct ClusterMonitor(Arc<State>);
 
-impl Desk {
+impl ClusterMonitor {
     /// For a node that is not replicated.
     pub(in crate::driver) fn alone(options: &Options) -> Self {
         Self::new(options, None)
@@ -238,7 +238,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for ClusterMonitor {
     fn drop(&mut self) {
         lock(&self.0.health).1.is_stopped = true;
         let changes = lock(&self.0.changes).close();
@@ -312,16 +312,16 @@ impl<N: Clustered> Watched<N> {
         machine: N,
         nodes: BTreeMap<NodeId, Location>,
         options: &Options,
-    ) -> (Self, Desk) {
+    ) -> (Self, ClusterMonitor) {
         let raft = machine.replica().raft();
         let is_hosted = false;
         let book = AddressBook::new(raft.id(), nodes, Arc::clone(raft.membership()), is_hosted);
-        let desk = Desk::new(options, Some(View::new(book)));
-        desk.0.publish(machine.replica(), Time::ZERO);
+        let monitor = ClusterMonitor::new(options, Some(View::new(book)));
+        monitor.0.publish(machine.replica(), Time::ZERO);
         if matches!(raft.role(), Role::Registering { .. }) {
-            desk.report(Event::Registering);
+            monitor.report(Event::Registering);
         }
-        (Self { machine, state: Arc::clone(&desk.0) }, desk)
+        (Self { machine, state: Arc::clone(&monitor.0) }, monitor)
     }
 
     fn lift(effect: EffectOf<N>) -> EffectOf<Self> {

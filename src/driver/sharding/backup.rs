@@ -51,7 +51,7 @@ fn back_up(
     let (cut, snapshots) = block_on(take_snapshots(shared, &mut attempts))?;
     let header = BackupHeader {
         cluster: shared.host.config().raft.cluster,
-        identity: shared.link.border.gate().affiliation().identity,
+        identity: shared.link.gate.lock().affiliation().identity,
         application: application.to_owned(),
         partitioning: shared.profile.partitioning,
         unix_seconds,

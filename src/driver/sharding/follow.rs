@@ -12,7 +12,7 @@ use crate::sharding::ShardMap;
 
 pub(super) async fn serve_calls(shared: Arc<Shared>) {
     while let Some((from, standing, id, call)) = shared.link.next_call().await {
-        if !may_call(from, standing, &call, &shared.link.border.gate()) {
+        if !may_call(from, standing, &call, &shared.link.gate.lock()) {
             shared.link.answer(from, id, Err(Failure::ABSENT));
             continue;
         }
@@ -35,7 +35,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let answer = shared.call_map(call).await;
         let error = answer.as_ref().err().cloned();
         // A node without an identity would adopt that of any cluster that answers.
-        let is_astray = error.is_some() && link.border.gate().affiliation().identity.is_some();
+        let is_astray = error.is_some() && link.gate.lock().affiliation().identity.is_some();
         let peers = if is_astray { connected_peers(&shared) } else { Vec::new() };
         lock(&shared.contacts).set_peers(peers);
         if shared.view.read(|view| view.map_error != error) {
@@ -43,7 +43,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         }
         let reaction = match answer {
             Ok((Answer::News(news), _)) => {
-                Follower::on_news(news, profile, &link.border.gate(), &mut lock(&shared.contacts))
+                Follower::on_news(news, profile, &link.gate.lock(), &mut lock(&shared.contacts))
             }
             _ => Reaction::Ignore(None),
         };
@@ -51,14 +51,14 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             Reaction::Adopt { update, is_invited } => {
                 shared.adopt(update);
                 let layout = shared.layout();
-                let awaited = follower.survey(&mut link.border.gate(), &layout, timing, executor.now());
+                let awaited = follower.survey(&mut link.gate.lock(), &layout, timing, executor.now());
                 awaited.into_iter().for_each(|node| link.probe(node));
                 if is_invited && lock(&shared.map).is_none() {
                     shared.view.change(|view| view.is_invited = true);
                 }
             }
             Reaction::Ignore(stranger) => {
-                stranger.into_iter().for_each(|node| link.border.report(node));
+                stranger.into_iter().for_each(|node| link.gate.report(node));
                 executor.sleep(timing.heartbeat_interval).await;
             }
             Reaction::Stop(objection) => return shared.reject(objection),
@@ -137,7 +137,7 @@ pub(super) async fn refresh(shared: &Shared, map: &Service<ShardMap>) {
         // Until an entry is committed, a leader may replace the identity.
         let health = map.health();
         let identity = health.cluster_identity.filter(|_| health.status.applied.index.0 > 0);
-        shared.link.border.gate().learn(identity);
+        shared.link.gate.lock().learn(identity);
         shared.adopt(update);
     }
 }

@@ -53,7 +53,7 @@ impl Chores {
         while !shared.view.read(|view| view.is_stopped) {
             let is_invited = shared.view.change(|view| core::mem::take(&mut view.is_invited));
             let layout = shared.layout();
-            let affiliation = shared.link.border.gate().affiliation();
+            let affiliation = shared.link.gate.lock().affiliation();
             let stored = shared.host.groups();
             let now = shared.executor.now();
             let mut chores =

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use super::border::Border;
+use super::gate::SharedGate;
 use crate::driver::adapter::reply::{Promise, Reply};
 use crate::driver::runtime::{Callers, Executor, OnDrop, lock, random, reached};
 use crate::driver::service::Notes;
@@ -15,7 +15,7 @@ use crate::wire;
 
 pub(super) struct Link {
     notes: Notes,
-    pub(super) border: Arc<Border>,
+    pub(super) gate: Arc<SharedGate>,
     pub(super) message_bytes: u32,
     /// Each with its callee. The requests that make these calls are limited already.
     calls: Mutex<Callers<(NodeId, Promise<Answer, Failure>)>>,
@@ -24,10 +24,10 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(notes: Notes, border: Arc<Border>, message_bytes: u32) -> Self {
+    pub(super) fn new(notes: Notes, gate: Arc<SharedGate>, message_bytes: u32) -> Self {
         // The ids begin at random, so that an answer to a call from before a restart matches nothing.
         let calls = Mutex::new(Callers::after(RequestId(random()), usize::MAX));
-        Self { notes, border, message_bytes, calls, relayed: Mutex::default() }
+        Self { notes, gate, message_bytes, calls, relayed: Mutex::default() }
     }
 
     /// `None` if there was no answer within `timeout`.
@@ -61,7 +61,7 @@ impl Link {
             let ((from, origin), bytes) = self.notes.recv().await?;
             match wire::decode(&bytes) {
                 Ok(Note::Call(id, call)) => {
-                    return Some((from, self.border.gate().admit(from, origin), id, call));
+                    return Some((from, self.gate.lock().admit(from, origin), id, call));
                 }
                 Ok(Note::Outcome(id, outcome)) => self.complete(from, origin, RequestId(id), outcome),
                 // A relay vouches for the author, so only members may use one, or act as one.
@@ -78,7 +78,7 @@ impl Link {
     }
 
     fn is_member(&self, from: NodeId, origin: Option<Origin>) -> bool {
-        self.border.gate().admit(from, origin) == Standing::Member
+        self.gate.lock().admit(from, origin) == Standing::Member
     }
 
     fn complete(&self, from: NodeId, origin: Option<Origin>, id: RequestId, outcome: Outcome) {
@@ -92,7 +92,7 @@ impl Link {
             return;
         };
         drop(calls);
-        let standing = self.border.gate().admit_answer(from, origin);
+        let standing = self.gate.lock().admit_answer(from, origin);
         promise.complete(Failure::screen(standing, outcome));
     }
 

@@ -72,11 +72,16 @@ impl<S: Sharded> Node<S> {
         check_application::<S>(&header)?;
         check_backup(shared, &layout, &header)?;
         if let Some(change) = record_predecessor(&layout, &header) {
+            event!(
+                info,
+                "{change:?} adds no node: it records the restore from a backup of {}",
+                header.cluster
+            );
             // The map refuses it only if an earlier attempt has made the record.
             drop(block_on(shared.change(change))?);
         }
         let is_own =
-            header.identity.is_some() && header.identity == shared.link.border.gate().affiliation().identity;
+            header.identity.is_some() && header.identity == shared.link.gate.lock().affiliation().identity;
 
         let mut total = Rescued::default();
         let mut obstacle = None;
@@ -246,7 +251,7 @@ fn check_backup(shared: &Shared, layout: &Layout, header: &BackupHeader) -> Resu
     if !layout.groups().any(|(group, _)| layout.is_lost(group)) {
         return Err(RecoveryError::NothingLost);
     }
-    let identity = shared.link.border.gate().affiliation().identity;
+    let identity = shared.link.gate.lock().affiliation().identity;
     if !admits_backup(layout, own, identity, header) {
         return Err(RecoveryError::ForeignBackup { found: header.cluster, own });
     }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::border::Border;
+use super::gate::SharedGate;
 use super::keeper::{Chores, Starter};
 use super::link::Link;
 use super::replica::Typed;
@@ -183,13 +183,13 @@ impl Setup {
             nodes.get(&me).map(|it| (it.endpoint.to_string(), &*it.metadata)).unwrap_or_default();
         let seeds = nodes.iter().map(|(id, it)| (*id, it.endpoint.to_string().into())).collect();
         let info = NodeInfo::new(address).domain(domain).label(label);
-        let border = Arc::new(Border::new(saved.gate(me), on_link_error));
+        let gate = Arc::new(SharedGate::new(saved.gate(me), on_link_error));
         let executor = Executor::new(&runtime);
         let shared = Arc::new(Shared {
             profile: Profile::new(me, info, partitioning, seeds, &saved),
             goals,
             timing,
-            link: Link::new(host.notes(Arc::clone(&border) as _), border, message_bytes),
+            link: Link::new(host.notes(Arc::clone(&gate) as _), gate, message_bytes),
             host: host.clone(),
             checkup: Mutex::new(Checkup::new(executor.now())),
             briefing: Mutex::new(BriefingCopy::new(saved.founders.len())),

@@ -119,7 +119,7 @@ impl Shared {
         if layout.epoch() > self.layout().epoch() {
             self.view.change(|view| {
                 if layout.epoch() > view.layout.epoch() {
-                    self.link.border.gate().on_layout(&layout);
+                    self.link.gate.lock().on_layout(&layout);
                     view.layout = Arc::new(layout);
                 }
             });

@@ -40,7 +40,7 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
     let is_outdated = shared.host.has_operations(from) == Some(false);
     Ok(match call {
         MapCall::Follow { .. } if is_outdated && !is_basic(&shared.layout()) => {
-            shared.link.border.report_outdated(from);
+            shared.link.gate.report_outdated(from);
             return Err(Failure::AnswerNotSent);
         }
         MapCall::Command(command) => Answer::Map(office.write(command).await?),

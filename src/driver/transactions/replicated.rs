@@ -14,11 +14,11 @@ use crate::driver::adapter::reply::Promise;
 use crate::driver::event_loop::node::{Handle, Shared};
 use crate::driver::event_loop::stepper::Application;
 use crate::driver::service::Cluster;
-use crate::driver::service::cluster::{Clustered, Desk, Watched};
+use crate::driver::service::cluster::{ClusterMonitor, Clustered, Watched};
 use crate::id::{NodeId, RequestId};
 use crate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Stored};
 use crate::internal::commit_on_raft::{
-    Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost, Tenure,
+    LeaderEpoch, Notice, Packed, PeerMessage, Progress, Question, Replica, Request, SharedHost,
 };
 use crate::internal::wire::encode_adaptive;
 use crate::on_raft::{self, ChangeOf, OnRaft};
@@ -83,28 +83,28 @@ struct Router<W> {
     resources: BTreeMap<String, Arc<dyn DynResource<W>>>,
     on_event: OnEvent,
     waiters: Arc<Waiters<()>>,
-    desk: Desk,
+    monitor: ClusterMonitor,
 }
 
 impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
     fn on_notice(&mut self, notice: Notice, node: &Driver<W>) {
         match notice {
-            Notice::Call { tenure, resource, owner, tx, call, receipt } => {
+            Notice::Call { leader_epoch, resource, owner, tx, call, receipt } => {
                 let result =
                     unpack_and_call(Arc::clone(&self.resources[&resource]), owner, tx, call.clone(), receipt);
-                spawn(node, tenure, result, move |result| Progress::Returned {
+                spawn(node, leader_epoch, result, move |result| Progress::Returned {
                     slot: owner.slot,
                     tx,
                     call,
                     result,
                 });
             }
-            Notice::List { tenure, resource, owner, is_survey } => {
-                self.list(node, tenure, resource, owner, is_survey);
+            Notice::List { leader_epoch, resource, owner, is_survey } => {
+                self.list(node, leader_epoch, resource, owner, is_survey);
             }
             Notice::Report(event) => (self.on_event)(event),
-            Notice::Reported(tenure, step) => {
-                drop(node.inbox.request(Request::Progress(tenure, Progress::Reported(step))));
+            Notice::Reported(leader_epoch, step) => {
+                drop(node.inbox.request(Request::Progress(leader_epoch, Progress::Reported(step))));
             }
             Notice::Answer(id, result) => self.waiters.answer(id, result),
             Notice::Group(on_raft::Notice::Retired) => {
@@ -112,13 +112,13 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
                 node.drain.linger(0);
                 self.waiters.delay_stop(None);
             }
-            Notice::Group(notice) => self.desk.on_notice(&notice, node),
+            Notice::Group(notice) => self.monitor.on_notice(&notice, node),
         }
     }
 }
 
 impl<W: Work> Router<W> {
-    fn list(&self, node: &Driver<W>, tenure: Tenure, name: String, owner: Owner, is_survey: bool) {
+    fn list(&self, node: &Driver<W>, leader_epoch: LeaderEpoch, name: String, owner: Owner, is_survey: bool) {
         let resource = Arc::clone(&self.resources[&name]);
         let inbox = Arc::clone(&node.inbox);
         let ids = async move {
@@ -128,7 +128,7 @@ impl<W: Work> Router<W> {
             }
             Ok(ids)
         };
-        spawn(node, tenure, ids, move |ids| Progress::Listed(owner.slot, ids));
+        spawn(node, leader_epoch, ids, move |ids| Progress::Listed(owner.slot, ids));
     }
 }
 
@@ -142,12 +142,12 @@ impl<W> Drop for Router<W> {
 /// Runs `call` as a task, and passes its result to the machine. That fails only if the node has stopped.
 fn spawn<W: Work, T>(
     node: &Driver<W>,
-    tenure: Tenure,
+    leader_epoch: LeaderEpoch,
     call: impl Future<Output = Result<T, CallFailure>> + Send + 'static,
     progress: impl FnOnce(Result<T, CallFailure>) -> Progress + Clone + Send + 'static,
 ) {
     let inbox = Arc::clone(&node.inbox);
-    let finish = move |result| drop(inbox.request(Request::Progress(tenure, progress(result))));
+    let finish = move |result| drop(inbox.request(Request::Progress(leader_epoch, progress(result))));
     let finish_task = finish.clone();
     let task = async move { finish_task(call.await) };
     if let Err(error) = node.tasks.spawn(format!("{}-call", node.peers.me()), Some("call"), task) {

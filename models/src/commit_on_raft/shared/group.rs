@@ -8,7 +8,7 @@ use quorate::commit::{self, Mode};
 use quorate::durable::Image;
 use quorate::id::{ClusterId, NodeId};
 use quorate::internal::commit::{CallLimits, Roster, Stored};
-use quorate::internal::commit_on_raft::{Charter, Message, Notice, PeerMessage, Replica, Timer};
+use quorate::internal::commit_on_raft::{HostedConfig, Message, Notice, PeerMessage, Replica, Timer};
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine};
 use quorate::time::Time;
 use quorate::{on_raft, raft};
@@ -112,7 +112,7 @@ const fn is_forwarded(message: &Message<()>) -> bool {
     matches!(message, Stored::Adapter(PeerMessage::Ask(..)))
 }
 
-fn member(me: NodeId) -> on_raft::Member<Arc<Charter>> {
+fn member(me: NodeId) -> on_raft::Member<Arc<HostedConfig>> {
     let mut raft = raft::Config::new(ClusterId(1), NODES);
     raft.pre_vote = false;
     raft.check_quorum = false;
@@ -120,7 +120,7 @@ fn member(me: NodeId) -> on_raft::Member<Arc<Charter>> {
     config.record_prepares = true;
     // Time stands still: each tick scans, and no caller stops waiting.
     let never = Duration::from_secs(1);
-    let charter = Charter {
+    let hosted_config = HostedConfig {
         coordinator: COORDINATOR,
         config,
         shared: RESOURCES.map(String::from).into(),
@@ -131,7 +131,7 @@ fn member(me: NodeId) -> on_raft::Member<Arc<Charter>> {
         drain_timeout: never,
         max_question_bytes: usize::MAX,
     };
-    on_raft::Member::new(raft::Member { me, config: Arc::new(raft) }, COORDINATOR, Arc::new(charter))
+    on_raft::Member::new(raft::Member { me, config: Arc::new(raft) }, COORDINATOR, Arc::new(hosted_config))
 }
 
 struct Effects(Vec<EffectOf<Node>>, Time);

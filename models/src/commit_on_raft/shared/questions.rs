@@ -131,7 +131,7 @@ impl Callers {
 
     fn carry_out(&mut self, notice: Notice) -> Result<Option<Request>, &'static str> {
         Ok(match notice {
-            Notice::Call { tenure, owner, tx, call, .. } => {
+            Notice::Call { leader_epoch, owner, tx, call, .. } => {
                 let mut result = Ok(CallSuccess { vote: Vote::Yes, receipt: None });
                 match &call {
                     Call::Prepare(work) if work[0] == BAD_WORK => {
@@ -142,12 +142,17 @@ impl Callers {
                     Call::Abort => self.record(tx, false)?,
                     _ => {}
                 }
-                Some(Request::Progress(tenure, Progress::Returned { slot: owner.slot, tx, call, result }))
+                Some(Request::Progress(
+                    leader_epoch,
+                    Progress::Returned { slot: owner.slot, tx, call, result },
+                ))
             }
-            Notice::List { tenure, owner, .. } => {
-                Some(Request::Progress(tenure, Progress::Listed(owner.slot, Ok(Vec::new()))))
+            Notice::List { leader_epoch, owner, .. } => {
+                Some(Request::Progress(leader_epoch, Progress::Listed(owner.slot, Ok(Vec::new()))))
             }
-            Notice::Reported(tenure, step) => Some(Request::Progress(tenure, Progress::Reported(step))),
+            Notice::Reported(leader_epoch, step) => {
+                Some(Request::Progress(leader_epoch, Progress::Reported(step)))
+            }
             Notice::Answer(id, result) => {
                 let question = self.open.remove(&id).ok_or("a question is answered once")?;
                 self.judge(&question, result)?;

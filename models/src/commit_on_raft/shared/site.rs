@@ -7,7 +7,7 @@ use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{
     self as hosted, Answer, BranchId, Call, CallSuccess, Error, Event, Owner, Slot,
 };
-use quorate::internal::commit_on_raft::{Notice, Packed, Progress, Question, Request, Tenure, Timer};
+use quorate::internal::commit_on_raft::{LeaderEpoch, Notice, Packed, Progress, Question, Request, Timer};
 use quorate::machine::{Input, InputOf};
 use quorate::{on_raft, raft};
 use quorate_check::spec::ensure;
@@ -37,7 +37,7 @@ struct Branch {
 }
 
 /// Who has made a call. Without a branch, the call is a listing.
-type Caller = (NodeId, Tenure, Owner, Option<BranchId>);
+type Caller = (NodeId, LeaderEpoch, Owner, Option<BranchId>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Pending {
@@ -165,13 +165,13 @@ impl Site {
             return Ok(());
         }
         match self.pending.remove(at) {
-            ((node, tenure, Owner { slot, .. }, Some(id)), Pending::Call(call)) => {
+            ((node, leader_epoch, Owner { slot, .. }, Some(id)), Pending::Call(call)) => {
                 self.apply(&id, &call)?;
                 let result = Ok(CallSuccess { vote: Vote::Yes, receipt: Some(id.to_string()) });
-                self.progress(node, tenure, Progress::Returned { slot, tx: id.tx(), call, result })
+                self.progress(node, leader_epoch, Progress::Returned { slot, tx: id.tx(), call, result })
             }
-            ((node, tenure, owner, _), Pending::Listed(ids)) => {
-                self.return_list(node, tenure, owner.slot, ids)
+            ((node, leader_epoch, owner, _), Pending::Listed(ids)) => {
+                self.return_list(node, leader_epoch, owner.slot, ids)
             }
             _ => Ok(()),
         }
@@ -182,12 +182,18 @@ impl Site {
         prepared.map(|(id, _)| id.to_string()).collect()
     }
 
-    fn return_list(&mut self, node: NodeId, tenure: Tenure, slot: Slot, ids: Vec<String>) -> Checked {
+    fn return_list(
+        &mut self,
+        node: NodeId,
+        leader_epoch: LeaderEpoch,
+        slot: Slot,
+        ids: Vec<String>,
+    ) -> Checked {
         if !ids.is_empty() {
             self.barriers.insert(node, self.group.next_index(node));
             self.deposed_has_listed |= node != self.leader() && self.group.leads(node);
         }
-        self.progress(node, tenure, Progress::Listed(slot, Ok(ids)))
+        self.progress(node, leader_epoch, Progress::Listed(slot, Ok(ids)))
     }
 
     fn apply(&mut self, id: &BranchId, call: &Call<Packed>) -> Checked {
@@ -201,8 +207,8 @@ impl Site {
         Ok(())
     }
 
-    fn progress(&mut self, node: NodeId, tenure: Tenure, progress: Progress) -> Checked {
-        self.step(node, Input::Request(Request::Progress(tenure, progress)))
+    fn progress(&mut self, node: NodeId, leader_epoch: LeaderEpoch, progress: Progress) -> Checked {
+        self.step(node, Input::Request(Request::Progress(leader_epoch, progress)))
     }
 
     fn step(&mut self, node: NodeId, input: InputOf<Node>) -> Checked {
@@ -215,7 +221,7 @@ impl Site {
     /// Does what the driver does.
     fn carry_out(&mut self, node: NodeId, notice: Notice) -> Checked {
         match notice {
-            Notice::Call { tenure, owner, tx, call, receipt, .. } => {
+            Notice::Call { leader_epoch, owner, tx, call, receipt, .. } => {
                 if matches!(call, Call::Commit(_)) {
                     ensure(receipt == Some(owner.branch(tx).to_string()), RECEIPT)?;
                 }
@@ -227,13 +233,13 @@ impl Site {
                     )?;
                     ensure(self.branches.insert(owner.branch(tx), branch).is_none(), ONCE)?;
                 }
-                self.pending.push(((node, tenure, owner, Some(owner.branch(tx))), Pending::Call(call)));
+                self.pending.push(((node, leader_epoch, owner, Some(owner.branch(tx))), Pending::Call(call)));
             }
-            Notice::List { tenure, owner, .. } if owner.slot == FIRST => {
-                self.pending.push(((node, tenure, owner, None), Pending::Listing));
+            Notice::List { leader_epoch, owner, .. } if owner.slot == FIRST => {
+                self.pending.push(((node, leader_epoch, owner, None), Pending::Listing));
             }
-            Notice::List { tenure, owner, .. } => {
-                self.return_list(node, tenure, owner.slot, self.prepared(owner.slot))?;
+            Notice::List { leader_epoch, owner, .. } => {
+                self.return_list(node, leader_epoch, owner.slot, self.prepared(owner.slot))?;
             }
             Notice::Report(Event::OrphanAborted { tx, .. }) => {
                 ensure(
@@ -246,7 +252,9 @@ impl Site {
                 )?;
                 self.has_aborted_an_orphan = true;
             }
-            Notice::Reported(tenure, step) => self.progress(node, tenure, Progress::Reported(step))?,
+            Notice::Reported(leader_epoch, step) => {
+                self.progress(node, leader_epoch, Progress::Reported(step))?
+            }
             Notice::Answer(_, Err(Error::Unknown { .. })) | Notice::Report(_) | Notice::Group(_) => {}
             Notice::Answer(id, result) => {
                 let is_commit = matches!(result, Ok(Answer::Committed(_)));

@@ -155,7 +155,7 @@ impl Recipes {
     fn all_wait(&self) -> bool {
         self.parties
             .iter()
-            .all(|party| party.as_ref().is_some_and(|party| party.tenure.contender.watched().is_some()))
+            .all(|party| party.as_ref().is_some_and(|party| party.ownership.contender.watched().is_some()))
     }
 
     pub(super) fn without_watches(self) -> Self {
@@ -201,7 +201,7 @@ impl Recipes {
         let (shares_lease, is_registry) = (self.shares_lease(), self.is_registry());
         let Some(party) = &mut self.parties[cx.id()] else { return };
         party.run(cx);
-        let token = party.tenure.contender.entry().map(KeyValue::create_revision);
+        let token = party.ownership.contender.entry().map(KeyValue::create_revision);
         if let Some(token) =
             token.filter(|_| token != party.held && party.standing(cx.now()) == Standing::Holding)
         {
@@ -211,7 +211,7 @@ impl Recipes {
             cx.ensure(!is_exclusive || shares_lease || self.tokens.last() < Some(&token), FAIR);
             self.tokens.push(token);
         }
-        if party.tenure.released() == Some(Ok(())) && !shares_lease {
+        if party.ownership.released() == Some(Ok(())) && !shares_lease {
             self.cleaned.extend(party.lease.take());
         }
     }
@@ -264,10 +264,10 @@ impl Recipes {
             (holds && self.shares_lease(), Action::Detach),
             (holds && budget.updates > 0, Action::Update),
             (holds && budget.writes > 0 && self.writes[client].is_none(), Action::Check),
-            (budget.deletions > 0 && party.tenure.contender.watched().is_some(), Action::DeleteKey),
+            (budget.deletions > 0 && party.ownership.contender.watched().is_some(), Action::DeleteKey),
         ];
         let watched = party
-            .tenure
+            .ownership
             .contender
             .watched()
             .filter(|_| !party.is_polling && !self.lacks_watches)
@@ -283,17 +283,17 @@ impl Recipes {
             Action::Release => {
                 self.budget.releases = self.budget.releases.saturating_sub(1);
                 party.is_released = true;
-                party.tenure.contender.release();
+                party.ownership.contender.release();
             }
             Action::Detach => {
-                (self.returned, party.is_released) = (party.tenure.contender.entry().cloned(), true);
-                party.tenure.contender.detach();
+                (self.returned, party.is_released) = (party.ownership.contender.entry().cloned(), true);
+                party.ownership.contender.detach();
             }
             Action::Update => {
                 self.budget.updates -= 1;
                 self.weights[client] += 1;
                 party
-                    .tenure
+                    .ownership
                     .contender
                     .set_value(instance(client, self.weights[client]).to_text().expect("valid").into());
             }
@@ -346,7 +346,7 @@ impl Model for Recipes {
         let party = self.parties[client].as_ref();
         let has_turn = client.checked_sub(1).filter(|_| self.begins_in_turn).is_none_or(|before| {
             self.parties[before].as_ref().is_some_and(|before| {
-                before.tenure.contender.watched().is_some() || before.held.is_some() || before.is_refused()
+                before.ownership.contender.watched().is_some() || before.held.is_some() || before.is_refused()
             })
         });
         let repeats = |party: &Party| {

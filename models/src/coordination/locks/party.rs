@@ -1,11 +1,11 @@
-//! Drives one tenure: sends its calls, polls its watches, and rings its alarm.
+//! Drives one ownership: sends its calls, polls its watches, and rings its alarm.
 
 use quorate::coordination::keyspace::{
     Answer, Command, KeyRange, Keyspace, LeaseId, Outcome, Query, Revision,
 };
 use quorate::coordination::locks::{Claim, Move, Standing};
 use quorate::coordination::{CoordinationError, RecipeError};
-use quorate::internal::coordination::{RenewalBatch, RenewalQueue, Report, Tenure, renewal_result};
+use quorate::internal::coordination::{Ownership, RenewalBatch, RenewalQueue, Report, renewal_result};
 use quorate::replicated::{Cause, Error};
 use quorate::time::Time;
 use quorate_check::state_machine::{Client, Reply};
@@ -17,7 +17,7 @@ const UNKNOWN: Error = Error::Unknown(Cause::TimedOut);
 
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Party {
-    pub tenure: Tenure,
+    pub ownership: Ownership,
     /// The lease of the current attempt.
     pub lease: Option<LeaseId>,
     pub alarm: Option<Time>,
@@ -43,7 +43,7 @@ impl Party {
     pub(super) fn new(claim: Claim, stays_until: Time) -> Self {
         Self {
             lease: claim.lease,
-            tenure: Tenure::new(claim).expect("a valid claim"),
+            ownership: Ownership::new(claim).expect("a valid claim"),
             alarm: None,
             stays_until,
             is_polling: false,
@@ -56,12 +56,12 @@ impl Party {
 
     /// What the application would learn from a check at `now`.
     pub(super) fn standing(&self, now: Time) -> Standing {
-        self.tenure.contender.clone().standing(now).clone()
+        self.ownership.contender.clone().standing(now).clone()
     }
 
     /// What the application's guard would answer at `now`.
     pub(super) fn is_valid(&self, now: Time) -> bool {
-        self.tenure.clone().is_valid(now)
+        self.ownership.clone().is_valid(now)
     }
 
     /// Whether it has failed for its number of permits.
@@ -70,12 +70,12 @@ impl Party {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.tenure.released().is_some()
+        self.ownership.released().is_some()
     }
 
     pub(super) fn run(&mut self, cx: &mut Client<'_, Recipes>) {
         self.alarm = loop {
-            match self.tenure.poll(cx.now()) {
+            match self.ownership.poll(cx.now()) {
                 Move::Write(command) => {
                     if matches!(command, Command::Revoke(_)) && self.held.is_some() && !self.is_released {
                         self.given_up = self.lease;
@@ -98,7 +98,7 @@ impl Party {
 
     /// Asks for the events of one watched key.
     pub(super) fn poll(&mut self, key: usize, cx: &mut Client<'_, Recipes>) {
-        let Some((keys, from)) = self.tenure.contender.watched() else { return };
+        let Some((keys, from)) = self.ownership.contender.watched() else { return };
         self.is_polling = true;
         let keys = keys[key].clone();
         cx.read_local(Tag::Party(Call::Poll(keys.clone(), from)), Query::Events { keys, from });
@@ -121,7 +121,7 @@ impl Party {
             (Call::Renew(mut batch, sent), reply) => {
                 let response = if let Reply::Written(response) = reply { Ok(response) } else { Err(UNKNOWN) };
                 return batch.answer(&response, |lease, answer| {
-                    self.tenure.report(Report::Renewed(lease, sent, renewal_result(lease, answer)), now);
+                    self.ownership.report(Report::Renewed(lease, sent, renewal_result(lease, answer)), now);
                 });
             }
             (Call::Poll(keys, from), reply) => {
@@ -133,6 +133,6 @@ impl Party {
                 }
             }
         };
-        self.tenure.report(report, now);
+        self.ownership.report(report, now);
     }
 }

@@ -165,7 +165,7 @@ fn working<'a>(view: &'a Moment<'_>) -> impl Iterator<Item = (usize, &'a Party)>
     let is_working = |(_, party, now): &(_, &Party, _)| match party.standing(*now) {
         standing if standing == Standing::Holding || party.is_valid(*now) => !view.model.shares_lease(),
         Standing::Ended(RecipeError::LeaseLost) => {
-            party.held.is_some() && !party.is_released && party.tenure.contender.deadline() > Some(*now)
+            party.held.is_some() && !party.is_released && party.ownership.contender.deadline() > Some(*now)
         }
         _ => false,
     };
@@ -184,13 +184,13 @@ fn is_exclusive(view: &Moment<'_>) -> bool {
 /// Liveness as an invariant: if no watched key has an event, a contender has its key, and a waiter has a reason to wait.
 fn misses_nothing(view: &Moment<'_>) -> bool {
     parties(view).all(|(client, party, _)| {
-        let Some((keys, from)) = party.tenure.contender.watched() else { return true };
+        let Some((keys, from)) = party.ownership.contender.watched() else { return true };
         if !keys.iter().all(|keys| view.state.events(keys, from).is_ok_and(|page| page.events.is_empty())) {
             return true;
         }
         match own_key(view.state, party) {
             None => false,
-            Some(own) if party.tenure.contender.entry().is_none() => {
+            Some(own) if party.ownership.contender.entry().is_none() => {
                 let older = all_keys(view.state)
                     .into_iter()
                     .filter(|it| it.create_revision() < own.create_revision());
@@ -209,8 +209,8 @@ fn roster(state: &Keyspace) -> Roster {
 
 fn shows_latest(view: &Moment<'_>) -> bool {
     let is_shown = |(client, party, now): (usize, &Party, _)| {
-        let is_published =
-            party.tenure.contender.is_published() || party.tenure.clone().published(now) == Some(Ok(()));
+        let is_published = party.ownership.contender.is_published()
+            || party.ownership.clone().published(now) == Some(Ok(()));
         let is_confirmed = is_published && own_key(view.state, party).is_some();
         !is_confirmed || roster(view.state).instances.contains(&instance(client, view.model.weights[client]))
     };
@@ -222,7 +222,7 @@ pub(super) fn is_settled(view: &Moment<'_>) -> bool {
     let expected = if view.model.is_registry() { view.model.parties.len() } else { 0 };
     let keys = all_keys(view.state);
     let is_at_rest =
-        |party: &Party| if expected > 0 { party.tenure.contender.is_published() } else { party.is_done() };
+        |party: &Party| if expected > 0 { party.ownership.contender.is_published() } else { party.is_done() };
     (keys.len() == expected || view.model.shares_lease())
         && view.model.parties.iter().all(|party| party.as_ref().is_some_and(is_at_rest))
         && view.model.mirror().is_none_or(|mirror| mirror.entries().eq(&keys))

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::durable::RecoverError;
 use quorate::id::{NodeId, Permutation, Permute};
-use quorate::internal::saga::{CallTable, Sequel};
+use quorate::internal::saga::{AfterCall, CallTable};
 use quorate::ledger::Output;
 use quorate::saga::workflow::{Call, Command, Engine, Notice, Request, Returned, Status, WallTime};
 use quorate::time::Time;
@@ -111,9 +111,9 @@ impl History {
 
     fn end(&mut self, call: &Call, result: Option<Returned>) -> Result<(), &'static str> {
         match self.table.end(call, result) {
-            Sequel::Answer(returned) => self.answer(call, returned)?,
-            Sequel::Start(next) => self.queued.push(next),
-            Sequel::Nothing => {}
+            AfterCall::Answer(returned) => self.answer(call, returned)?,
+            AfterCall::Start(next) => self.queued.push(next),
+            AfterCall::Nothing => {}
         }
         Ok(())
     }

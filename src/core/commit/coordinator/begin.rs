@@ -122,14 +122,13 @@ impl<W: Payload> Coordinator<W> {
         let mut from = 0;
         while let Some(number) = self.next_collecting(from) {
             let at = self.position(number);
-            if let Some(transaction) = at.and_then(|at| self.transactions.get_mut(at))
-                && (core::mem::take(&mut transaction.is_new_turn)
-                    || !core::mem::replace(&mut transaction.vote_timer_expired, true))
-            {
-                from = number.saturating_add(1);
-                continue;
+            match at.and_then(|at| self.transactions.get_mut(at)) {
+                // The turn of a participant has just begun, so this expiry does not count.
+                Some(transaction) if transaction.is_new_turn => transaction.is_new_turn = false,
+                // All transactions share the timer, so only the second expiry proves a full period.
+                Some(transaction) if !transaction.vote_timer_expired => transaction.vote_timer_expired = true,
+                _ => self.abort(number, cx),
             }
-            self.abort(number, cx);
             from = number.saturating_add(1);
         }
         if !self.transactions.is_empty() {

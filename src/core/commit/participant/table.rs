@@ -443,10 +443,12 @@ impl<W: Payload> Participant<W> {
     /// Cancels the timers that no transaction needs.
     #[inline]
     fn cancel_unused_timers(&mut self, cx: &mut impl Context<Self>) {
-        if self.table.counts.preparing == 0 && core::mem::take(&mut self.prepare_timer_set) {
+        if self.table.counts.preparing == 0 && self.prepare_timer_set {
+            self.prepare_timer_set = false;
             cx.cancel_timer(Timer::Prepare);
         }
-        if self.table.counts.in_doubt == 0 && core::mem::take(&mut self.inquiry_timer_set) {
+        if self.table.counts.in_doubt == 0 && self.inquiry_timer_set {
+            self.inquiry_timer_set = false;
             cx.cancel_timer(Timer::Inquiry);
         }
     }

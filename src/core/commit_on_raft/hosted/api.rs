@@ -21,7 +21,7 @@ pub type Packed = Vec<u8>;
 
 /// The configuration of a replica, apart from Raft's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Charter {
+pub struct HostedConfig {
     /// The id of the coordinator on the group.
     pub coordinator: NodeId,
     /// Its members lack the shared resources, whose ids follow from the log.
@@ -43,7 +43,7 @@ pub struct Charter {
 
 /// Counts the leaderships of a replica since its start. One term can have several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Tenure(pub(super) u64);
+pub struct LeaderEpoch(pub(super) u64);
 
 /// A request of the application, which the leader answers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub enum Request {
     /// Answered by [`Notice::Answer`].
     Ask(RequestId, Question),
     /// The end of something that a notice of this leadership has asked for.
-    Progress(Tenure, Progress),
+    Progress(LeaderEpoch, Progress),
     LimitPrepared {
         resource: String,
         limit: usize,
@@ -92,7 +92,7 @@ pub enum Progress {
 #[derive(Debug)]
 pub enum Notice {
     Call {
-        tenure: Tenure,
+        leader_epoch: LeaderEpoch,
         resource: String,
         owner: Owner,
         tx: TxId,
@@ -100,13 +100,13 @@ pub enum Notice {
         receipt: Option<String>,
     },
     List {
-        tenure: Tenure,
+        leader_epoch: LeaderEpoch,
         resource: String,
         owner: Owner,
         is_survey: bool,
     },
     Report(Event),
-    Reported(Tenure, AfterReport),
+    Reported(LeaderEpoch, AfterReport),
     Answer(RequestId, Result<Answer, Error>),
     /// A notice about Raft and its members.
     Group(GroupNotice),

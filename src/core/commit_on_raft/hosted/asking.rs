@@ -14,7 +14,7 @@ use crate::commit::coordinator::Refusal;
 use crate::commit::hosted::{Answer, Error, Stored, Work};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
-use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Forwarder, Target};
+use crate::on_raft::forwarding::{Attempt, Expiry, Forwarder, PendingRequest, Target};
 use crate::time::Time;
 
 /// How long a request waits for its answer once its leader is replaced or gone. A leader that has stepped down still answers.
@@ -69,21 +69,21 @@ impl Question {
 impl<W: Work> Replica<W> {
     pub(super) fn ask(&mut self, id: RequestId, question: Question, cx: &mut impl Context<Self>) {
         let bytes = question.size_bytes();
-        let limit = self.charter.max_question_bytes;
+        let limit = self.hosted_config.max_question_bytes;
         // Also at the leader, so that a result does not depend on the node.
         if bytes > limit {
             return cx.notify_immediate(Notice::Answer(id, Err(Error::Refused(Refusal::TooLarge { limit }))));
         }
         let is_write = !matches!(question, Question::Status(_));
-        let deadline = cx.now().after(self.charter.leader_timeout);
-        self.asking.forwarder.submit(Errand { request: (id, question), is_write, bytes, deadline });
+        let deadline = cx.now().after(self.hosted_config.leader_timeout);
+        self.asking.forwarder.submit(PendingRequest { request: (id, question), is_write, bytes, deadline });
     }
 
     /// Runs the waiting requests here, or sends them to the leader.
     pub(super) fn send_questions(&mut self, cx: &mut impl Context<Self>) {
         let Some(target) = self.target() else { return };
         if target.leader == self.on_raft().raft().id() {
-            self.porter.lead(target.term);
+            self.deduplicator.lead(target.term);
             while self.is_accepting()
                 && let Some((id, question)) = self.asking.forwarder.withdraw()
             {
@@ -91,8 +91,8 @@ impl<W: Work> Replica<W> {
             }
             return;
         }
-        while let Some((attempt, errand)) = self.asking.forwarder.next_attempt(target) {
-            let (_, question) = &errand.request;
+        while let Some((attempt, pending)) = self.asking.forwarder.next_attempt(target) {
+            let (_, question) = &pending.request;
             // Immediate: the request depends on nothing that this replica has stored.
             cx.send_immediate(target.leader, Stored::Adapter(PeerMessage::Ask(attempt, question.clone())));
         }
@@ -100,8 +100,10 @@ impl<W: Work> Replica<W> {
 
     pub(super) fn on_accepted(&mut self, attempt: Attempt, now: Time) {
         let Some((id, question)) = self.asking.forwarder.answered(attempt) else { return };
-        let running = self.charter.limits.vote_timeout.saturating_mul(question.periods());
-        self.asking.accepted.insert(attempt, (id, now.after(running).after(self.charter.leader_timeout)));
+        let running = self.hosted_config.limits.vote_timeout.saturating_mul(question.periods());
+        self.asking
+            .accepted
+            .insert(attempt, (id, now.after(running).after(self.hosted_config.leader_timeout)));
     }
 
     pub(super) fn on_declined(&mut self, attempt: Attempt) {
@@ -158,7 +160,7 @@ impl<W: Work> Replica<W> {
         cx: &mut impl Context<Self>,
     ) {
         let is_member = self.on_raft().raft().membership().get(from).is_some();
-        if !is_member || !self.porter.admit(from, attempt) {
+        if !is_member || !self.deduplicator.admit(from, attempt) {
             return;
         }
         // Immediate: after a crash this replica never leads the attempt's term again, so both replies remain true.

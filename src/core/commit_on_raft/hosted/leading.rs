@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::asking::Caller;
-use super::{Notice, Packed, Progress, Question, Replica, Stop, Tenure};
+use super::{LeaderEpoch, Notice, Packed, Progress, Question, Replica, Stop};
 use crate::commit::Vote;
 use crate::commit::coordinator::{self, Refusal};
 use crate::commit::hosted::{
@@ -77,7 +77,7 @@ impl<W: Work> Replica<W> {
         // The leadership may have ended in the step that began it.
         let Some(host) = self.group.node().machine() else { return };
         let catalog = host.0.catalog();
-        let mut roster = self.charter.roster.clone();
+        let mut roster = self.hosted_config.roster.clone();
         for (name, slot) in catalog.slots() {
             roster.nodes.entry(name.into()).or_insert_with(|| slot.node());
         }
@@ -86,7 +86,7 @@ impl<W: Work> Replica<W> {
         let resources = catalog.slots().map(|(name, slot)| (String::from(name), owner(slot)));
         self.called.extend(catalog.slots().map(|(name, slot)| (slot, (String::from(name), owner(slot)))));
         let mut leading = Leading {
-            dispatcher: Dispatcher::new(&host.0, resources, Arc::clone(&roster), self.charter.limits),
+            dispatcher: Dispatcher::new(&host.0, resources, Arc::clone(&roster), self.hosted_config.limits),
             roster,
             backlog: VecDeque::new(),
             callers: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl<W: Work> Replica<W> {
         for (resource, limit) in &self.max_prepared {
             leading.limit_prepared(resource, *limit);
         }
-        self.tenure = Tenure(self.tenure.0.wrapping_add(1));
+        self.leader_epoch = LeaderEpoch(self.leader_epoch.0.wrapping_add(1));
         self.yielding.forget_failures();
         self.leading = Some(leading);
     }
@@ -130,10 +130,15 @@ impl<W: Work> Replica<W> {
         false
     }
 
-    pub(super) fn on_progress(&mut self, tenure: Tenure, progress: Progress, cx: &mut impl Context<Self>) {
+    pub(super) fn on_progress(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        progress: Progress,
+        cx: &mut impl Context<Self>,
+    ) {
         // This dispatcher would take an earlier leadership's result for that of its own call.
-        if tenure != self.tenure || self.leading.is_none() {
-            return self.abort_late_prepare(tenure, &progress, cx);
+        if leader_epoch != self.leader_epoch || self.leading.is_none() {
+            return self.abort_late_prepare(leader_epoch, &progress, cx);
         }
         let now = cx.now();
         if let Progress::Listed(slot, ids) = &progress {
@@ -148,12 +153,17 @@ impl<W: Work> Replica<W> {
     }
 
     /// The result of this abort is late too, and so is ignored. After a failure, the scan removes the branch.
-    fn abort_late_prepare(&self, tenure: Tenure, progress: &Progress, cx: &mut impl Context<Self>) {
+    fn abort_late_prepare(
+        &self,
+        leader_epoch: LeaderEpoch,
+        progress: &Progress,
+        cx: &mut impl Context<Self>,
+    ) {
         if let &Progress::Returned { slot, tx, call: Call::Prepare(_), ref result } = progress
             && matches!(result, Ok(CallSuccess { vote: Vote::Yes, .. }) | Err(_))
             && let Some((resource, owner)) = self.called.get(&slot).cloned()
         {
-            cx.notify(Notice::Call { tenure, resource, owner, tx, call: Call::Abort, receipt: None });
+            cx.notify(Notice::Call { leader_epoch, resource, owner, tx, call: Call::Abort, receipt: None });
         }
     }
 
@@ -172,23 +182,23 @@ impl<W: Work> Replica<W> {
 
     fn carry_out(&mut self, action: Action<Packed>, cx: &mut impl Context<Self>) {
         let Some(leading) = &mut self.leading else { return };
-        let tenure = self.tenure;
+        let leader_epoch = self.leader_epoch;
         match action {
             Action::Submit(slot, request) => leading.backlog.push_back(Request::Participant(slot, request)),
             Action::Request(request) => leading.backlog.push_back(request),
             Action::Call { owner, tx, call, receipt } => {
                 let resource = leading.roster.name(owner.slot.node());
-                cx.notify(Notice::Call { tenure, resource, owner, tx, call, receipt });
+                cx.notify(Notice::Call { leader_epoch, resource, owner, tx, call, receipt });
             }
             Action::List(owner) => {
                 let resource = leading.roster.name(owner.slot.node());
                 let is_survey = leading.dispatcher.is_surveying(owner.slot);
-                cx.notify(Notice::List { tenure, resource, owner, is_survey });
+                cx.notify(Notice::List { leader_epoch, resource, owner, is_survey });
             }
             // The successor finishes these transactions.
             Action::Report(Event::Unfinished { .. }) => {}
             Action::Report(event) => cx.notify(Notice::Report(event)),
-            Action::Reported(step) => cx.notify(Notice::Reported(tenure, step)),
+            Action::Reported(step) => cx.notify(Notice::Reported(leader_epoch, step)),
             Action::Answer(id, result) => {
                 // A transaction that still waited for a place has not begun. But only the dispatcher has stopped, not the node.
                 let result =

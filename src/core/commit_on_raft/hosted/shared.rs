@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::{Charter, Packed};
+use super::{HostedConfig, Packed};
 use crate::commit::hosted::{AdapterCell, Catalog, Host, Request, Stored};
 use crate::commit::{Coordinator, coordinator, participant};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
@@ -19,7 +19,7 @@ type Inner = Host<Packed, Coordinator<Packed>>;
 pub struct SharedHost(pub(super) Inner);
 
 impl Machine for SharedHost {
-    type Config = Arc<Charter>;
+    type Config = Arc<HostedConfig>;
     type Message = <Inner as Machine>::Message;
     type Timer = <Inner as Machine>::Timer;
     type Request = <Inner as Machine>::Request;
@@ -45,18 +45,20 @@ impl Machine for SharedHost {
 
 impl Recover for SharedHost {
     fn recover(
-        charter: Arc<Charter>,
+        hosted_config: Arc<HostedConfig>,
         stored: &(impl DurableState<Self::Cell, Self::Entry> + ?Sized),
         _applied: u64,
     ) -> Result<Self, RecoverError> {
         let stored = &ByReference(stored);
-        let mut catalog = Catalog::load(stored, charter.random)?;
+        let mut catalog = Catalog::load(stored, hosted_config.random)?;
         // A name that does not fit remains unknown to callers. An error here would stop one leader after the other.
-        let slots: Vec<_> = charter.shared.iter().filter_map(|name| catalog.assign(name).ok()).collect();
-        let mut config = charter.config.clone();
+        let slots: Vec<_> =
+            hosted_config.shared.iter().filter_map(|name| catalog.assign(name).ok()).collect();
+        let mut config = hosted_config.config.clone();
         config.members.extend(slots.iter().map(|slot| slot.node()));
         config.members.sort_unstable();
-        Host::recover(charter.coordinator, &Arc::new(config), catalog, slots.into_iter(), stored).map(Self)
+        Host::recover(hosted_config.coordinator, &Arc::new(config), catalog, slots.into_iter(), stored)
+            .map(Self)
     }
 
     /// The worlds of the coordinator and the participant compare the rest.

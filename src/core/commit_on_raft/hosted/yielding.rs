@@ -13,7 +13,7 @@ impl<W: Work> Replica<W> {
             && let Some(leading) = &mut self.leading
         {
             // New requests wait meanwhile, and must still reach the successor in time.
-            let wait = self.charter.drain_timeout.min(self.charter.leader_timeout / 2);
+            let wait = self.hosted_config.drain_timeout.min(self.hosted_config.leader_timeout / 2);
             leading.yields_at.get_or_insert(now.after(wait));
         }
     }

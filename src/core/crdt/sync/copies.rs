@@ -46,7 +46,8 @@ impl Runs {
     /// Counts the latest message if it is a return. Returns whether a report is due.
     pub(super) fn count_return(&mut self, now: Time) -> bool {
         let Some(run) = self.runs.front_mut() else { return false };
-        if !take(&mut self.has_returned) || run.counted_at.is_some_and(|at| now.since(at) < BURST) {
+        let has_returned = take(&mut self.has_returned);
+        if !has_returned || run.counted_at.is_some_and(|at| now.since(at) < BURST) {
             return false;
         }
         run.counted_at = Some(now);

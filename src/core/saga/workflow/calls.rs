@@ -43,7 +43,7 @@ struct Open {
 
 /// What follows the end of a function.
 #[derive(Debug)]
-pub enum Sequel {
+pub enum AfterCall {
     /// The engine gets this answer to the function's call.
     Answer(Returned),
     /// The function of this later call starts, and has the lock.
@@ -83,21 +83,21 @@ impl CallTable {
     }
 
     /// The function of `call` has ended. It has no `result` if it never began, or was dropped.
-    pub fn end(&mut self, call: &Call, result: Option<Returned>) -> Sequel {
+    pub fn end(&mut self, call: &Call, result: Option<Returned>) -> AfterCall {
         self.begun.remove(&key(call));
         // If a later call waits, this one was answered already.
         if let Some(next) = self.open.get_mut(&key(call)).filter(|open| open.waits_for_lock) {
             next.waits_for_lock = false;
-            return Sequel::Start(next.call.clone());
+            return AfterCall::Start(next.call.clone());
         }
         self.locked.remove(&key(call));
         match (self.open.remove(&key(call)), result) {
-            (None, _) => Sequel::Nothing,
-            (Some(_), Some(result)) => Sequel::Answer(result),
+            (None, _) => AfterCall::Nothing,
+            (Some(_), Some(result)) => AfterCall::Answer(result),
             // A process that ends drops its runtime. Without an answer, the call counts as a restart and not as a failed attempt.
-            (Some(_), None) if self.is_draining => Sequel::Nothing,
+            (Some(_), None) if self.is_draining => AfterCall::Nothing,
             (Some(_), None) => {
-                Sequel::Answer(Returned::Failed("the runtime has stopped, or lacks a thread".into()))
+                AfterCall::Answer(Returned::Failed("the runtime has stopped, or lacks a thread".into()))
             }
         }
     }

@@ -30,7 +30,8 @@ impl Engine {
 
     pub(super) fn end_pause_for_compensation(&mut self, id: SagaId) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
-        if saga.state.progress.cause.is_some() && core::mem::take(&mut saga.is_mistaken) {
+        if saga.state.progress.cause.is_some() && saga.is_mistaken {
+            saga.is_mistaken = false;
             Arc::make_mut(&mut saga.state).is_paused = false;
         }
     }

@@ -43,7 +43,7 @@ impl Gateway {
     ) {
         let is_own = origin == self.me();
         let is_member = self.replica().raft().membership().get(origin).is_some();
-        if !(is_own || (is_member && self.porter.admit(origin, attempt))) {
+        if !(is_own || (is_member && self.deduplicator.admit(origin, attempt))) {
             return;
         }
         let Some((reading, at)) = self.clock.filter(|_| self.is_serving()) else {

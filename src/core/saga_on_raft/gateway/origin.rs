@@ -11,7 +11,7 @@ use core::ops::Bound::{Excluded, Unbounded};
 use super::{Failure, Fallback, Gateway, Message, Notice, SagaCopy, Stop, Submission, Verdict};
 use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
-use crate::on_raft::forwarding::{Attempt, Errand, Expiry, Target};
+use crate::on_raft::forwarding::{Attempt, Expiry, PendingRequest, Target};
 use crate::raft::Term;
 use crate::saga::SagaId;
 use crate::saga::workflow::{self, Command, Refusal, Workflow};
@@ -70,7 +70,7 @@ impl Gateway {
     }
 
     fn enqueue(&mut self, job: Job, now: Time) {
-        self.forwarder.submit(Errand {
+        self.forwarder.submit(PendingRequest {
             is_write: !matches!(job.command, Command::Get { .. } | Command::List { .. }),
             bytes: encoded_bytes(&job.command),
             deadline: now.after(self.request_timeout),
@@ -115,12 +115,12 @@ impl Gateway {
 
     fn ask(&mut self, target: Target, cx: &mut impl Context<Self>) -> bool {
         let level = self.replica().level();
-        let Some((attempt, errand)) = self.forwarder.next_attempt(target) else { return false };
-        let Errand { request: Job { awaits, purpose, .. }, bytes, .. } = *errand;
-        let command = match (&errand.request.fallback, level) {
+        let Some((attempt, pending)) = self.forwarder.next_attempt(target) else { return false };
+        let PendingRequest { request: Job { awaits, purpose, .. }, bytes, .. } = *pending;
+        let command = match (&pending.request.fallback, level) {
             (Fallback::Other(command), 0) => Some(Command::clone(command)),
             (Fallback::Missing, 0) => None,
-            _ => Some(errand.request.command.clone()),
+            _ => Some(pending.request.command.clone()),
         };
         self.forwarder.set_deadline(attempt, cx.now().after(self.request_timeout));
         let fits = target.leader == self.me() || bytes <= self.replica().raft().config().max_command_bytes;

@@ -67,12 +67,18 @@ pub fn is_own_backup(cluster: ClusterId, identity: Option<u64>, backup: &BackupH
 }
 
 /// The change that records the origin of `backup` as a predecessor, during the first restore. Submit it before any key of that backup.
-///
-/// The record is a node that has left: the steward removes it at once, and the layout retains its id for ever. A new kind of change
-/// would be unreadable for earlier releases.
 pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Change> {
     let is_due = awaits_restore(layout) && !has_predecessor(layout, backup);
-    is_due.then(|| add_absent_node(predecessor_id(backup)))
+    is_due.then(|| Change::restored_from(backup))
+}
+
+impl Change {
+    /// Records that this cluster was restored from `backup`.
+    ///
+    /// The record is a node that has left: the steward removes it at once, and the layout retains its id for ever.
+    fn restored_from(backup: &BackupHeader) -> Self {
+        add_absent_node(predecessor_id(backup))
+    }
 }
 
 /// A node that may be unable to read the layout after the `change` of a rescue, because it lacks [`SURVIVORS`](crate::versions::SURVIVORS).

@@ -22,7 +22,7 @@ use crate::driver::transactions::{Coordinating, Resource, Setup, Transactions, W
 use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::commit::{Catalog, Roster, Slot};
-use crate::internal::commit_on_raft::{Charter, Replica};
+use crate::internal::commit_on_raft::{HostedConfig, Replica};
 use crate::internal::require;
 use crate::time::Delay;
 use crate::{on_raft, raft};
@@ -140,10 +140,10 @@ impl<W: Work> Setup<W> {
         self.options.limits.requests = usize::MAX;
 
         let nodes = self.replication.map(|replication| replication.nodes).unwrap_or_default();
-        let (machine, desk) = Watched::new(replica, nodes, &self.options);
-        let unattached = desk.handle();
+        let (machine, monitor) = Watched::new(replica, nodes, &self.options);
+        let unattached = monitor.handle();
         let waiters = Arc::new(Waiters::new((), self.config.max_transactions));
-        let router = Router { resources, on_event: self.on_event, waiters: Arc::clone(&waiters), desk };
+        let router = Router { resources, on_event: self.on_event, waiters: Arc::clone(&waiters), monitor };
         let handle = launch(self.options, machine, store, router)?;
         let cluster = AssertUnwindSafe(unattached.attach(&handle));
         Ok(Transactions {
@@ -151,7 +151,7 @@ impl<W: Work> Setup<W> {
         })
     }
 
-    fn member(&self) -> Result<on_raft::Member<Arc<Charter>>, ConfigError> {
+    fn member(&self) -> Result<on_raft::Member<Arc<HostedConfig>>, ConfigError> {
         let (Some(raft), Some(Replication { coordinator, .. })) = (&self.raft, &self.replication) else {
             return Err(ConfigError {
                 field: "raft",
@@ -159,9 +159,9 @@ impl<W: Work> Setup<W> {
             });
         };
         self.validate_replica(raft, *coordinator)?;
-        let charter = Arc::new(self.charter(raft, *coordinator));
+        let hosted_config = Arc::new(self.hosted_config(raft, *coordinator));
         let node = Member { me: self.options.identity.node, config: Arc::new(raft.clone()) };
-        let mut member = on_raft::Member::new(node, *coordinator, charter);
+        let mut member = on_raft::Member::new(node, *coordinator, hosted_config);
         transport::limit_members(&mut member.raft, &self.options)?;
         let steps = self.config.max_transactions.saturating_mul(STEPS_PER_TRANSACTION);
         // Requests may fill a third of the entries, and messages another. Timers need the rest.
@@ -174,14 +174,14 @@ impl<W: Work> Setup<W> {
         Ok(member)
     }
 
-    fn charter(&self, raft: &raft::Config, coordinator: NodeId) -> Charter {
+    fn hosted_config(&self, raft: &raft::Config, coordinator: NodeId) -> HostedConfig {
         let mut config = self.complete_config(&[]);
         config.members = self.remotes.iter().map(|(_, node)| *node).chain([coordinator]).collect();
         // Work that fits a single node also fits here.
         config.max_work_bytes = config.max_work_bytes.saturating_add(NAME_BYTES);
         let nodes = self.remotes.iter().cloned().collect();
         let limits = &self.options.limits;
-        Charter {
+        HostedConfig {
             coordinator,
             config,
             shared: self.locals.iter().map(|(name, _)| name.clone()).collect(),

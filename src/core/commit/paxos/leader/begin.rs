@@ -72,13 +72,16 @@ impl<W: Payload> Leader<W> {
         let ballot = any(|phase| !matches!(phase, Phase::Voting | Phase::Decided(_)));
         let resend = any(|phase| !matches!(phase, Phase::Preempted { .. }));
         let common = &self.config.commit;
-        if votes && !core::mem::replace(&mut self.armed.votes, true) {
+        if votes && !self.armed.votes {
+            self.armed.votes = true;
             cx.set_timer(Timer::Votes, common.vote_timeout);
         }
-        if ballot && !core::mem::replace(&mut self.armed.ballot, true) {
+        if ballot && !self.armed.ballot {
+            self.armed.ballot = true;
             cx.set_timer(Timer::Ballot, self.config.ballot_timeout);
         }
-        if resend && !core::mem::replace(&mut self.armed.resend, true) {
+        if resend && !self.armed.resend {
+            self.armed.resend = true;
             cx.set_timer(Timer::Resend, common.resend_interval);
         }
     }

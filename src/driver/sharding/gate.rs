@@ -14,18 +14,18 @@ use crate::sharding::MAP;
 /// The shortest time between two reports about one sender.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) struct Border {
+pub(super) struct SharedGate {
     gate: Mutex<Gate>,
     on_link_error: OnLinkError,
     reported: Mutex<Throttle<NodeId>>,
 }
 
-impl Border {
+impl SharedGate {
     pub(super) fn new(gate: Gate, on_link_error: OnLinkError) -> Self {
         Self { gate: Mutex::new(gate), on_link_error, reported: Mutex::new(Throttle::new(REPORT_INTERVAL)) }
     }
 
-    pub(super) fn gate(&self) -> MutexGuard<'_, Gate> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Gate> {
         lock(&self.gate)
     }
 
@@ -46,13 +46,13 @@ impl Border {
     }
 }
 
-impl Guard for Border {
+impl Guard for SharedGate {
     fn origin(&self) -> Origin {
-        self.gate().origin()
+        self.lock().origin()
     }
 
     fn admit(&self, from: NodeId, origin: Option<Origin>) -> Admitted {
-        let standing = self.gate().admit(from, origin);
+        let standing = self.lock().admit(from, origin);
         match standing {
             Standing::Member => Admitted::All,
             Standing::Unproven => Admitted::NotesAnd(MAP),
@@ -81,11 +81,11 @@ mod tests {
         affiliation.is_sealed = true;
         let (report, reports) = std::sync::mpsc::channel();
         let on_link_error = OnLinkError::new(move |error| _ = report.send(error.kind));
-        let border = Border::new(Gate::new(NodeId(1), 1, true, affiliation), on_link_error);
+        let gate = SharedGate::new(Gate::new(NodeId(1), 1, true, affiliation), on_link_error);
 
-        assert!(matches!(border.admit(NodeId(2), None), Admitted::Nothing));
+        assert!(matches!(gate.admit(NodeId(2), None), Admitted::Nothing));
         assert_eq!(reports.try_recv(), Ok(LinkErrorKind::Outdated));
-        assert!(matches!(border.admit(NodeId(3), Some(Origin::new(3, Some(8)))), Admitted::Nothing));
+        assert!(matches!(gate.admit(NodeId(3), Some(Origin::new(3, Some(8)))), Admitted::Nothing));
         assert_eq!(reports.try_recv(), Ok(LinkErrorKind::OtherCluster));
     }
 }

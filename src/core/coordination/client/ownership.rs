@@ -12,7 +12,7 @@ use crate::time::Time;
 /// One lock, permit, leadership or registration, until its node has released it or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Tenure {
+pub struct Ownership {
     /// The application changes it directly.
     pub contender: Contender,
     /// The result of the release, once the node makes no further calls.
@@ -46,8 +46,8 @@ pub enum Report {
 }
 
 /// The interface to the node.
-impl Tenure {
-    /// A tenure that has not sent anything yet.
+impl Ownership {
+    /// An ownership that has not sent anything yet.
     pub fn new(claim: Claim) -> Result<Self, ConfigError> {
         Ok(Self { contender: Contender::new(claim)?, done: None, caller: Caller::Waiting })
     }
@@ -93,7 +93,7 @@ impl Tenure {
 }
 
 /// The interface to the application. A method returns `None` while its caller must wait.
-impl Tenure {
+impl Ownership {
     /// Whether the contender holds, or why it has ended.
     pub fn verdict(&mut self, now: Time) -> Option<Result<(), RecipeError>> {
         match (self.contender.standing(now), &self.done) {
