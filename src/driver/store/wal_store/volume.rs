@@ -1,4 +1,7 @@
 //! All I/O of the store. Tests replace it, to tear, reorder and fail each call.
+//!
+//! Those tests copy a volume at each call, and try many power cuts on each copy. The disk of a simulation lies one layer lower, because
+//! it serves all files of a process, and waits in virtual time. Both lose power by the rules of `runtime/simulated/media.rs`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
