@@ -46,9 +46,14 @@ require_runner() {
 
 # libfuzzer TARGET [ARGUMENT..]: runs libFuzzer. It writes line counts only if `PROFILE` names a file.
 libfuzzer() {
+    # libFuzzer favours the inputs that reach most. Those of `crdt_cluster` take 30 times as long as its cheap ones.
+    local favours_fast=0
+    if [[ $1 == crdt_cluster ]]; then
+        favours_fast=1
+    fi
     mkdir -p "$FUZZ/artifacts/$1" "$FUZZ/grown/$1"
     FUZZ_TARGET=$1 LLVM_PROFILE_FILE=${PROFILE:-/dev/null} "$FUZZ_RUNNER" \
-        "-artifact_prefix=$FUZZ/artifacts/$1/" -timeout=20 -rss_limit_mb=4096 "${@:2}"
+        "-artifact_prefix=$FUZZ/artifacts/$1/" -timeout=20 -rss_limit_mb=4096 "-entropic_scale_per_exec_time=$favours_fast" "${@:2}"
 }
 
 # Exports `LLVM_COV` and `LLVM_PROFDATA`. Only the tools of the compiler's own LLVM can read its line counts.

@@ -28,6 +28,8 @@ struct Replicas {
     config: Config,
     /// The node that lacks short digests.
     older: Option<NodeId>,
+    /// The most operations of one change, besides its increment.
+    max_ops: usize,
     starts: u64,
     /// The state that each application has built from its notices.
     copies: Vec<State>,
@@ -44,9 +46,9 @@ struct Replicas {
 #[inline]
 pub fn cluster(bytes: &[u8]) -> Outcome {
     let mut u = Unstructured::new(bytes);
-    let Ok(&[transport, switches]) = u.bytes(2) else { return Ok(0) };
+    let Ok(&[transport, switches, size]) = u.bytes(3) else { return Ok(0) };
     let either = |bit: u8, usual: usize, small: usize| if switches >> bit & 1 == 1 { small } else { usual };
-    let nodes = either(0, 3, 4);
+    let (nodes, max_ops) = dimensions(size);
     let mut config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId));
     config.sync_interval = Delay::between(Duration::from_millis(50), Duration::from_millis(100));
     config.max_message_delay = Some(Duration::from_secs(1));
@@ -62,7 +64,8 @@ pub fn cluster(bytes: &[u8]) -> Outcome {
         config.replicas.iter().map(|&node| disk_after(past, Identity { cluster: config.cluster, node }));
     let Some(disks) = disks.collect() else { return Ok(0) };
     let workload = Replicas {
-        older: config.replicas.get(3).copied(),
+        older: config.replicas.last().copied().filter(|_| switches & 1 == 1),
+        max_ops,
         config,
         starts: past,
         copies,
@@ -71,6 +74,23 @@ pub fn cluster(bytes: &[u8]) -> Outcome {
         outbox: Vec::new(),
     };
     Cluster::start(workload, disks, transport)?.run(&mut u)
+}
+
+/// The number of nodes, and the most operations of a change. An input spends its time on encoding, copying and joining entries, for each
+/// pair of nodes. So few values select a large group or long changes.
+const fn dimensions(size: u8) -> (usize, usize) {
+    let nodes = match size % 16 {
+        15 => 4,
+        12.. => 3,
+        _ => 2,
+    };
+    let max_ops = match size / 16 {
+        15 => usize::MAX,
+        // The fewest items that are packed.
+        14 => 16,
+        _ => 2,
+    };
+    (nodes, max_ops)
 }
 
 /// A disk with one change from each of so many runs of the first node.
@@ -111,6 +131,7 @@ impl Workload for Replicas {
         _: Time,
     ) -> Drawn<()> {
         let mut ops = arbitrary_change(replica.state(), u)?;
+        ops.truncate(self.max_ops);
         ops.push(BoardOp::Changes(1));
         self.requested += 1;
         self.outbox.push((node, Request::ChangeAll { id: RequestId(0), wall_ms: 0, ops }));
