@@ -130,3 +130,11 @@ impl<S: DotStore<Op: Clone> + Debug> History<S> {
         }
     }
 }
+
+/// A function that draws numbers below its argument.
+pub fn dice(mut state: u64) -> impl FnMut(usize) -> usize {
+    move |below| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(state >> 33).unwrap() % below
+    }
+}

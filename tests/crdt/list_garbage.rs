@@ -366,3 +366,65 @@ fn bridges_wait_for_the_last_older_member() {
     network.settle();
     assert!(size(&network) < 30);
 }
+
+#[test]
+fn anti_entropy_changes_no_order_under_faults() {
+    for seed in crate::tier::seeds(0..24) {
+        let mut draw = dice(seed);
+        let nodes = if seed % 4 == 3 { 3 } else { 2 };
+        let mut network = Notes::configured(nodes, usize::MAX, |config| {
+            config.collect_after_events = 1;
+            config.max_log_entries = 8;
+            config.max_recent_deltas = if seed % 2 == 0 { 1024 } else { 1 };
+            config.prune_after_epochs = if seed % 3 == 1 { 1 } else { 100 };
+            config.fan_out = if seed % 8 == 3 { 1 } else { 8 };
+        });
+        change_all(&mut network, 1, [pushes(0, 1), pushes(1, 1)].concat());
+        network.settle();
+        let mut orders = BTreeSet::new();
+        for value in 1..400 {
+            let node = draw(nodes);
+            match draw(32) {
+                0..=15 => edit_at_random(&mut network, node, value, &mut draw),
+                16 => network.restart(node),
+                17 => network.queue.retain(|(from, ..)| *from != node),
+                18 => network.queue.make_contiguous().reverse(),
+                19 | 20 => network.tick(),
+                _ => network.deliver(1 + draw(4 * nodes)),
+            }
+            assert!(retains_orders(&network, &mut orders), "seed {seed}");
+        }
+        network.settle();
+        assert!(retains_orders(&network, &mut orders), "seed {seed}");
+    }
+}
+
+/// Item 0 remains, because concurrent runs in an emptied list may swap.
+fn edit_at_random(network: &mut Notes, node: usize, value: usize, draw: &mut impl FnMut(usize) -> usize) {
+    let key = value / 50 % 2;
+    let list = network.peers[node].machine.state().get(&key).unwrap();
+    let index = draw(list.len() + 1);
+    let ops = if list.get(index).is_some_and(|item| *item > 0) && draw(list.len()) > 0 {
+        vec![ListOp::Remove(index)]
+    } else {
+        let length = [0, 0, 0, 1, 1, TRAIL][draw(6)];
+        let trail = (0..length).flat_map(|_| [ListOp::Insert(index + 1, value), ListOp::Remove(index)]);
+        [ListOp::Insert(index, value)].into_iter().chain(trail).collect()
+    };
+    change_all(network, node, ops.into_iter().map(|op| MapOp::Update(key, op)).collect());
+}
+
+/// Adds each pair of items that a replica shows. Returns false if a pair was shown in the other order before.
+fn retains_orders(network: &Notes, orders: &mut BTreeSet<(usize, usize)>) -> bool {
+    for (_, list) in network.peers.iter().flat_map(|peer| peer.machine.state().iter()) {
+        let items: Vec<usize> = list.iter().copied().collect();
+        for (index, &second) in items.iter().enumerate() {
+            for &first in &items[..index] {
+                if orders.insert((first, second)) && orders.contains(&(second, first)) {
+                    return false;
+                }
+            }
+        }
+    }
+    true
+}

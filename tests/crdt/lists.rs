@@ -5,18 +5,12 @@ use quorate::crdt::{Crdt, Delta, DotStore, List, ListOp, LwwMap, MapOp, OrMap, R
 use quorate::id::NodeId;
 use serde_json::json;
 
+pub use crate::history::dice;
+
 type Numbers = Crdt<List<usize>>;
 
 pub fn replicas<const N: usize>() -> [Replica; N] {
     std::array::from_fn(|node| Replica::new(NodeId(node as u64), Epoch(7)))
-}
-
-/// A function that draws numbers below its argument.
-pub fn dice(mut state: u64) -> impl FnMut(usize) -> usize {
-    move |below| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(state >> 33).unwrap() % below
-    }
 }
 
 /// Draws an operation, and applies it to `model`.

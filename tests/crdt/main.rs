@@ -33,6 +33,10 @@ mod list_upgrade;
 #[cfg(feature = "wire")]
 mod lists;
 #[cfg(feature = "wire")]
+mod members;
+#[cfg(feature = "derive")]
+mod mixed;
+#[cfg(feature = "wire")]
 mod network;
 mod operations;
 #[cfg(feature = "wire")]

@@ -28,6 +28,7 @@ pub fn incarnation(me: usize, nodes: usize) -> Incarnation {
     Incarnation { member: Member { me: NodeId(me as u64), config }, epoch: Epoch(1) }
 }
 
+#[derive(Clone)]
 pub struct Peer<S: DotStore> {
     pub run: Incarnation,
     ledger: LedgerOf<AntiEntropy<S>>,
@@ -40,6 +41,8 @@ pub struct Peer<S: DotStore> {
     pub capabilities: Capabilities,
     /// Whether its messages, and those to it, are lost.
     pub is_cut_off: bool,
+    /// Whether its records wait for [`Network::write`].
+    pub is_disk_hung: bool,
 }
 
 impl<S: DotStore> Peer<S> {
@@ -49,6 +52,7 @@ impl<S: DotStore> Peer<S> {
     }
 }
 
+#[derive(Clone)]
 pub struct Network<S: DotStore> {
     pub peers: Vec<Peer<S>>,
     pub queue: VecDeque<(usize, usize, Vec<u8>)>,
@@ -79,6 +83,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
             is_old: false,
             capabilities: AntiEntropy::<S>::CAPABILITIES,
             is_cut_off: false,
+            is_disk_hung: false,
         };
         let peers = (0..nodes).map(|me| peer(run(me))).collect();
         let mut network =
@@ -109,10 +114,19 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     pub fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
-        let Peer { ledger, machine, disk, is_old, .. } = &mut self.peers[node];
+        let Peer { ledger, machine, is_old, is_disk_hung, .. } = &mut self.peers[node];
         let cx = ledger.context(self.now, || 0).with_encoding_check(|message| wire::check(message).is_ok());
         machine.step(input, &mut if *is_old { cx } else { cx.with_codec(Codec::wire(self.max_bytes)) });
-        if let Some(batch) = ledger.begin_batch(usize::MAX) {
+        let records = if *is_disk_hung { 0 } else { usize::MAX };
+        self.write(node, records);
+    }
+
+    /// Makes at most so many records durable, and releases the effects that no longer wait.
+    pub fn write(&mut self, node: usize, records: usize) {
+        let Peer { ledger, disk, .. } = &mut self.peers[node];
+        if records > 0
+            && let Some(batch) = ledger.begin_batch(records)
+        {
             ledger.batch().for_each(|record| disk.apply(record.clone()).unwrap());
             ledger.complete(batch);
         }
@@ -129,7 +143,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     fn send(&mut self, from: usize, to: usize, message: Message<S>) {
-        if self.peers[from].is_cut_off || self.peers[to].is_cut_off {
+        if self.peers[from].is_cut_off || self.peers.get(to).is_none_or(|peer| peer.is_cut_off) {
             return;
         }
         let is_old = self.peers[to].is_old

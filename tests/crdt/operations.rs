@@ -1,19 +1,23 @@
 //! Late deltas, repeated writes, and operations with many parts.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 use quorate::clock::{Dot, Epoch};
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, BoundedOp, Change, Crdt, Delta, DisableWinsFlag, DotStore, GCounter, GSet,
-    Join, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica, SetOp,
-    TwoPhaseSet,
+    Join, List, ListOp, MapOp, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, Refusal, Replica,
+    SetOp, TwoPhaseSet,
 };
 use quorate::id::NodeId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::convergence::{histories, map_ops};
-use crate::history::History;
+use crate::history::{History, dice};
 
 /// Applies several operations in one change.
-#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, serde::Deserialize)]
 pub struct Batch<S>(S);
 
 impl<S: DotStore> DotStore for Batch<S> {
@@ -96,18 +100,113 @@ proptest! {
             assert_eq!(event.delta, serde_json::from_value(serde_json::json!(event.delta)).unwrap());
         }
     }
+}
 
-    #[test]
-    fn many_scattered_removals_join_in_any_order(order in Just(Vec::from_iter(0..600usize)).prop_shuffle()) {
-        let (mut replica, mut state) = (Replica::new(NodeId(1), Epoch(0)), Crdt::<AddWinsSet<u16>>::default());
-        let ops = (0..300).map(SetOp::Add).chain((0..300).map(SetOp::Remove));
-        let deltas: Vec<_> = ops.map(|op| state.apply(&mut replica, op).unwrap()).collect();
-        let (mut joined, mut group) = (Crdt::<AddWinsSet<u16>>::default(), Delta::default());
-        for some in order.chunks(100) {
-            some.iter().for_each(|at| group.join(&deltas[*at]));
-            assert_eq!(group, serde_json::from_value(serde_json::json!(group)).unwrap());
-            joined.join(&group);
+/// Twelve actors add elements, and remove scattered ones. Each replica receives other deltas, and then all that another one has.
+fn assert_scattered_changes_join<S: DotStore + Serialize + DeserializeOwned>(
+    seed: u64,
+    add: fn(u32) -> S::Op,
+    remove: fn(u32, &S) -> S::Op,
+    read: fn(&S) -> Vec<u32>,
+) {
+    let mut draw = dice(seed);
+    let mut authors: Vec<_> = (0..12).map(|run| Replica::new(NodeId(run % 4), Epoch(run / 4))).collect();
+    let mut state = Crdt::<S>::default();
+    let mut present = Vec::new();
+    let mut changes = Vec::new();
+    for number in 0..600 {
+        let adds = number < 300 || draw(4) == 0;
+        let element = if adds { number * 389 % 601 } else { present.swap_remove(draw(present.len())) };
+        present.extend(adds.then_some(element));
+        let op = if adds { add(element) } else { remove(element, &state) };
+        let author = [draw(2), draw(12)][draw(2)];
+        changes.push((state.apply(&mut authors[author], op).unwrap(), element, adds));
+    }
+
+    let mut copies = <[(Crdt<S>, BTreeSet<(u32, bool)>); 3]>::default();
+    for round in 0..18 {
+        let [(copy, has), (other, other_has)] =
+            copies.get_disjoint_mut([round % 3, (round + 1) % 3]).unwrap();
+        let mut group = Delta::default();
+        for (delta, element, adds) in (0..120).map(|_| &changes[draw(changes.len())]) {
+            if round % 2 == 0 {
+                group.join(delta);
+            } else {
+                copy.join(delta);
+            }
+            has.insert((*element, *adds));
         }
-        assert_eq!(joined, state);
+        if round % 6 == 0 {
+            assert!(group == serde_json::from_value(serde_json::json!(group)).unwrap());
+        }
+        copy.join(&group);
+        if round >= 4 {
+            let is_new =
+                if draw(2) == 0 { copy.merge(other) } else { copy.join_patch(&other.patch(copy.seen())) };
+            assert_eq!(is_new, !has.is_superset(other_has));
+            has.extend(&*other_has);
+        }
+        let remaining = has.iter().map(|(element, _)| *element).filter(|it| !has.contains(&(*it, false)));
+        let mut shown = read(copy);
+        shown.sort_unstable();
+        assert_eq!(shown, Vec::from_iter(remaining), "seed {seed}");
+    }
+    for (mut copy, _) in copies {
+        copy.join_patch(&state.patch(copy.seen()));
+        assert!(copy == state && read(&copy) == read(&state), "seed {seed}");
+    }
+}
+
+#[test]
+fn many_scattered_changes_join_in_any_order() {
+    for seed in crate::tier::seeds(0..10) {
+        assert_scattered_changes_join::<AddWinsSet<u32>>(
+            seed,
+            SetOp::Add,
+            |element, _| SetOp::Remove(element),
+            |set| set.iter().copied().collect(),
+        );
+        assert_scattered_changes_join::<List<usize>>(
+            seed,
+            |element| ListOp::Push(element as usize),
+            |element, list| ListOp::Remove(list.iter().position(|item| *item == element as usize).unwrap()),
+            |list| list.iter().map(|item| (*item).try_into().unwrap()).collect(),
+        );
+    }
+}
+
+#[test]
+fn only_the_total_of_one_actor_can_overflow() {
+    fn at_limit<S: DotStore<Op: Copy>>(greatest: S::Op, one: S::Op) -> S {
+        let mut state = Crdt::<S>::default();
+        for epoch in [2, 1, 3] {
+            let mut replica = Replica::new(NodeId(1), Epoch(epoch));
+            let _ = state.apply(&mut replica, greatest).unwrap();
+            assert_eq!(state.apply(&mut replica, one).err(), Some(Refusal::Overflow));
+        }
+        let mut summed = (*state).clone();
+        summed.sum_entries(state.seen());
+        summed
+    }
+    assert_eq!(at_limit::<GCounter>(u64::MAX, 1).value(), 3 * u128::from(u64::MAX));
+    assert_eq!(at_limit::<PnCounter>(i64::MAX, 1).value(), 3 * i128::from(i64::MAX));
+    assert_eq!(at_limit::<PnCounter>(i64::MIN, -1).value(), 3 * i128::from(i64::MIN));
+    let stock = at_limit::<BoundedCounter>(BoundedOp::Add(u64::MAX), BoundedOp::Add(1));
+    assert_eq!([stock.value(), stock.rights(NodeId(1))], [3 * u128::from(u64::MAX); 2]);
+}
+
+#[test]
+fn any_later_event_of_the_own_epoch_refuses_a_change() {
+    let replica = |node| Replica::new(NodeId(node), Epoch(0));
+    let mut fork = replica(5);
+    let mut forked = Crdt::<GCounter>::default();
+    let deltas = [1; 3].map(|by| forked.apply(&mut fork, by).unwrap());
+    for (actors, later) in [(0, 1), (0, 2), (12, 1), (12, 2)] {
+        let mut state = Crdt::<GCounter>::default();
+        let mut own = replica(5);
+        (0..actors).for_each(|other| drop(state.apply(&mut replica(2 * other), 1)));
+        let _ = state.apply(&mut own, 1).unwrap();
+        state.join(&deltas[later]);
+        assert_eq!(state.apply(&mut own, 1), Err(Refusal::EpochInUse));
     }
 }

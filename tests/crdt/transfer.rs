@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use quorate::crdt::sync::Request;
 use quorate::crdt::{LwwRegister, MapOp, OrMap};
+use quorate::durable::Image;
 use quorate::id::NodeId;
 use quorate::machine::Input;
 
@@ -129,6 +130,81 @@ fn the_log_of_a_small_state_stays_small() {
             assert!(encoded(&network.peers[0].disk).len() < 5_000_000);
         }
         network.settle();
+    }
+}
+
+/// What can happen before the next message from node 0 to node 1, or back.
+const FAULTS: [fn(&mut Notes); 8] = [
+    |network| drop(network.queue.pop_front()),
+    |network| network.queue.extend(network.queue.clone()),
+    |network| network.restart(0),
+    |network| network.restart(1),
+    // The next run offers other bytes, and the old messages arrive during its transfer.
+    |network| {
+        let late = std::mem::take(&mut network.queue);
+        write(network, 0, 0, NOTE_BYTES);
+        network.queue.clear();
+        network.restart(0);
+        network.tick();
+        for _ in 0..30 {
+            late.iter().rev().for_each(|message| network.queue.push_front(message.clone()));
+            network.deliver(network.queue.len());
+        }
+    },
+    // Both sides abandon the transfer.
+    |network| {
+        let late = network.queue.clone();
+        (0..125).for_each(|_| network.tick());
+        network.queue = late;
+    },
+    |network| hang_disk(network, 0),
+    |network| hang_disk(network, 1),
+];
+const NOTE_BYTES: usize = 300;
+
+fn hang_disk(network: &mut Notes, node: usize) {
+    network.peers[node].is_disk_hung = true;
+    write(network, node, 0, NOTE_BYTES);
+    for _ in 0..10 {
+        network.deliver(100);
+        network.tick();
+    }
+    network.peers[node].is_disk_hung = false;
+    network.write(node, usize::MAX);
+}
+
+#[test]
+fn a_transfer_survives_each_fault_at_each_message() {
+    // The notes travel as deltas, as a patch, and as a pruned state.
+    for (max_recent_deltas, prune_after_epochs) in [(100, 100), (0, 100), (100, 1)] {
+        let mut source = Notes::configured(2, 400, |config| {
+            config.max_unwritten = 1;
+            config.max_recent_deltas = max_recent_deltas;
+            config.prune_after_epochs = prune_after_epochs;
+        });
+        let notes = [0, 1, 2].map(|key: usize| key.to_string().repeat(NOTE_BYTES));
+        for (key, note) in notes.iter().enumerate() {
+            source.run(0, MapOp::Update(key, note.clone()));
+        }
+        source.settle();
+        source.peers[1].disk = Image::default();
+        source.restart(0);
+        source.restart(1);
+        source.tick();
+
+        let mut phases = 0;
+        while !source.queue.is_empty() {
+            for fault in FAULTS {
+                let mut network = source.clone();
+                fault(&mut network);
+                network.settle();
+                let received = network.peers[1].machine.state().iter().map(|(_, note)| note.value().unwrap());
+                assert!(received.eq(&notes));
+            }
+            source.deliver(1);
+            phases += 1;
+        }
+        assert!(phases > 10 && source.are_equal(), "{phases} messages");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Replicas of a CRDT.
 
 mod copies;
+mod handle;
 mod limits;
 mod queue;
 #[cfg(feature = "derive")]

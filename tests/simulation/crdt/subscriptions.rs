@@ -1,8 +1,10 @@
 //! What a subscriber receives when its replica advances by a large step.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::crdt::MapOp;
+use quorate::clock::Epoch;
+use quorate::crdt::{Crdt, MapOp};
 use quorate::driver::Endpoint;
 use quorate::driver::crdt::{Setup, Update};
 use quorate::id::NodeId;
@@ -41,6 +43,50 @@ fn a_patch_reports_inserted_and_removed_keys() {
 }
 
 #[test]
+fn each_subscriber_receives_exactly_what_it_has_not_read() {
+    const MAX_KEYS: usize = 3;
+    crate::scenario(0..10).run(async |sim| {
+        let nodes = sim.nodes(1, |boot| {
+            let mut setup = setup_of(boot);
+            setup.max_pending_keys = MAX_KEYS;
+            Ok(setup.open::<Stock>(boot.directory())?)
+        });
+        let node = nodes.any();
+        let script = node.call(async |replica| {
+            let draw = |below: u64| Item::try_from(sim.random(0..below)).unwrap();
+            // Each has the keys of the changes since its last update.
+            let subscriber = || (replica.subscribe(), replica.watch(), Vec::<[Item; 2]>::new());
+            let mut subscribers = [(); 3].map(|()| subscriber());
+            for _ in 0..200 {
+                match draw(8) {
+                    0 => subscribers[draw(3)] = subscriber(),
+                    1 => replica.change(MapOp::Remove(Item::MAX)).await.unwrap(),
+                    2..=4 => {
+                        let items = [draw(5), draw(5)];
+                        replica.change_all(items.map(add)).await.unwrap();
+                        subscribers.iter_mut().for_each(|(.., unread)| unread.push(items));
+                    }
+                    _ => {
+                        let (updates, watch, unread) = &mut subscribers[draw(3)];
+                        let changes = unread.len() as u64;
+                        let keys: BTreeSet<Item> = unread.drain(..).flatten().collect();
+                        let expected = match keys.len() {
+                            0 => None,
+                            1..=MAX_KEYS => Some(Update::Changed(Vec::from_iter(keys))),
+                            _ => Some(Update::Missed { changes }),
+                        };
+                        assert_eq!(updates.recv_timeout(Duration::ZERO).unwrap(), expected);
+                        let any_change = expected.map(|_| Update::Changed(vec![()]));
+                        assert_eq!(watch.recv_timeout(Duration::ZERO).unwrap(), any_change);
+                    }
+                }
+            }
+        });
+        script.await.unwrap();
+    });
+}
+
+#[test]
 fn an_old_backup_reports_its_lost_changes() {
     const BACKUP: &str = "/backup";
     crate::scenario(0..2).run(async |sim| {
@@ -68,6 +114,43 @@ fn an_old_backup_reports_its_lost_changes() {
             assert_eq!(restored.watch().recv(), Some(Update::Lost));
             assert_eq!(counts(restored), [(2, 8)].into());
             assert!(restored.take_lost().unwrap().iter().map(|(item, _)| *item).eq([1]));
+        });
+        script.await.unwrap();
+    });
+}
+
+#[test]
+fn the_four_oldest_lost_states_wait_in_their_order() {
+    const LOSSES: u64 = 5;
+    crate::scenario(0..1).run(async |sim| {
+        // The last node has imported an item from each other one, whose own disk lacks it and is pruned.
+        let last = NodeId(LOSSES + 1);
+        let nodes = sim.nodes(last.0.try_into().unwrap(), move |boot| {
+            if boot.me() == last {
+                let mut state = Crdt::<Stock>::default();
+                for (node, item) in (1..=LOSSES).zip(1..) {
+                    let _ =
+                        state.apply(&mut quorate::crdt::Replica::new(NodeId(node), Epoch(0)), add(item))?;
+                }
+                setup_of(boot).create("/data", &state)?;
+            } else {
+                (0..4).for_each(|_| run_alone(boot, "/data", 0));
+            }
+            Ok(setup_of(boot).open::<Stock>("/data")?)
+        });
+        let isolations = || (1..=LOSSES).map(|node| Fault::Isolate(nodes.get(NodeId(node)).host()));
+        isolations().for_each(|fault| sim.inject(fault));
+        for fault in isolations() {
+            sim.heal(fault);
+            sim.sleep(SETTLING).await;
+        }
+        let reader = nodes.get(last);
+        let script = reader.call(async |replica| {
+            let lost = std::iter::from_fn(|| replica.take_lost());
+            let first_items: Vec<Item> = lost.map(|state| *state.range(1..).next().unwrap().0).collect();
+            assert_eq!(first_items, [1, 2, 3, 4]);
+            assert_eq!(counts(replica), [(0, 20)].into());
+            assert_eq!(replica.watch().recv_timeout(Duration::ZERO).unwrap(), None);
         });
         script.await.unwrap();
     });

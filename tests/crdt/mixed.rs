@@ -1,0 +1,126 @@
+//! A record with a field of every type, under random changes. A reference predicts each refusal, and all that readers see.
+
+// | file | concern |
+// |---|---|
+// | `reference.rs` | the writes that some changes leave, and their timestamps |
+// | `rules.rs` | the documented rules of each type |
+// | `states.rs` | states that an application joins, saves and collects by itself |
+// | `cluster.rs` | anti-entropy, with all options and faults |
+
+mod cluster;
+mod reference;
+mod rules;
+mod states;
+
+use std::ops::Range;
+
+use quorate::crdt::{
+    AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
+    List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
+    RemoveWinsSet, TwoPhaseSet,
+};
+
+use reference::{Editor, Part};
+use rules::Rules;
+
+type State = Crdt<Document<Shop>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Fields)]
+struct Shop {
+    /// Each change adds a bit of its own. So a state shows which changes it has, also once their epochs are pruned.
+    changes: GCounter,
+    card: Document<Card>,
+    stock: BoundedCounter,
+    open: OrMap<u8, Document<Card>>,
+    latest: LwwMap<u8, Document<Card>>,
+    whole: RecordMap<u8, Document<Card>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Fields)]
+struct Card {
+    count: PnCounter,
+    last: LwwRegister<u8>,
+    all: MvRegister<u8>,
+    least: MinRegister<u8>,
+    greatest: MaxRegister<u8>,
+    enabled: EnableWinsFlag,
+    disabled: DisableWinsFlag,
+    added: AddWinsSet<u8>,
+    grown: GSet<u8>,
+    once: TwoPhaseSet<u8>,
+    items: List<u8>,
+    removed: RemoveWinsSet<u8>,
+    timed: LwwSet<u8>,
+    counts: LwwMap<u8, PnCounter>,
+    versions: RecordMap<u8, PnCounter>,
+}
+
+const SHOP_FIELDS: usize = 5;
+const CARD_FIELDS: usize = 15;
+
+/// The fields that a run changes, by their numbers. With few of them, most changes conflict.
+struct Focus {
+    shop: Vec<usize>,
+    card: Vec<usize>,
+}
+
+impl Focus {
+    /// So many consecutive seeds cover all fields.
+    const KINDS: usize = 5;
+
+    /// The seeds of this tier, in whole rounds through the fields.
+    fn seeds(rounds: Range<u64>) -> Range<u64> {
+        let rounds = crate::tier::seeds(rounds);
+        rounds.start * Self::KINDS as u64..rounds.end * Self::KINDS as u64
+    }
+
+    fn of(seed: u64) -> Self {
+        let first = usize::try_from(seed).unwrap() % Self::KINDS;
+        Self { shop: (0..SHOP_FIELDS).collect(), card: (first..CARD_FIELDS).step_by(Self::KINDS).collect() }
+    }
+
+    /// Two consecutive seeds cover the fields that a collection or a pruning changes.
+    fn of_garbage(seed: u64) -> Self {
+        let card = if seed.is_multiple_of(2) { vec![0, 10, 12, 14] } else { vec![11, 13] };
+        Self { card, ..Self::of(seed) }
+    }
+
+    /// Leaves the fields in which even a retired replica cannot notice a collection.
+    fn without_tombstones(mut self) -> Self {
+        self.shop.truncate(2);
+        self.card.truncate(2);
+        self
+    }
+}
+
+macro_rules! record {
+    ($record:ident, $op:ident, $focus:ident: $($number:literal $field:ident $variant:ident),*) => {
+        impl Rules for Document<$record> {
+            fn edit(editor: &mut Editor<'_>) -> $op {
+                let fields = &editor.focus.$focus;
+                match fields[editor.draw(fields.len())] {
+                    $($number => $op::$variant(edit_field(editor, $number, |it: &$record| &it.$field)),)*
+                    other => panic!("there is no field {other}"),
+                }
+            }
+
+            fn check(&self, part: &Part) {
+                $(self.$field.check(&part.child($number));)*
+            }
+        }
+    };
+}
+
+record!(Shop, ShopOp, shop: 0 card Card, 1 stock Stock, 2 open Open, 3 latest Latest, 4 whole Whole);
+record!(Card, CardOp, card: 0 count Count, 1 last Last, 2 all All, 3 least Least, 4 greatest Greatest,
+    5 enabled Enabled, 6 disabled Disabled, 7 added Added, 8 grown Grown, 9 once Once,
+    10 items Items, 11 removed Removed, 12 timed Timed, 13 counts Counts, 14 versions Versions);
+
+/// The accessor only names the type of the field.
+fn edit_field<R, S: Rules>(editor: &mut Editor<'_>, number: usize, _: fn(&R) -> &S) -> S::Op {
+    editor.within(number, S::edit)
+}
+
+fn changes_of(state: &State) -> reference::ChangeSet {
+    state.changes.value().try_into().unwrap()
+}

@@ -1,0 +1,305 @@
+//! Anti-entropy with options that differ between nodes and between starts, under late messages, hung disks and crashes.
+
+use std::collections::BTreeSet;
+use std::mem::{swap, take};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Notice, Request};
+use quorate::crdt::{Document, Plain, Refusal};
+use quorate::durable::Image;
+use quorate::id::{NodeId, RequestId};
+use quorate::machine::Input;
+use serde_json::json;
+
+use super::reference::{Author, ChangeSet, Draw, Reference};
+use super::{Focus, Shop, State, changes_of};
+use crate::lists::dice;
+use crate::network::{ID, Network};
+use crate::tier::seeds;
+
+const STEPS: usize = 150;
+
+type Store = Document<Shop>;
+
+#[test]
+fn readers_notice_no_collection_and_no_pruning() {
+    for seed in seeds(0..22) {
+        run(seed, Focus::of_garbage(seed), Hazards { collects: true, retires: false, restores: false });
+    }
+}
+
+#[test]
+fn retired_replicas_lose_nothing_to_prunings() {
+    for seed in seeds(100..125) {
+        let focus = Focus::of(seed).without_tombstones();
+        run(seed, focus, Hazards { collects: true, retires: true, restores: false });
+    }
+}
+
+#[test]
+fn without_collections_a_backup_of_any_age_is_safe() {
+    for seed in seeds(202..212) {
+        run(seed, Focus::of(seed), Hazards { collects: false, retires: true, restores: true });
+    }
+}
+
+#[test]
+fn a_replica_reports_each_change_that_it_drops() {
+    for seed in seeds(300..341) {
+        let focus = Focus { shop: Vec::new(), card: Vec::new() };
+        run(seed, focus, Hazards { collects: true, retires: seed % 2 == 0, restores: true });
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Hazards {
+    collects: bool,
+    retires: bool,
+    restores: bool,
+}
+
+impl Hazards {
+    const fn may_drop_changes(self) -> bool {
+        self.collects && self.restores
+    }
+
+    fn configure(self, config: &mut Config, draw: Draw<'_>) {
+        config.max_message_delay = Some(Duration::from_secs(5));
+        config.max_recent_deltas = [0, 2, 1024][draw(3)];
+        config.max_unwritten = [1, 3, 1024][draw(3)];
+        config.max_log_entries = [1, 4, 16][draw(3)];
+        config.max_replicas = config.replicas.len();
+        config.resend_after_intervals = [0, 1, 2][draw(3)];
+        config.discard_after_prunings = [1, 2, 3][draw(3)];
+        config.fan_out = [1, 2, 8][draw(3)];
+        config.collect_after_events = if self.collects { [1, 16][draw(2)] } else { u64::MAX };
+        config.prune_after_epochs = if self.collects { [1, 1, 3][draw(3)] } else { usize::MAX };
+    }
+}
+
+fn run(seed: u64, focus: Focus, hazards: Hazards) {
+    println!("seed {seed}");
+    let draw: Draw<'_> = &mut dice(seed);
+    let nodes = [2, 3, 3, 4][draw(4)];
+    let network = Network::<Store>::new(nodes, [1200, usize::MAX][draw(2)]);
+    let applications = network.peers.iter().map(|peer| Application::new(&peer.machine)).collect();
+    let reference = Reference::new(focus);
+    let mut cluster =
+        Cluster { network, applications, reference, hazards, late: Vec::new(), backups: Vec::new() };
+    (0..nodes).for_each(|node| cluster.restart(node, draw));
+    for _ in 0..STEPS {
+        cluster.act(draw(nodes), draw);
+        (0..nodes).for_each(|node| cluster.observe(node));
+    }
+    cluster.heal();
+}
+
+/// What one run of a node has been notified of.
+struct Application {
+    author: Author,
+    copy: State,
+    unanswered: BTreeSet<ChangeSet>,
+    acknowledged: ChangeSet,
+    /// The changes of the state that the next one may drop.
+    outdated: ChangeSet,
+}
+
+impl Application {
+    fn new(machine: &AntiEntropy<Store>) -> Self {
+        let author = Author::new(machine.actor());
+        Self { author, copy: State::default(), unanswered: BTreeSet::new(), acknowledged: 0, outdated: 0 }
+    }
+
+    fn join(&mut self, changes: &Changes<Store>) {
+        let required = (changes_of(&self.copy) & !take(&mut self.outdated)) | self.acknowledged;
+        changes.join_into(&mut self.copy);
+        assert_eq!(required & !changes_of(&self.copy), 0, "changes are dropped, or count twice");
+    }
+}
+
+struct Cluster {
+    network: Network<Store>,
+    applications: Vec<Application>,
+    reference: Reference,
+    hazards: Hazards,
+    late: Vec<(usize, usize, Vec<u8>)>,
+    backups: Vec<(usize, Disk)>,
+}
+
+type Disk = Image<Cell<Store>, Changes<Store>>;
+
+impl Cluster {
+    fn act(&mut self, node: usize, draw: Draw<'_>) {
+        let network = &mut self.network;
+        let peer = &mut network.peers[node];
+        match draw(24) {
+            0..=4 => self.change(node, draw),
+            5 | 6 => {
+                self.restart(node, draw);
+                self.change(node, draw);
+            }
+            7 => peer.is_disk_hung = true,
+            8 | 9 => {
+                peer.is_disk_hung = false;
+                network.write(node, usize::MAX);
+            }
+            10 => network.write(node, 1 + draw(3)),
+            11 | 12 => peer.is_cut_off = !peer.is_cut_off && draw(3) == 0,
+            13 => self.late.extend(network.queue.drain(..draw(network.queue.len() + 1))),
+            14 if !self.late.is_empty() => {
+                network.queue.extend(self.late[draw(self.late.len())..].iter().take(4).cloned());
+            }
+            15 if self.hazards.retires => {
+                let other = NodeId(draw(self.applications.len()) as u64);
+                let is_member = peer.machine.members().any(|member| member == other);
+                let request = if is_member {
+                    Request::Retire { id: ID, node: other }
+                } else {
+                    Request::Admit { id: ID, node: other }
+                };
+                network.step(node, Input::Request(request));
+            }
+            16 if self.hazards.restores => self.restore(draw),
+            17 | 18 => network.deliver(1 + draw(4)),
+            _ => {
+                network.tick();
+                network.deliver(draw(60));
+            }
+        }
+    }
+
+    fn change(&mut self, node: usize, draw: Draw<'_>) {
+        if self.reference.is_full() {
+            return;
+        }
+        let application = &mut self.applications[node];
+        let past = changes_of(self.network.peers[node].machine.state());
+        let wall_ms = self.reference.wall_ms_after(past, draw);
+        let mut author = application.author;
+        author.wall_ms = wall_ms;
+        let (ops, expected) = self.reference.draft(past, &mut author, draw);
+        let id = RequestId(self.reference.next_bit());
+        self.network.step(node, Input::Request(Request::ChangeAll { id, wall_ms, ops }));
+
+        let peer = &mut self.network.peers[node];
+        if peer.is_disk_hung && peer.notices == [Notice::Refused { id, reason: Refusal::Full }] {
+            return peer.notices.clear();
+        }
+        application.author = author;
+        match expected {
+            Err(reason) => assert_eq!(take(&mut peer.notices), [Notice::Refused { id, reason }]),
+            Ok(change) => {
+                self.reference.changes.push(change);
+                application.unanswered.insert(id.0);
+                assert!(application.unanswered.len() <= peer.run.member.config.max_unwritten);
+            }
+        }
+    }
+
+    /// A crash, after which the node must have all that it has shown.
+    fn restart(&mut self, node: usize, draw: Draw<'_>) {
+        self.network.write(node, draw(4));
+        self.observe(node);
+        self.backups.push((node, self.network.peers[node].disk.clone()));
+        let application = &self.applications[node];
+        let shown = changes_of(&application.copy) & !application.outdated;
+        self.start(node, draw);
+        assert_eq!(shown & !changes_of(&self.applications[node].copy), 0, "a crash loses changes");
+    }
+
+    /// The replaced disk ends with a change that nobody has received, and may itself be restored later.
+    fn restore(&mut self, draw: Draw<'_>) {
+        let choice = if draw(2) == 0 { 0 } else { draw(self.backups.len()) };
+        let node = self.backups[choice].0;
+        self.change(node, draw);
+        self.network.queue.retain(|(from, ..)| *from != node);
+        self.observe(node);
+        swap(&mut self.network.peers[node].disk, &mut self.backups[choice].1);
+        self.start(node, draw);
+    }
+
+    fn start(&mut self, node: usize, draw: Draw<'_>) {
+        let peer = &mut self.network.peers[node];
+        self.hazards.configure(Arc::make_mut(&mut peer.run.member.config), draw);
+        // An older release needs room for whole digests, and passes on no ends of epochs.
+        let may_be_older =
+            self.network.max_bytes == usize::MAX && !self.hazards.retires && !self.hazards.restores;
+        peer.is_old = may_be_older && draw(3) == 0;
+        peer.is_disk_hung = false;
+        self.network.restart(node);
+        self.applications[node] = Application::new(&self.network.peers[node].machine);
+        self.observe(node);
+    }
+
+    fn observe(&mut self, node: usize) {
+        let peer = &mut self.network.peers[node];
+        let application = &mut self.applications[node];
+        if peer.notices.is_empty() {
+            return;
+        }
+        for notice in take(&mut peer.notices) {
+            match notice {
+                Notice::Restored { state } => application.copy = state,
+                Notice::Joined { changes } => application.join(&changes),
+                Notice::Members { .. }
+                | Notice::Changed { id: ID }
+                | Notice::Refused { id: ID, reason: Refusal::Full } => {}
+                Notice::Changed { id } => {
+                    assert_eq!(application.unanswered.pop_first(), Some(id.0));
+                    assert_ne!(changes_of(&application.copy) & id.0, 0, "an answer precedes its change");
+                    application.acknowledged |= id.0;
+                }
+                Notice::Outdated { state } if self.hazards.may_drop_changes() => {
+                    assert_eq!(state, application.copy);
+                    application.outdated = changes_of(&state);
+                }
+                other => panic!("node {node} reports {other:?}"),
+            }
+            if !self.hazards.may_drop_changes() {
+                self.reference.check_causes(changes_of(&application.copy));
+            }
+        }
+        assert!(peer.is_disk_hung || application.copy == *peer.machine.state());
+        if !self.hazards.may_drop_changes() {
+            self.reference.check(&application.copy, changes_of(&application.copy));
+        }
+    }
+
+    fn heal(&mut self) {
+        let nodes = 0..self.applications.len();
+        for node in nodes.clone() {
+            self.network.peers[node].is_cut_off = false;
+            self.network.peers[node].is_disk_hung = false;
+            self.network.write(node, usize::MAX);
+        }
+        // An admission can lose against a retirement that its node learns of later.
+        while self.admit_all() {
+            for _ in 0..10 {
+                self.network.tick();
+                self.network.deliver(usize::MAX);
+            }
+        }
+        self.network.settle();
+        for node in nodes {
+            self.observe(node);
+            assert!(self.applications[node].unanswered.is_empty());
+            assert_eq!(json!(self.applications[node].copy.plain()), json!(self.applications[0].copy.plain()));
+        }
+    }
+
+    /// Returns whether any node was retired.
+    fn admit_all(&mut self) -> bool {
+        let nodes = self.applications.len();
+        self.network.deliver(usize::MAX);
+        let mut has_admitted = false;
+        for at in 0..nodes {
+            let members: Vec<NodeId> = self.network.peers[at].machine.members().collect();
+            for node in (0..nodes as u64).map(NodeId).filter(|node| !members.contains(node)) {
+                self.network.step(at, Input::Request(Request::Admit { id: ID, node }));
+                has_admitted = true;
+            }
+        }
+        has_admitted
+    }
+}
