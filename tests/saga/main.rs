@@ -4,6 +4,8 @@
 
 mod bench;
 mod bounds;
+#[path = "../support/choices.rs"]
+mod choices;
 mod crashes;
 mod definition;
 mod doubt;
@@ -18,3 +20,4 @@ mod skipped_signals;
 mod stories;
 #[path = "../support/tier.rs"]
 mod tier;
+mod workflow;

@@ -1,0 +1,242 @@
+//! Every command and every answer in any order, while time passes and restarts change the plans and the limits.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorate::id::{ClusterId, RequestId};
+use quorate::saga::workflow::{Call, Command, Config, Filter, Remedy, Returned, Work};
+use quorate::saga::{SagaId, Version};
+
+use super::fixture::{Fixture, SECOND};
+use super::plans::{Draft, STEP_NAMES, TRUE_RESULTS};
+use super::reference::Step;
+use super::store::Store;
+use crate::choices::Choices;
+
+const ID: RequestId = RequestId(1);
+const KEYS: usize = 12;
+const MOVES: usize = 300;
+
+#[test]
+fn an_engine_agrees_with_the_reference() {
+    for seed in crate::tier::seeds(0..800) {
+        let mut generator = Generator::new(seed);
+        generator.restart(0);
+        for _ in 0..MOVES {
+            generator.next_move();
+        }
+    }
+}
+
+struct Generator {
+    random: Choices,
+    drafts: [Rc<Draft>; 3],
+    fixture: Fixture,
+    store: Store,
+    /// One in this many calls does not succeed.
+    failure_period: usize,
+    answered: Vec<Call>,
+}
+
+impl Generator {
+    fn new(seed: u64) -> Self {
+        let mut random = Choices::new(seed);
+        let mut config = Config::new(ClusterId(1), Vec::new(), 0);
+        config.retention = SECOND * random.pick(&[2, 4, 9]);
+        config.max_saga_bytes = random.pick(&[6, 1000, 1000]);
+        let versions = [("order", 1), ("order", 2), ("refund", 1)];
+        Self {
+            drafts: versions.map(|(name, version)| Rc::new(Draft::random(name, version, &mut random))),
+            fixture: Fixture::new(&config),
+            store: Store::new(config),
+            failure_period: random.pick(&[2, 2, 5]),
+            answered: Vec::new(),
+            random,
+        }
+    }
+
+    fn next_move(&mut self) {
+        let records_of_move = self.fixture.records_of_move();
+        if records_of_move > 0 && self.random.one_in(6) {
+            let lost_records = self.random.below(records_of_move + 1);
+            self.restart(lost_records);
+        } else if self.random.one_in(if self.store.run.is_drained { 3 } else { 60 }) {
+            self.restart(0);
+        } else if self.random.one_in(14) {
+            // The engine learns the time only if it asks, so a missing alarm shows.
+            self.store.now = self.store.now.after(SECOND);
+            if self.fixture.wants_time(self.store.now) {
+                self.send(Command::Tick);
+            } else {
+                self.store.judge(Command::Tick, None, &[]);
+            }
+            self.store.compare_table(&self.fixture.engine);
+        } else {
+            if self.random.one_in(25) {
+                self.store.now = self.store.now.after(SECOND);
+            }
+            self.send_any();
+        }
+    }
+
+    fn restart(&mut self, lost_records: usize) {
+        let random = &mut self.random;
+        let mut deployed = Vec::new();
+        for draft in &self.drafts {
+            match random.below(14) {
+                0 => {}
+                1 => deployed.push(Rc::new(draft.changed_in_place(random))),
+                _ => deployed.push(draft.clone()),
+            }
+        }
+        random.shuffle(&mut deployed);
+        let config = &mut self.store.config;
+        config.plans = deployed.iter().map(|draft| draft.plan()).collect();
+        config.nonce += 1;
+        config.sagas_per_block = random.pick(&[0, 1, 2, 2, 3, 4]);
+        config.max_sagas = random.pick(&[5, 99, 99]);
+        config.max_archive_bytes = random.pick(&[1500, usize::MAX, usize::MAX]);
+        config.max_calls = random.pick(&[1, 3, 6, 99]);
+        config.max_restarts = random.pick(&[1, 2, 6]);
+        config.log_entries_per_saga = random.pick(&[0, 1]);
+        self.fixture.restart(config, lost_records);
+
+        self.answered.extend(self.store.run.calls.drain(..).map(|open| open.call));
+        self.store.now = self.store.now.after(SECOND * random.pick(&[0, 0, 1, 3]));
+        self.store.restart(deployed);
+        // Until the first request completes a move, the table may seem full.
+        if lost_records > 0 && self.store.config.max_sagas < KEYS {
+            self.send(Command::Tick);
+        }
+        self.send_any();
+        self.store.compare_table(&self.fixture.engine);
+    }
+
+    fn send_any(&mut self) {
+        // A key may outlast its retention until the engine learns the time.
+        if self.store.has_expired_saga() {
+            self.send(Command::Tick);
+        }
+        let command = self.command().unwrap_or_else(|| self.start());
+        self.send(command);
+    }
+
+    fn send(&mut self, command: Command) {
+        let engine = &self.fixture.engine;
+        let config = &self.store.config;
+        let usage =
+            [(engine.archive_bytes(), config.max_archive_bytes), (engine.sagas().len(), config.max_sagas)];
+        let reached_limit = usage.into_iter().find(|(used, limit)| used >= limit).map(|(_, limit)| limit);
+        let notices = self.fixture.send(self.store.now, command.clone());
+        self.store.judge(command, reached_limit, &notices);
+    }
+
+    /// `None` stands for a start.
+    fn command(&mut self) -> Option<Command> {
+        Some(match self.random.below(100) {
+            0..42 => {
+                let call = self.random.try_pick(&self.store.run.calls)?.call;
+                self.answered.push(call.clone());
+                call.answer(self.returned())
+            }
+            42..45 => self.outdated_call()?.answer(self.returned()),
+            45..48 => begun(&self.random.try_pick(&self.store.run.calls)?.call),
+            48 => begun(&self.outdated_call()?),
+            49..53 => Command::Cancel { id: ID, key: self.key() },
+            53..60 => {
+                let (key, step) = self.target(Filter::Open, |step| step.defined.work != Work::Call)?;
+                Command::Signal { id: ID, key, step, value: self.value(), unfit: self.unfit() }
+            }
+            60..76 => {
+                let (key, step) = self.target(Filter::NeedsOperator, |step| step.seen.is_stuck)?;
+                let done = Remedy::Done(self.value());
+                let remedies = [
+                    Remedy::Retry,
+                    Remedy::Retry,
+                    Remedy::GiveUp,
+                    Remedy::Undone,
+                    Remedy::WithoutEffect,
+                    done,
+                ];
+                Command::Resolve {
+                    id: ID,
+                    key,
+                    step,
+                    remedy: self.random.pick(&remedies),
+                    unfit: self.unfit(),
+                }
+            }
+            76..81 => Command::List {
+                id: ID,
+                filter: self.random.pick(&[Filter::All, Filter::All, Filter::Open, Filter::NeedsOperator]),
+                after: SagaId(self.store.last_id.saturating_sub(self.random.below(2 * KEYS) as u64)),
+                limit: self.random.pick(&[0, 1, 2, 3, usize::MAX]),
+            },
+            81..84 => Command::Get { id: ID, key: self.key() },
+            84 => {
+                let limit = SECOND * self.random.pick(&[0, 0, 1]);
+                self.random.pick(&[Command::Drain, Command::DrainWithin(limit), Command::DrainWithin(limit)])
+            }
+            _ => return None,
+        })
+    }
+
+    fn start(&mut self) -> Command {
+        let draft = self.random.pick(&self.drafts);
+        let with_items = draft.steps.iter().filter(|step| step.items.is_some());
+        let items = with_items.map(|_| self.random.pick(&[0, 1, 2, 3])).collect();
+        Command::start(ID, self.key(), draft.name.clone(), draft.version, self.value(), items)
+    }
+
+    /// A key and a step. Most often they are those of a listed saga, and of a step that suits the command.
+    fn target(&mut self, filter: Filter, suits: fn(&Step) -> bool) -> Option<(Arc<str>, Arc<str>)> {
+        if self.random.one_in(5) {
+            return Some((self.key(), self.random.pick(&STEP_NAMES).into()));
+        }
+        let listed: Vec<_> = self.store.list(filter).collect();
+        let saga = &self.store.sagas[&self.random.try_pick(&listed)?];
+        let mut steps: Vec<_> = saga.steps.iter().collect();
+        self.random.shuffle(&mut steps);
+        let step = steps.iter().find(|step| suits(step)).unwrap_or(&steps[0]);
+        Some((saga.key.clone(), step.name.clone()))
+    }
+
+    fn outdated_call(&mut self) -> Option<Call> {
+        self.random.try_pick(&self.answered[self.answered.len().saturating_sub(4)..])
+    }
+
+    fn returned(&mut self) -> Returned {
+        if !self.random.one_in(self.failure_period) {
+            return Returned::Done(self.value());
+        }
+        let reason = self.random.pick(&["", "no", "défaut"]).into();
+        match self.random.below(11) {
+            0 | 1 => Returned::Refused(reason),
+            2 => Returned::Unreadable { reason, has_begun: self.random.one_in(2) },
+            3 => Returned::Unstorable(reason),
+            4 => Returned::NotBegun(reason),
+            5 => Returned::Mistaken(reason),
+            _ => Returned::Failed(reason),
+        }
+    }
+
+    fn key(&mut self) -> Arc<str> {
+        self.random.below(KEYS).to_string().into()
+    }
+
+    fn value(&mut self) -> Arc<[u8]> {
+        if self.random.one_in(2) {
+            return self.random.pick(&TRUE_RESULTS).into();
+        }
+        vec![3; self.random.pick(&[0, 0, 1, 2, 7])].into()
+    }
+
+    fn unfit(&mut self) -> Vec<(Arc<str>, Version)> {
+        let unfit = self.drafts.iter().filter(|_| self.random.one_in(10));
+        unfit.map(|draft| (draft.name.clone(), draft.version)).collect()
+    }
+}
+
+fn begun(call: &Call) -> Command {
+    Command::Begun { saga: call.saga.id, step: call.step, number: call.number }
+}

@@ -1,0 +1,110 @@
+//! A key names its saga for the whole retention: in blocks that overflow, under a clock that is set back, and across crashes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::id::{ClusterId, RequestId};
+use quorate::saga::workflow::{Command, Config, Notice, Plan, PlanStep, Returned, WallTime, Work, Workflow};
+use quorate::saga::{Kind, Version};
+
+use super::fixture::{Fixture, SECOND};
+use crate::choices::Choices;
+
+const RETENTION: Duration = Duration::from_secs(200);
+const START: WallTime = WallTime(1 << 60);
+
+fn config(sagas_per_block: usize, deadline: Option<Duration>) -> Config {
+    let steps = vec![PlanStep::new("charge", Kind::Pivot, Work::Call, Vec::new())];
+    let mut config =
+        Config::new(ClusterId(1), vec![Plan::new("order", Version(1), deadline, steps).unwrap()], 7);
+    config.retention = RETENTION;
+    config.sagas_per_block = sagas_per_block;
+    config.log_entries_per_saga = 1;
+    config
+}
+
+fn start(key: usize) -> Command {
+    let input = key.to_le_bytes().into();
+    Command::start(RequestId(1), key.to_string().into(), "order".into(), Version(1), input, Vec::new())
+}
+
+#[test]
+fn no_saga_runs_twice_within_its_retention() {
+    crate::tier::seeds(0..240).for_each(repeat_starts);
+}
+
+fn repeat_starts(seed: u64) {
+    let mut random = Choices::new(seed);
+    let config = config(random.pick(&[1, 2, 3, 5]), None);
+    let mut fixture = Fixture::new(&config);
+    let mut true_time = START;
+    let mut clock = START;
+    let mut ends: BTreeMap<usize, (WallTime, Arc<Workflow>)> = BTreeMap::new();
+    for _ in 0..400 {
+        let pause = SECOND * random.pick(&[0, 1, 3, 20]);
+        true_time = true_time.after(pause);
+        clock = clock.after(pause);
+        if seed % 2 == 1 && random.one_in(50) {
+            clock.0 -= random.pick(&[30, 100, 1_000_000]) * 1_000_000_000;
+        }
+        if random.one_in(20) {
+            fixture.restart(&config, random.below(fixture.records_of_move() + 1));
+        }
+        let key = random.below(20);
+        match &fixture.send(clock, start(key))[..] {
+            [Notice::Accepted { .. }, Notice::Call(call)] => {
+                assert!(
+                    ends.get(&key).is_none_or(|(at, _)| at.after(RETENTION) <= true_time),
+                    "{key} runs twice"
+                );
+                assert!(ends.values().all(|(_, other)| other.id < call.saga.id), "an id is used again");
+                // A block has room for two results of the middle size.
+                let result = call.saga.id.0.to_le_bytes().repeat(random.pick(&[0, 1, 2, 2500, 2500, 7000]));
+                let notices = fixture.send(clock, call.answer(Returned::Done(result.into())));
+                let [Notice::Settled(end)] = &notices[..] else { panic!("{key} has not ended") };
+                ends.insert(key, (true_time, end.clone()));
+            }
+            [Notice::Accepted { saga, .. }] => {
+                let (at, end) = &ends[&key];
+                assert!(saga == end || at.after(RETENTION) <= true_time, "{key} names another saga");
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    for _ in 0..10 {
+        clock = clock.after(RETENTION / 3);
+        fixture.send(clock, Command::Tick);
+    }
+    assert_eq!((fixture.engine.sagas().len(), fixture.engine.archive_bytes()), (0, 0));
+}
+
+/// One step handles 256 alarms and discards 16 blocks. The engine must ask for the time until it has handled all.
+#[test]
+fn a_burst_of_deadlines_calls_no_overdue_pivot() {
+    const SAGAS: usize = 300;
+    for sagas_per_block in [0, 1] {
+        let mut config = config(sagas_per_block, Some(SECOND));
+        config.max_calls = 1;
+        let mut fixture = Fixture::new(&config);
+        let Some(Notice::Call(first)) = fixture.send(START, start(0)).pop() else { panic!("no call") };
+        for key in 1..SAGAS {
+            fixture.send(START, start(key));
+        }
+        let deadline = START.after(SECOND);
+        let notices = fixture.send(deadline, first.answer(Returned::Done([].into())));
+        assert!(notices.iter().all(|notice| matches!(notice, Notice::Settled(_))));
+        for key in 0..SAGAS {
+            let notices = fixture.send(deadline, start(key));
+            let [Notice::Accepted { saga, .. }] = &notices[..] else { panic!("{notices:?}") };
+            assert_eq!((saga.ended_at, saga.progress.cause.is_some()), (Some(deadline), key > 0));
+        }
+        let expiry = deadline.after(RETENTION);
+        for _ in 0..SAGAS {
+            if fixture.wants_time(expiry) {
+                fixture.send(expiry, Command::Tick);
+            }
+        }
+        assert_eq!((fixture.engine.sagas().len(), fixture.engine.archive_bytes()), (0, 0));
+    }
+}
