@@ -1,82 +1,47 @@
 //! A test bench with participants and their applications. The test controls all messages, disks, timers and
 //! applications.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate::durable::Recover;
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::ledger::{Output, PendingEffect};
 use quorate::machine::{Input, InputOf};
 use quorate::saga::choreography::{
     Call, Config, GlobalSagaId, Member, Message, Notice, Participant, Request, Timer,
 };
 use quorate::saga::{
-    Action, Definition, DefinitionId, End, IdempotencyKey, Kind, OnUnknownOutcome, Outcome, Policy,
-    Resolution, SagaId, Step, StepGraph, StepId, TaskId, Version,
+    Action, Definition, DefinitionId, End, Kind, OnUnknownOutcome, Resolution, Step, StepId, Version,
 };
 use quorate::testing::{DiskOf, Network, Node};
 
+pub use crate::shared::fixture::*;
+pub use crate::shared::services::Fate;
+use crate::shared::services::Services;
+
 pub type Disk = DiskOf<TestMachine>;
-type TestMachine = Participant<u32>;
+pub type TestMachine = Participant<u32>;
+pub type Name = GlobalSagaId;
 
-pub const CLUSTER: ClusterId = ClusterId(7);
-/// The node that begins sagas.
-pub const ME: NodeId = NodeId(0);
-pub const SAGA: GlobalSagaId = GlobalSagaId { initiator: ME, saga: SagaId(1) };
-pub const DEFINITION: DefinitionId = DefinitionId(1);
-pub const VERSION: Version = Version(1);
-pub const INPUT: u32 = 77;
+pub const FIRST_SERVICE: u64 = 0;
+/// The nodes that may begin sagas.
+pub const INITIATORS: [NodeId; 4] = [ME, NodeId(1), NodeId(2), NodeId(3)];
+pub const SAGA: Name = FIRST;
 
-/// A duration that no test reaches.
-pub const LONG: Duration = Duration::from_secs(3600);
-
-pub fn s(step: u8) -> StepId {
-    StepId(step)
-}
-
-pub fn n(node: u64) -> NodeId {
-    NodeId(node)
+pub const fn name(saga: GlobalSagaId) -> Name {
+    saga
 }
 
 fn place(id: NodeId) -> usize {
     usize::try_from(id.0).expect("there are few nodes")
 }
 
-/// A definition. The first field of each step is the node that carries it out.
-pub fn define(steps: &[(u64, Kind, &[u8])], doubt: OnUnknownOutcome) -> Definition {
-    define_as(VERSION, steps, doubt)
-}
-
-pub fn define_as(
-    version: Version,
-    steps: &[(u64, Kind, &[u8])],
-    on_unknown_outcome: OnUnknownOutcome,
-) -> Definition {
-    let mut outline = StepGraph::new();
-    for ((node, kind, after), task) in steps.iter().zip(1..) {
-        let policy =
-            Policy { max_attempts: 3, max_undo_attempts: 2, on_unknown_outcome, ..Policy::default() };
-        let after = after.iter().map(|step| s(*step)).collect();
-        outline.add_step(Step { task: TaskId(task), service: n(*node), kind: *kind, after, policy });
-    }
-    Definition::new(DEFINITION, version, outline).expect("the definition is valid")
-}
-
-/// Four steps at four nodes: 0 before 1 and 2, and both before 3, which is the pivot.
-pub fn diamond(doubt: OnUnknownOutcome) -> Definition {
-    use Kind::{Compensatable, Pivot};
-    let steps: &[(u64, Kind, &[u8])] =
-        &[(0, Compensatable, &[]), (1, Compensatable, &[0]), (2, Compensatable, &[0]), (3, Pivot, &[1, 2])];
-    define(steps, doubt)
-}
-
 /// A diamond with two more steps after its pivot. Nodes 1 and 2 have two steps each. The initiator has only the last
 /// step.
 pub fn diamond_with_tail(doubt: OnUnknownOutcome) -> Definition {
     use Kind::{Compensatable, Pivot, Retriable};
-    let steps: &[(u64, Kind, &[u8])] = &[
+    let steps: &Steps<'_> = &[
         (1, Compensatable, &[]),
         (2, Compensatable, &[0]),
         (3, Compensatable, &[0]),
@@ -87,44 +52,13 @@ pub fn diamond_with_tail(doubt: OnUnknownOutcome) -> Definition {
     define(steps, doubt)
 }
 
-/// Two independent steps, without a pivot.
-pub fn two_parallel_steps(doubt: OnUnknownOutcome) -> Definition {
-    define(&[(1, Kind::Compensatable, &[]), (2, Kind::Compensatable, &[])], doubt)
-}
-
-/// What happens to a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The call never arrives.
-    Lost,
-    /// The call is carried out, but the answer is lost.
-    Unanswered,
-    Refused,
-    Later,
-}
-
-/// The state of a key at an application.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
-    Done,
-    Refused,
-    Undone,
-}
-
 #[derive(Clone)]
 pub struct Bench {
     pub nodes: Vec<Node<TestMachine>>,
     pub network: Network<Message<u32>>,
     /// Calls that the applications have not handled yet.
     pub calls: VecDeque<(NodeId, Call<u32>)>,
-    /// The durable state of each key at the applications.
-    pub outcomes: BTreeMap<IdempotencyKey, Known>,
-    /// What happens to the next calls of each step of [`SAGA`], by action. Later calls succeed.
-    pub fates: BTreeMap<(StepId, Action), VecDeque<Fate>>,
-    /// The effects of [`SAGA`] and their compensations, in order.
-    pub effect_log: Vec<(StepId, Action)>,
-    /// All calls that arrived, whether carried out or not.
-    pub received: Vec<(StepId, Action)>,
+    pub services: Services,
     pub notices: Vec<(NodeId, Notice<u32>)>,
     pub effects: usize,
     pub crashes: usize,
@@ -133,19 +67,19 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub fn new(definition: Definition) -> Self {
-        Self::with([definition], |_| {})
-    }
-
     pub fn with(
         definitions: impl IntoIterator<Item = Definition> + Clone,
         configure: impl Fn(&mut Config),
     ) -> Self {
         let mut bench = Self::not_started(definitions, configure);
-        for node in 0..4 {
-            bench.step(n(node), Input::Start);
-        }
+        bench.start();
         bench
+    }
+
+    pub fn start(&mut self) {
+        for node in INITIATORS {
+            self.step(node, Input::Start);
+        }
     }
 
     /// A bench with four nodes that are not started.
@@ -162,21 +96,13 @@ impl Bench {
             nodes: nodes.collect(),
             network: Network::new(),
             calls: VecDeque::new(),
-            outcomes: BTreeMap::new(),
-            fates: BTreeMap::new(),
-            effect_log: Vec::new(),
-            received: Vec::new(),
+            services: Services::default(),
             notices: Vec::new(),
             effects: 0,
             crashes: 0,
             messages: 0,
             requests: 0,
         }
-    }
-
-    /// Sets what happens to the next calls of a step.
-    pub fn set_fates(&mut self, step: u8, action: Action, fates: &[Fate]) {
-        self.fates.insert((s(step), action), fates.iter().copied().collect());
     }
 
     pub fn node(&self, id: NodeId) -> &Node<TestMachine> {
@@ -207,6 +133,15 @@ impl Bench {
     pub fn crash(&mut self, id: NodeId) {
         self.stop(id);
         self.boot(id);
+    }
+
+    /// Crashes the node that calls a step.
+    pub fn crash_caller_of(&mut self, step: StepId) {
+        self.crash(self.node_of(step));
+    }
+
+    pub fn initiator(&self, name: Name) -> (&TestMachine, &Disk) {
+        (self.machine(name.initiator), &self.node(name.initiator).disk)
     }
 
     pub fn step(&mut self, id: NodeId, input: InputOf<TestMachine>) {
@@ -251,7 +186,10 @@ impl Bench {
         let twin = TestMachine::recover(config.clone(), disk, 0).expect("every prefix recovers");
         let name = GlobalSagaId { initiator: call.key.owner, saga: call.key.saga };
         let due = twin.sagas().any(|(saga, standing)| {
-            let before = config.config.definitions[0].dependencies(call.key.step);
+            let is_own =
+                |plan: &&Definition| (plan.id(), plan.version()) == (standing.definition, standing.version);
+            let Some(plan) = config.config.definitions.iter().find(is_own) else { return false };
+            let before = plan.dependencies(call.key.step);
             let back = call.action == Action::Undo;
             saga == name
                 && standing.facts.done.is_superset(before)
@@ -270,53 +208,10 @@ impl Bench {
     /// Has an application handle the oldest call. Returns whether there was one.
     pub fn serve_one(&mut self) -> bool {
         let Some((at, call)) = self.calls.pop_front() else { return false };
-        let (key, action) = (call.key, call.action);
-        let fates = self.fates.get_mut(&(key.step, action)).filter(|_| key == SAGA.key(key.step));
-        let fate = fates.and_then(VecDeque::pop_front);
-        if fate == Some(Fate::Lost) {
-            return true;
-        }
-        self.received.push((key.step, action));
-        let outcome = match fate {
-            Some(Fate::Later) => Outcome::RetryLater,
-            fate => self.carry_out(key, action, fate == Some(Fate::Refused)),
-        };
-        if fate != Some(Fate::Unanswered) {
+        if let Some(outcome) = self.services.receive(at, &call, || None) {
             self.step(at, Input::Request(Request::Answer(call.answer(outcome))));
         }
         true
-    }
-
-    fn carry_out(&mut self, key: IdempotencyKey, action: Action, refuse: bool) -> Outcome {
-        let known = self.outcomes.get(&key).copied();
-        match (action, known) {
-            (Action::Do | Action::Probe, Some(Known::Done)) => Outcome::Done,
-            (Action::Do | Action::Probe, Some(Known::Refused | Known::Undone)) => Outcome::Refused,
-            (Action::Probe, None) => Outcome::Unseen,
-            (Action::Do, None) if refuse => {
-                self.outcomes.insert(key, Known::Refused);
-                Outcome::Refused
-            }
-            (Action::Do, None) => {
-                self.outcomes.insert(key, Known::Done);
-                self.log_effect(key, Action::Do);
-                Outcome::Done
-            }
-            (Action::Undo, _) if refuse => Outcome::Refused,
-            (Action::Undo, known) => {
-                if known == Some(Known::Done) {
-                    self.log_effect(key, Action::Undo);
-                }
-                self.outcomes.insert(key, Known::Undone);
-                Outcome::Undone
-            }
-        }
-    }
-
-    fn log_effect(&mut self, key: IdempotencyKey, action: Action) {
-        if key == SAGA.key(key.step) {
-            self.effect_log.push((key.step, action));
-        }
     }
 
     /// Delivers messages and handles calls until none is left.
@@ -334,6 +229,14 @@ impl Bench {
     /// Expires a timer, which must be set.
     pub fn fire(&mut self, id: NodeId, timer: Timer) {
         self.step(id, Input::Timer(timer));
+    }
+
+    pub fn fire_step(&mut self, step: StepId) {
+        self.fire(self.node_of(step), Timer::Step { saga: SAGA, step });
+    }
+
+    pub fn is_compensating(&self) -> bool {
+        self.machine(ME).sagas().any(|(_, saga)| saga.facts.is_compensating())
     }
 
     /// Expires every timer that is set, except deadlines. Returns whether there was one.
@@ -369,21 +272,36 @@ impl Bench {
         id
     }
 
-    pub fn begin(&mut self) -> RequestId {
-        self.begin_as(SAGA)
-    }
-
-    pub fn begin_as(&mut self, name: GlobalSagaId) -> RequestId {
-        let (definition, version, input) = (DEFINITION, VERSION, INPUT);
+    pub fn begin_with(
+        &mut self,
+        name: Name,
+        definition: DefinitionId,
+        version: Version,
+        input: u32,
+    ) -> RequestId {
         self.request(name.initiator, |id| Request::Begin { id, saga: name.saga, definition, version, input })
     }
 
-    pub fn cancel(&mut self) -> RequestId {
-        self.request(ME, |id| Request::Cancel { id, saga: SAGA.saga })
+    pub fn cancel_as(&mut self, name: Name) -> RequestId {
+        self.request(name.initiator, |id| Request::Cancel { id, saga: name.saga })
     }
 
-    pub fn resolve(&mut self, at: NodeId, step: u8, resolution: Resolution) -> RequestId {
-        self.request(at, |id| Request::Resolve { id, saga: SAGA, step: s(step), resolution })
+    /// Resolves a step of [`SAGA`] at its own node.
+    pub fn resolve(&mut self, step: u8, resolution: Resolution) -> RequestId {
+        self.request(self.node_of(s(step)), |id| Request::Resolve {
+            id,
+            saga: SAGA,
+            step: s(step),
+            resolution,
+        })
+    }
+
+    fn plan(&self) -> &Definition {
+        &self.node(ME).config.config.definitions[0]
+    }
+
+    fn node_of(&self, step: StepId) -> NodeId {
+        self.plan().steps()[usize::from(step.0)].service
     }
 
     pub fn forget(&mut self, name: GlobalSagaId) -> RequestId {
@@ -399,10 +317,6 @@ impl Bench {
         self.notices.iter().map(|(_, notice)| notice).filter(is_answer).cloned().collect()
     }
 
-    pub fn accepted(&self, request: RequestId) -> bool {
-        self.answers(request) == [Notice::Accepted { id: request }]
-    }
-
     /// How a saga ended at a node. Asserts that all notices of the node report the same end.
     pub fn end_at(&self, at: NodeId, name: GlobalSagaId) -> Option<End> {
         let mut ends = self.notices.iter().filter_map(|(node, notice)| match notice {
@@ -414,20 +328,25 @@ impl Bench {
         first
     }
 
-    /// How [`SAGA`] ended, once all its participants have reported it. Asserts that they report the same end.
     pub fn end(&self) -> Option<End> {
-        let plan = &self.node(ME).config.config.definitions[0];
-        let mut all: Vec<NodeId> = plan.steps().iter().map(|step| step.service).collect();
-        all.push(ME);
-        let ends: Vec<Option<End>> = all.iter().map(|node| self.end_at(*node, SAGA)).collect();
+        self.end_of(SAGA, self.plan().steps())
+    }
+
+    /// How a saga ended, once all its participants have reported it. Asserts that they report the same end.
+    pub fn end_of(&self, name: Name, steps: &[Step]) -> Option<End> {
+        let all = steps.iter().map(|step| step.service).chain([name.initiator]);
+        let ends: Vec<Option<End>> = all.map(|node| self.end_at(node, name)).collect();
         let told: Vec<End> = ends.iter().copied().flatten().collect();
         assert!(told.iter().all(|end| *end == told[0]), "the ends must be equal: {:?}", self.notices);
         ends.iter().copied().collect::<Option<Vec<End>>>().map(|ends| ends[0])
     }
 
-    pub fn stuck(&self) -> Vec<(NodeId, StepId, Action)> {
+    pub fn stuck(&self) -> Vec<(StepId, Action)> {
         let stuck = |(node, notice): &(NodeId, Notice<u32>)| match notice {
-            Notice::Stuck { step, action, .. } => Some((*node, *step, *action)),
+            Notice::Stuck { step, action, .. } => {
+                assert_eq!(*node, self.node_of(*step), "each step is notified at its own node");
+                Some((*step, *action))
+            }
             _ => None,
         };
         self.notices.iter().filter_map(stuck).collect()
@@ -435,59 +354,5 @@ impl Bench {
 
     pub fn rejected(&self) -> bool {
         self.notices.iter().any(|(_, notice)| matches!(notice, Notice::Rejected { .. }))
-    }
-
-    /// The position of an effect in the log of effects. Asserts that it happened at most once.
-    pub fn effect_position(&self, step: StepId, action: Action) -> Option<usize> {
-        let mut at = self.effect_log.iter().enumerate().filter(|(_, what)| **what == (step, action));
-        let first = at.next().map(|(at, _)| at);
-        assert!(at.next().is_none(), "{step} {action:?} happened twice: {:?}", self.effect_log);
-        first
-    }
-
-    /// Asserts that the effects so far happened in a valid order.
-    pub fn assert_order(&self, plan: &Definition) {
-        for step in plan.all_steps().iter() {
-            let (done, undone) =
-                (self.effect_position(step, Action::Do), self.effect_position(step, Action::Undo));
-            assert!(undone.is_none() || done < undone, "{step} was undone before it was done");
-            for before in plan.dependencies(step).iter() {
-                let first = self.effect_position(before, Action::Do);
-                assert!(
-                    done.is_none() || first.is_some() && first < done,
-                    "{before} is done before {step}: {:?}",
-                    self.effect_log
-                );
-                let later = self.effect_position(before, Action::Undo);
-                assert!(
-                    later.is_none() || done.is_none() || undone.is_some() && undone < later,
-                    "{step} is undone before {before}: {:?}",
-                    self.effect_log
-                );
-            }
-            let forward = plan.step(step).is_some_and(|step| step.kind != Kind::Compensatable);
-            assert!(undone.is_none() || !forward, "nothing undoes a pivot, nor what comes after it");
-        }
-        if let Some(pivot) = plan.pivot().filter(|pivot| self.effect_position(*pivot, Action::Do).is_some()) {
-            let undone = self.effect_log.iter().any(|(_, action)| *action == Action::Undo);
-            assert!(!undone, "nothing is undone once {pivot} is done: {:?}", self.effect_log);
-        }
-    }
-
-    /// Asserts that the effects of a finished saga match its end.
-    pub fn assert_guarantees(&self, plan: &Definition, end: End) {
-        self.assert_order(plan);
-        for step in plan.all_steps().iter() {
-            let (done, undone) =
-                (self.effect_position(step, Action::Do), self.effect_position(step, Action::Undo));
-            match end {
-                End::Completed => {
-                    assert!(done.is_some() && undone.is_none(), "{step}: {:?}", self.effect_log);
-                }
-                End::Compensated { .. } => {
-                    assert_eq!(done.is_some(), undone.is_some(), "{step}: {:?}", self.effect_log);
-                }
-            }
-        }
     }
 }

@@ -63,13 +63,6 @@ fn a_participant_at_its_limit_rejects_and_joins_later() {
 }
 
 #[test]
-fn an_input_that_is_too_large_is_refused() {
-    let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| config.max_input_bytes = 3);
-    let id = bench.begin();
-    assert_eq!(bench.answers(id), [Notice::Refused { id, reason: Refusal::TooLarge { limit: 3 } }]);
-}
-
-#[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn the_log_stays_short_despite_long_sagas_and_crashes() {
     let run = |crash: usize| {
@@ -95,7 +88,7 @@ fn the_log_stays_short_despite_long_sagas_and_crashes() {
                 assert!(node.machine.log_entries() <= 24);
             }
         }
-        bench.resolve(n(3), 3, Resolution::Retry);
+        bench.resolve(3, Resolution::Retry);
         bench.run();
         assert_eq!(bench.end(), Some(End::Completed), "crash after {crash}");
         bench
@@ -149,7 +142,7 @@ fn saga_ids_ascend_and_a_repeated_begin_is_accepted() {
     assert!(refused(&bench, id, Refusal::Running));
     let id = bench.forget(saga(6));
     assert!(refused(&bench, id, Refusal::UnknownSaga));
-    let id = bench.resolve(ME, 0, Resolution::Retry);
+    let id = bench.resolve(0, Resolution::Retry);
     assert!(refused(&bench, id, Refusal::UnknownSaga));
     assert_eq!(bench.machine(ME).sagas().len(), 1);
 }

@@ -47,7 +47,11 @@ fn a_cancellation_reaches_participants_new_to_the_saga() {
     bench.run();
     let end = End::Compensated { cause: Cause::Cancelled };
     assert_eq!(bench.end(), Some(end));
-    assert!(!bench.received.iter().any(|(_, action)| *action == Action::Do), "{:?}", bench.received);
+    assert!(
+        !bench.services.received.iter().any(|(_, action)| *action == Action::Do),
+        "{:?}",
+        bench.services.received
+    );
 }
 
 #[test]
@@ -78,7 +82,7 @@ fn a_cancellation_undoes_a_step_in_flight() {
     bench.deliver_all();
     let end = End::Compensated { cause: Cause::Cancelled };
     assert_eq!(bench.end(), Some(end));
-    assert_eq!(bench.effect_log, [(s(0), Action::Do), (s(0), Action::Undo)]);
+    assert_eq!(bench.services.effect_log(), [(s(0), Action::Do), (s(0), Action::Undo)]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn late_events_of_a_forgotten_saga_change_nothing() {
     bench.forget(SAGA);
     bench.deliver_all();
     // The applications have forgotten the keys as well.
-    bench.outcomes.clear();
+    bench.services.outcomes.clear();
     for crash in [false, true] {
         if crash {
             (0..4).for_each(|node| bench.crash(n(node)));
@@ -181,7 +181,7 @@ fn each_initiator_has_sagas_of_its_own() {
             assert_eq!(bench.end_at(n(node), name), Some(End::Completed));
         }
     }
-    assert_eq!(bench.outcomes.len(), 16);
+    assert_eq!(bench.services.outcomes.len(), 16);
     bench.forget(GlobalSagaId { initiator: n(2), saga: SagaId(1) });
     bench.deliver_all();
     assert_eq!((live_saga_count(&bench), bench.machine(n(1)).forgotten_below(ME)), (12, SagaId(0)));

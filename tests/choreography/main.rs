@@ -5,12 +5,18 @@
 mod bench;
 mod bounds;
 mod cancellation;
+#[path = "../support/choices.rs"]
+mod choices;
 mod crashes;
+mod faults;
 mod forgetting;
 mod hostile;
 mod network;
-mod random;
 mod recovery;
+#[path = "../support/sagas/mod.rs"]
+mod shared;
 mod stories;
 #[path = "../support/tier.rs"]
 mod tier;
+
+use quorate::saga::choreography as protocol;

@@ -57,11 +57,11 @@ fn duplicate_messages_change_nothing_during_or_after_a_saga() {
         }
         let end = bench.end().expect("ended");
         bench.assert_guarantees(&plan, end);
-        let (heard, told) = (bench.received.len(), bench.notices.len());
+        let (heard, told) = (bench.services.received.len(), bench.notices.len());
         bench.network.extend(all);
         bench.deliver_all();
         assert_eq!(
-            (bench.received.len(), bench.notices.len()),
+            (bench.services.received.len(), bench.notices.len()),
             (heard, told),
             "repeated messages must have no effect"
         );
@@ -107,8 +107,12 @@ fn no_step_begins_once_compensation_has_started() {
     bench.run();
     let end = End::Compensated { cause: Cause::Refused(s(1)) };
     assert_eq!(bench.end(), Some(end));
-    assert!(!bench.effect_log.iter().any(|(step, _)| *step == s(2)), "{:?}", bench.effect_log);
-    assert!(!bench.received.contains(&(s(2), Action::Do)));
+    assert!(
+        !bench.services.effect_log().iter().any(|(step, _)| *step == s(2)),
+        "{:?}",
+        bench.services.effect_log()
+    );
+    assert!(!bench.services.received.contains(&(s(2), Action::Do)));
 }
 
 #[test]
@@ -132,7 +136,7 @@ fn a_participant_that_is_down_holds_up_its_steps_and_no_others() {
     bench.stop(n(1));
     bench.begin();
     bench.run();
-    assert_eq!(bench.effect_log, [(s(0), Action::Do), (s(2), Action::Do)]);
+    assert_eq!(bench.services.effect_log(), [(s(0), Action::Do), (s(2), Action::Do)]);
     bench.boot(n(1));
     bench.run();
     assert_eq!(bench.end(), Some(End::Completed));
@@ -148,13 +152,15 @@ fn while_the_initiator_is_down_steps_are_carried_out_and_undone() {
             bench.set_fates(step, Action::Do, &[Fate::Refused]);
         }
         bench.begin();
-        while bench.effect_log.is_empty() {
+        while bench.services.effect_log().is_empty() {
             assert!(bench.deliver_one() || bench.serve_one());
         }
         bench.stop(n(0));
         bench.run();
         assert_eq!(bench.end_at(n(1), SAGA), None, "the end must still be unknown");
-        let undone = |bench: &Bench| bench.effect_log.iter().filter(|(_, way)| *way == Action::Undo).count();
+        let undone = |bench: &Bench| {
+            bench.services.effect_log().iter().filter(|(_, way)| *way == Action::Undo).count()
+        };
         assert_eq!(undone(&bench), if refused.is_some() { 3 } else { 0 });
         bench.boot(n(0));
         bench.run();

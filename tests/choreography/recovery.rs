@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use quorate::durable::{IDENTITY, Identity, Record, Recover, RecoverError};
-use quorate::id::{ClusterId, NodeId};
+use quorate::id::NodeId;
 use quorate::saga::choreography::{
-    Cell, Config, Entry, Event, Facts, GlobalSagaId, JOURNAL, LOW_WATERMARKS, Member, Notice, Participant,
-    Refusal, Rejection,
+    Cell, Config, Event, Facts, GlobalSagaId, LOW_WATERMARKS, Member, Notice, Participant, Refusal, Rejection,
 };
-use quorate::saga::{Cause, Definition, End, OnUnknownOutcome, PerStep, Resolution, SagaId, Version};
+use quorate::saga::{Cause, Definition, End, OnUnknownOutcome, Resolution, SagaId, Version};
 
 use crate::bench::{Bench, CLUSTER, DEFINITION, Disk, ME, SAGA, VERSION, diamond, diamond_with_tail, n, s};
+use crate::shared::recovery::{assert_inconsistent, event, with};
+
+/// The node that has written [`disk`].
+pub const OWNER: NodeId = NodeId(1);
 
 fn config() -> Config {
     Config::new(CLUSTER, (0..4).map(NodeId), [diamond(OnUnknownOutcome::Retry)])
@@ -20,28 +23,17 @@ fn member(config: Config) -> Member {
     Member { me: n(1), config: Arc::new(config) }
 }
 
-fn recover(disk: &Disk) -> Result<Participant<u32>, RecoverError> {
+pub fn recover(disk: &Disk) -> Result<Participant<u32>, RecoverError> {
     Participant::recover(member(config()), disk, 0)
 }
 
 /// The disk of node 1 after it has learned that its step can begin.
-fn disk() -> Disk {
+pub fn disk() -> Disk {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     bench.begin();
     bench.serve_one();
     bench.deliver_one();
     bench.node(n(1)).disk.clone()
-}
-
-fn with(records: impl IntoIterator<Item = Record<Cell, Entry<u32>>>) -> Disk {
-    let mut disk = disk();
-    records.into_iter().for_each(|record| disk.apply(record).expect("applies"));
-    disk
-}
-
-fn event(index: u64, saga: u64, event: Event) -> Record<Cell, Entry<u32>> {
-    let saga = GlobalSagaId { initiator: ME, saga: SagaId(saga) };
-    Record::append(JOURNAL, index, Entry::Event { saga, event })
 }
 
 #[test]
@@ -66,21 +58,7 @@ fn recovery_accepts_a_lower_limit() {
 }
 
 #[test]
-fn a_foreign_disk_is_refused() {
-    for (cluster, node) in [(ClusterId(8), n(1)), (CLUSTER, n(9))] {
-        let found = Identity { cluster, node };
-        let value = Cell::Identity(found);
-        let foreign = with([Record::Put { cell: IDENTITY, value }]);
-        assert_eq!(recover(&foreign).unwrap_err(), RecoverError::Foreign { found });
-    }
-}
-
-#[test]
 fn a_contradictory_disk_is_refused() {
-    assert_eq!(
-        recover(&with([Record::Remove { cell: IDENTITY }])).unwrap_err(),
-        RecoverError::Missing(IDENTITY)
-    );
     let cancelled = Cause::Cancelled;
     let learned = |change: fn(&mut Facts)| {
         let mut facts = Facts::default();
@@ -112,42 +90,11 @@ fn a_contradictory_disk_is_refused() {
             facts.cause = Some(Cause::Refused(quorate::saga::StepId(1)));
         }),
     ];
-    for (at, disk) in cases.iter().enumerate() {
-        assert!(
-            matches!(recover(disk), Err(RecoverError::Inconsistent(_))),
-            "case {at}: {:?}",
-            recover(disk)
-        );
-    }
-    for index in [0, u64::MAX] {
-        let mut disk = Disk::default();
-        for record in [
-            Record::Put { cell: IDENTITY, value: Cell::Identity(Identity { cluster: CLUSTER, node: n(1) }) },
-            event(index, 1, Event::Done(s(0))),
-        ] {
-            disk.apply(record).expect("applies");
-        }
-        let expected = RecoverError::Inconsistent("the log's indices are out of range");
-        assert_eq!(recover(&disk).unwrap_err(), expected);
-    }
+    assert_inconsistent(&cases);
     let over =
         with([Record::Put { cell: LOW_WATERMARKS, value: Cell::LowWatermarks(vec![(ME, SagaId(2))]) }]);
     assert_eq!(recover(&over).expect("recovers").sagas().len(), 0, "entries of forgotten sagas are skipped");
     assert!(recover(&with([event(2, 1, Event::Done(s(255)))])).is_ok_and(|machine| machine.check().is_ok()));
-}
-
-#[test]
-fn a_saga_with_too_many_steps_is_refused_without_its_definition() {
-    let machine = recover(&disk()).expect("recovers");
-    let mut standing = machine.sagas().map(|(_, standing)| standing.clone()).next().expect("present");
-    standing.version = Version(99);
-    for (steps, is_refused) in [(64, false), (65, true), (300, true)] {
-        standing.failed_attempts = PerStep::new(steps);
-        let saga = GlobalSagaId { initiator: ME, saga: SagaId(9) };
-        let entry = Entry::Saga { saga, state: Box::new(standing.clone()) };
-        let found = recover(&with([Record::append(JOURNAL, 2, entry)]));
-        assert_eq!(found.is_err(), is_refused, "{steps} steps: {found:?}");
-    }
 }
 
 #[test]
@@ -174,8 +121,11 @@ fn a_saga_waits_while_its_definition_is_missing() {
     }
     let unknown = Notice::Rejected { from: ME, reason: Rejection::UnknownDefinition };
     assert!(bench.notices.contains(&(n(1), unknown)), "events of the unknown version must be rejected");
-    assert!(!bench.received.contains(&(s(1), quorate::saga::Action::Do)), "no step of the saga may run");
-    let id = bench.resolve(n(1), 1, Resolution::Retry);
+    assert!(
+        !bench.services.received.contains(&(s(1), quorate::saga::Action::Do)),
+        "no step of the saga may run"
+    );
+    let id = bench.resolve(1, Resolution::Retry);
     assert_eq!(bench.answers(id), [Notice::Refused { id, reason: Refusal::UnknownDefinition }]);
     bench.node_mut(n(1)).config = old;
     bench.crash(n(1));
@@ -203,7 +153,7 @@ fn a_request_before_the_start_is_carried_out() {
     bench.step(ME, quorate::machine::Input::Start);
     bench.deliver_all();
     assert_eq!(bench.end(), Some(End::Completed));
-    assert_eq!(bench.received.len(), 4);
+    assert_eq!(bench.services.received.len(), 4);
 }
 
 #[test]
@@ -228,25 +178,4 @@ fn an_invalid_configuration_is_refused() {
     );
     let twice = |config: &mut Config| config.definitions.push(config.definitions[0].clone());
     assert_eq!(refused(twice), "definitions must be ascending by id and version, without duplicates");
-}
-
-#[test]
-fn a_rewritten_log_recovers_the_same_participant() {
-    let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
-    bench.begin();
-    bench.serve_one();
-    bench.deliver_one();
-    let mut other = bench.node(n(0)).disk.clone();
-    assert!(other.log(JOURNAL).count() > 1);
-    let machine = bench.machine(n(0));
-    let anew = machine.canonicalize(&other).expect("the disk recovers");
-    assert_eq!((anew.entries.len(), anew.machine.log_entries()), (1, 1));
-    let identity = other.get(IDENTITY).cloned().expect("present");
-    other = Disk::default();
-    other.apply(Record::Put { cell: IDENTITY, value: identity }).expect("applies");
-    for (index, entry) in (1..).zip(anew.entries) {
-        other.apply(Record::append(JOURNAL, index, entry)).expect("applies");
-    }
-    anew.machine.check_durable_state(&other).expect("machine and disk must still agree");
-    assert!(anew.machine.sagas().eq(machine.sagas()));
 }

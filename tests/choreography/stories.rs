@@ -44,47 +44,6 @@ fn a_step_begins_only_after_its_dependencies_are_done() {
 }
 
 #[test]
-fn a_refusal_of_any_step_undoes_the_others_in_reverse_order() {
-    for refused in 0..4 {
-        let plan = diamond(OnUnknownOutcome::Retry);
-        let mut bench = Bench::new(plan.clone());
-        bench.set_fates(refused, DO, &[Fate::Refused]);
-        bench.begin();
-        bench.deliver_all();
-        let end = End::Compensated { cause: Cause::Refused(s(refused)) };
-        assert_eq!(bench.end(), Some(end), "{refused}");
-        bench.assert_guarantees(&plan, end);
-        assert!(!bench.received.contains(&(s(refused), UNDO)), "a refused step is not undone");
-    }
-}
-
-#[test]
-fn steps_that_never_began_are_not_undone() {
-    let mut bench = Bench::new(diamond_with_tail(OnUnknownOutcome::Retry));
-    bench.set_fates(0, DO, &[Fate::Refused]);
-    bench.begin();
-    bench.deliver_all();
-    assert!(matches!(bench.end(), Some(End::Compensated { .. })));
-    assert_eq!(bench.received, [(s(0), DO)]);
-}
-
-#[test]
-fn a_refusal_also_undoes_a_parallel_step_in_flight() {
-    for answered in [true, false] {
-        let plan = diamond(OnUnknownOutcome::Retry);
-        let mut bench = Bench::new(plan.clone());
-        bench.set_fates(1, DO, &[Fate::Refused]);
-        bench.set_fates(2, DO, if answered { &[] } else { &[Fate::Unanswered] });
-        bench.begin();
-        bench.deliver_all();
-        let end = End::Compensated { cause: Cause::Refused(s(1)) };
-        assert_eq!(bench.end(), Some(end));
-        assert_eq!(bench.effect_log, [(s(0), DO), (s(2), DO), (s(2), UNDO), (s(0), UNDO)]);
-        bench.assert_guarantees(&plan, end);
-    }
-}
-
-#[test]
 fn two_branches_that_fail_at_once_agree_on_one_cause_everywhere() {
     let plan = diamond(OnUnknownOutcome::Retry);
     let mut bench = Bench::new(plan.clone());
@@ -125,7 +84,7 @@ fn an_unknown_outcome_is_asked_for_again_and_never_guessed() {
         bench.run();
         assert_eq!(bench.end(), Some(End::Completed));
         bench.assert_guarantees(&plan, End::Completed);
-        let probed = bench.received.contains(&(s(0), Action::Probe));
+        let probed = bench.services.received.contains(&(s(0), Action::Probe));
         assert_eq!(probed, doubt == OnUnknownOutcome::Probe);
     }
 }
@@ -139,39 +98,8 @@ fn a_step_out_of_attempts_before_the_pivot_starts_compensation() {
     bench.run();
     let end = End::Compensated { cause: Cause::Exhausted(s(1)) };
     assert_eq!(bench.end(), Some(end));
-    assert!(bench.effect_log.contains(&(s(1), UNDO)), "the unacknowledged step had an effect");
+    assert!(bench.services.effect_log().contains(&(s(1), UNDO)), "the unacknowledged step had an effect");
     bench.assert_guarantees(&plan, end);
-}
-
-#[test]
-fn a_refused_pivot_starts_compensation() {
-    let plan = diamond_with_tail(OnUnknownOutcome::Retry);
-    let mut bench = Bench::new(plan.clone());
-    bench.set_fates(3, DO, &[Fate::Refused]);
-    bench.begin();
-    bench.deliver_all();
-    let end = End::Compensated { cause: Cause::Refused(s(3)) };
-    assert_eq!(bench.end(), Some(end));
-    bench.assert_guarantees(&plan, end);
-    assert!(!bench.received.iter().any(|(step, _)| *step > s(3)));
-}
-
-#[test]
-fn a_pivot_out_of_attempts_is_stuck_until_resolved() {
-    for (word, end) in [
-        (Resolution::Succeeded, End::Completed),
-        (Resolution::Retry, End::Completed),
-        (Resolution::WithoutEffect, End::Compensated { cause: Cause::Refused(s(3)) }),
-    ] {
-        let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
-        bench.set_fates(3, DO, &[Fate::Lost; 3]);
-        bench.begin();
-        bench.run();
-        assert_eq!((bench.stuck(), bench.end()), (vec![(n(3), s(3), DO)], None));
-        bench.resolve(n(3), 3, word);
-        bench.run();
-        assert_eq!(bench.end(), Some(end), "{word:?}");
-    }
 }
 
 #[test]
@@ -185,48 +113,25 @@ fn past_the_pivot_a_step_only_goes_forward() {
     assert_eq!(bench.end(), None);
     let mut stuck = bench.stuck();
     stuck.sort_unstable();
-    assert_eq!(stuck, [(ME, s(5), DO), (n(2), s(4), DO)], "each step is notified at its own node");
-    bench.resolve(n(2), 4, Resolution::Succeeded);
-    bench.resolve(ME, 5, Resolution::Retry);
+    assert_eq!(stuck, [(s(4), DO), (s(5), DO)]);
+    bench.resolve(4, Resolution::Succeeded);
+    bench.resolve(5, Resolution::Retry);
     bench.run();
     assert_eq!(bench.end(), Some(End::Completed));
-    assert!(!bench.received.iter().any(|(_, action)| *action == UNDO));
-}
-
-#[test]
-fn a_failing_compensation_is_retried_then_stuck_then_resolved() {
-    for word in [Resolution::Retry, Resolution::Succeeded] {
-        let plan = diamond(OnUnknownOutcome::Retry);
-        let mut bench = Bench::new(plan.clone());
-        bench.set_fates(3, DO, &[Fate::Refused]);
-        bench.set_fates(1, UNDO, &[Fate::Refused, Fate::Later]);
-        bench.begin();
-        bench.run();
-        assert_eq!((bench.stuck(), bench.end()), (vec![(n(1), s(1), UNDO)], None));
-        assert!(!bench.received.contains(&(s(0), UNDO)), "step 0 waits for the steps that depend on it");
-        assert!(bench.effect_log.contains(&(s(2), UNDO)), "an independent step is undone");
-        bench.resolve(n(1), 1, word);
-        bench.run();
-        let end = End::Compensated { cause: Cause::Refused(s(3)) };
-        assert_eq!(bench.end(), Some(end));
-        assert_eq!(bench.received.last(), Some(&(s(0), UNDO)));
-        if word == Resolution::Retry {
-            bench.assert_guarantees(&plan, end);
-        }
-    }
+    assert!(!bench.services.received.iter().any(|(_, action)| *action == UNDO));
 }
 
 #[test]
 fn a_late_answer_settles_a_stuck_step() {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     bench.begin();
-    while bench.effect_log.len() < 3 || bench.calls.is_empty() {
+    while bench.services.effect_log().len() < 3 || bench.calls.is_empty() {
         assert!(bench.deliver_one() || bench.serve_one());
     }
     let late = bench.calls.pop_front().expect("the pivot is called");
     bench.set_fates(3, DO, &[Fate::Lost; 2]);
     bench.run();
-    assert_eq!(bench.stuck(), [(n(3), s(3), DO)]);
+    assert_eq!(bench.stuck(), [(s(3), DO)]);
     bench.calls.push_back(late);
     bench.run();
     assert_eq!(bench.end(), Some(End::Completed));

@@ -1,158 +1,51 @@
 //! A test bench with an orchestrator and its services. The test controls all messages, disks and timers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::ledger::{Output, PendingEffect};
 use quorate::machine::{Input, InputOf};
+use quorate::saga::choreography::GlobalSagaId;
 use quorate::saga::{
-    Action, Call, Cell, Config, Definition, DefinitionId, EPOCH, End, Epoch, IdempotencyKey, Kind, Member,
-    Message, Notice, OnUnknownOutcome, Orchestrator, Outcome, Policy, Request, Resolution, SagaId, Step,
-    StepGraph, StepId, TaskId, Timer, Version,
+    Action, Cell, Config, Definition, DefinitionId, EPOCH, End, Epoch, Kind, Member, Message, Notice,
+    OnUnknownOutcome, Orchestrator, Outcome, Request, Resolution, SagaId, Step, StepId, Timer, Version,
 };
 use quorate::testing::{DiskOf, Network, Node};
 
+pub use crate::shared::fixture::*;
+pub use crate::shared::services::Fate;
+use crate::shared::services::Services;
+
 pub type Disk = DiskOf<TestMachine>;
-type TestMachine = Orchestrator<u32>;
+pub type TestMachine = Orchestrator<u32>;
+pub type Name = SagaId;
 
-/// The orchestrator's node.
-pub const ME: NodeId = NodeId(0);
-pub const SAGA: SagaId = SagaId(1);
-pub const DEFINITION: DefinitionId = DefinitionId(1);
-pub const VERSION: Version = Version(1);
-pub const INPUT: u32 = 77;
+pub const FIRST_SERVICE: u64 = 1;
+/// The nodes that may begin sagas.
+pub const INITIATORS: [NodeId; 1] = [ME];
+pub const SAGA: Name = name(FIRST);
 
-pub fn s(step: u8) -> StepId {
-    StepId(step)
-}
-
-/// A step of `task`. The service has the same number as the task.
-pub fn step(task: u64, kind: Kind, after: &[u8], on_unknown_outcome: OnUnknownOutcome) -> Step {
-    let policy = Policy { max_attempts: 3, max_undo_attempts: 2, on_unknown_outcome, ..Policy::default() };
-    let after = after.iter().map(|step| s(*step)).collect();
-    Step { task: TaskId(task), service: NodeId(task), kind, after, policy }
-}
-
-pub fn define(steps: &[(Kind, &[u8])], doubt: OnUnknownOutcome) -> Definition {
-    let mut outline = StepGraph::new();
-    for ((kind, after), task) in steps.iter().zip(1..) {
-        outline.add_step(step(task, *kind, after, doubt));
-    }
-    Definition::new(DEFINITION, VERSION, outline).expect("the definition is valid")
-}
-
-/// Four steps: 0 before 1 and 2, and both before 3, which is the pivot.
-pub fn diamond(doubt: OnUnknownOutcome) -> Definition {
-    use Kind::{Compensatable, Pivot};
-    define(&[(Compensatable, &[]), (Compensatable, &[0]), (Compensatable, &[0]), (Pivot, &[1, 2])], doubt)
-}
-
-/// Four steps: 0, which is the pivot, before 1 and 2, and both before 3.
-pub fn forward_diamond(doubt: OnUnknownOutcome) -> Definition {
-    use Kind::{Pivot, Retriable};
-    define(&[(Pivot, &[]), (Retriable, &[0]), (Retriable, &[0]), (Retriable, &[1, 2])], doubt)
+pub const fn name(saga: GlobalSagaId) -> Name {
+    saga.saga
 }
 
 /// A diamond with one more step after its pivot.
 pub fn diamond_with_tail(doubt: OnUnknownOutcome) -> Definition {
     use Kind::{Compensatable, Pivot, Retriable};
-    let back: (Kind, &[u8]) = (Compensatable, &[0]);
-    define(&[(Compensatable, &[]), back, back, (Pivot, &[1, 2]), (Retriable, &[3])], doubt)
-}
-
-/// What happens to a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The call never arrives.
-    Lost,
-    /// The call is carried out, but the answer is lost.
-    Unanswered,
-    Refused,
-    Later,
-}
-
-/// The state of a key at a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
-    Done,
-    Refused,
-    Undone,
-}
-
-/// All services. They give the guarantees that [`Call`] requires.
-#[derive(Clone, Debug, Default)]
-pub struct Services {
-    pub outcomes: BTreeMap<IdempotencyKey, Known>,
-    epochs: BTreeMap<(NodeId, NodeId), Epoch>,
-    /// What happens to the next calls of each step of [`SAGA`], by action. Later calls succeed.
-    pub fates: BTreeMap<(StepId, Action), VecDeque<Fate>>,
-    /// The effects of [`SAGA`] and their compensations, in order.
-    pub effect_log: Vec<(StepId, Action)>,
-    /// All calls that arrived, whether carried out or not.
-    pub received: Vec<(StepId, Action)>,
-}
-
-impl Services {
-    fn receive(&mut self, at: NodeId, call: &Call<u32>) -> Option<Outcome> {
-        let (key, action) = (call.key, call.action);
-        let fates = self.fates.get_mut(&(key.step, action)).filter(|_| key.saga == SAGA);
-        let fate = fates.and_then(VecDeque::pop_front);
-        if fate == Some(Fate::Lost) {
-            return None;
-        }
-        self.received.push((key.step, action));
-        let latest = self.epochs.entry((at, key.owner)).or_default();
-        if call.epoch < *latest {
-            return Some(Outcome::Superseded { epoch: *latest });
-        }
-        *latest = call.epoch;
-        if fate == Some(Fate::Later) {
-            return Some(Outcome::RetryLater);
-        }
-        let outcome = self.carry_out(key, action, fate == Some(Fate::Refused));
-        (fate != Some(Fate::Unanswered)).then_some(outcome)
-    }
-
-    fn carry_out(&mut self, key: IdempotencyKey, action: Action, refuse: bool) -> Outcome {
-        let known = self.outcomes.get(&key).copied();
-        match (action, known) {
-            (Action::Do | Action::Probe, Some(Known::Done)) => Outcome::Done,
-            (Action::Do | Action::Probe, Some(Known::Refused | Known::Undone)) => Outcome::Refused,
-            (Action::Probe, None) => Outcome::Unseen,
-            (Action::Do, None) if refuse => {
-                self.outcomes.insert(key, Known::Refused);
-                Outcome::Refused
-            }
-            (Action::Do, None) => {
-                self.outcomes.insert(key, Known::Done);
-                self.log_effect(key, Action::Do);
-                Outcome::Done
-            }
-            (Action::Undo, _) if refuse => Outcome::Refused,
-            (Action::Undo, known) => {
-                if known == Some(Known::Done) {
-                    self.log_effect(key, Action::Undo);
-                }
-                self.outcomes.insert(key, Known::Undone);
-                Outcome::Undone
-            }
-        }
-    }
-}
-
-impl Services {
-    fn log_effect(&mut self, key: IdempotencyKey, action: Action) {
-        if key.saga == SAGA {
-            self.effect_log.push((key.step, action));
-        }
-    }
+    let steps: &Steps<'_> = &[
+        (0, Compensatable, &[]),
+        (1, Compensatable, &[0]),
+        (2, Compensatable, &[0]),
+        (3, Pivot, &[1, 2]),
+        (4, Retriable, &[3]),
+    ];
+    define(steps, doubt)
 }
 
 /// The orchestrator [`ME`] with these definitions.
 pub fn member(definitions: impl IntoIterator<Item = Definition>) -> Member {
-    Member { me: ME, config: Arc::new(Config::new(ClusterId(7), definitions)) }
+    Member { me: ME, config: Arc::new(Config::new(CLUSTER, definitions)) }
 }
 
 #[derive(Clone)]
@@ -174,22 +67,20 @@ pub struct Bench {
     /// The number of effects so far.
     pub effects: usize,
     pub crashes: usize,
+    /// The latest epoch that each service has seen.
+    epochs: BTreeMap<NodeId, Epoch>,
     requests: u64,
 }
 
 impl Bench {
-    pub fn new(definition: Definition) -> Self {
-        Self::with([definition], |_| {})
-    }
-
     pub fn with(
         definitions: impl IntoIterator<Item = Definition>,
         configure: impl FnOnce(&mut Config),
     ) -> Self {
-        let mut config = Config::new(ClusterId(7), definitions);
+        let mut config = Config::new(CLUSTER, definitions);
         configure(&mut config);
         let mut bench = Self::not_started(config);
-        bench.boot();
+        bench.start();
         bench
     }
 
@@ -207,13 +98,9 @@ impl Bench {
             crashes_lose_messages: false,
             effects: 0,
             crashes: 0,
+            epochs: BTreeMap::new(),
             requests: 0,
         }
-    }
-
-    /// Sets what happens to the next calls of a step.
-    pub fn set_fates(&mut self, step: u8, action: Action, fates: &[Fate]) {
-        self.services.fates.insert((s(step), action), fates.iter().copied().collect());
     }
 
     /// Adds an executor that recovers from the shared store, but does not start it.
@@ -225,7 +112,7 @@ impl Bench {
     }
 
     /// Adds an executor, and starts it.
-    pub fn boot(&mut self) {
+    pub fn start(&mut self) {
         self.add_executor();
         self.step(Input::Start);
     }
@@ -237,7 +124,16 @@ impl Bench {
         if self.crashes_lose_messages {
             self.network.clear();
         }
-        self.boot();
+        self.start();
+    }
+
+    /// Crashes the node that calls a step.
+    pub fn crash_caller_of(&mut self, _: StepId) {
+        self.crash();
+    }
+
+    pub fn initiator(&self, _: Name) -> (&TestMachine, &Disk) {
+        (self.machine(), &self.disk)
     }
 
     pub fn machine(&self) -> &TestMachine {
@@ -295,7 +191,12 @@ impl Bench {
         let Some((from, to, message)) = self.network.pop_front() else { return false };
         match &message {
             Message::Call(call) => {
-                if let Some(outcome) = self.services.receive(to, call) {
+                let latest = self.epochs.entry(to).or_default();
+                let fence = || {
+                    *latest = call.epoch.max(*latest);
+                    (call.epoch < *latest).then_some(Outcome::Superseded { epoch: *latest })
+                };
+                if let Some(outcome) = self.services.receive(to, call, fence) {
                     self.network.push_back((to, from, Message::Answer(call.answer(outcome))));
                 }
             }
@@ -320,6 +221,14 @@ impl Bench {
         timer.inspect(|timer| self.step(Input::Timer(*timer))).is_some()
     }
 
+    pub fn fire_step(&mut self, step: StepId) {
+        self.step(Input::Timer(Timer::Step { saga: SAGA, step }));
+    }
+
+    pub fn is_compensating(&self) -> bool {
+        self.machine().sagas().next().expect("a saga").1.cause.is_some()
+    }
+
     /// Delivers messages, and expires step timers while none is in flight, until nothing is left to do.
     pub fn run(&mut self) {
         for _ in 0..10_000 {
@@ -337,17 +246,18 @@ impl Bench {
         id
     }
 
-    pub fn begin(&mut self) -> RequestId {
-        self.begin_as(SAGA)
-    }
-
-    pub fn begin_as(&mut self, saga: SagaId) -> RequestId {
-        let (definition, version, input) = (DEFINITION, VERSION, INPUT);
+    pub fn begin_with(
+        &mut self,
+        saga: Name,
+        definition: DefinitionId,
+        version: Version,
+        input: u32,
+    ) -> RequestId {
         self.request(|id| Request::Begin { id, saga, definition, version, input })
     }
 
-    pub fn cancel(&mut self) -> RequestId {
-        self.request(|id| Request::Cancel { id, saga: SAGA })
+    pub fn cancel_as(&mut self, saga: Name) -> RequestId {
+        self.request(|id| Request::Cancel { id, saga })
     }
 
     pub fn resolve(&mut self, step: u8, resolution: Resolution) -> RequestId {
@@ -367,10 +277,14 @@ impl Bench {
         self.notices.iter().filter(is_answer).cloned().collect()
     }
 
-    /// How the saga ended. Asserts that all notices report the same end.
     pub fn end(&self) -> Option<End> {
+        self.end_of(SAGA, &[])
+    }
+
+    /// How a saga ended. Asserts that all notices report the same end.
+    pub fn end_of(&self, name: Name, _: &[Step]) -> Option<End> {
         let mut ends = self.notices.iter().filter_map(|notice| match notice {
-            Notice::Ended { saga: SAGA, end } => Some(*end),
+            Notice::Ended { saga, end } if *saga == name => Some(*end),
             _ => None,
         });
         let first = ends.next();
@@ -385,43 +299,4 @@ impl Bench {
         };
         self.notices.iter().filter_map(stuck).collect()
     }
-
-    /// The position of an effect in the log of effects. Asserts that it happened at most once.
-    fn effect_position(&self, step: StepId, action: Action) -> Option<usize> {
-        let mut at = self.services.effect_log.iter().enumerate().filter(|(_, what)| **what == (step, action));
-        let first = at.next().map(|(at, _)| at);
-        assert!(at.next().is_none(), "{step} {action:?} happened twice: {:?}", self.services.effect_log);
-        first
-    }
-
-    /// Asserts that the effects of a finished saga match its end.
-    pub fn assert_guarantees(&self, plan: &Definition, end: End) {
-        for step in plan.all_steps().iter() {
-            let (done, undone) =
-                (self.effect_position(step, Action::Do), self.effect_position(step, Action::Undo));
-            match end {
-                End::Completed => {
-                    assert!(done.is_some() && undone.is_none(), "{step}: {:?}", self.services.effect_log);
-                }
-                End::Compensated { .. } => {
-                    assert_eq!(done.is_some(), undone.is_some(), "{step}: {:?}", self.services.effect_log);
-                    assert!(done <= undone, "{step} was undone before it was done");
-                }
-            }
-            for before in plan.dependencies(step).iter() {
-                assert!(
-                    done.is_none() || self.effect_position(before, Action::Do) < done,
-                    "{before} is done before {step}"
-                );
-                let before = self.effect_position(before, Action::Undo);
-                assert!(undone.is_none() || before.is_none() || undone < before, "{step} is undone first");
-            }
-        }
-        if let Some(pivot) = plan.pivot() {
-            assert_eq!(self.effect_position(pivot, Action::Undo), None, "nothing undoes a pivot");
-        }
-    }
 }
-
-/// A duration that no test reaches.
-pub const LONG: Duration = Duration::from_secs(3600);

@@ -19,13 +19,6 @@ fn the_limit_of_sagas_includes_ended_ones() {
 }
 
 #[test]
-fn an_input_that_is_too_large_is_refused() {
-    let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| config.max_input_bytes = 3);
-    let id = bench.begin();
-    assert_eq!(bench.answers(id), [Notice::Refused { id, reason: Refusal::TooLarge { limit: 3 } }]);
-}
-
-#[test]
 fn the_log_stays_short_despite_long_sagas_and_crashes() {
     let run = |crash: usize| {
         let mut bench = Bench::with([diamond(OnUnknownOutcome::Retry)], |config| {

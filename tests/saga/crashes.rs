@@ -1,30 +1,9 @@
 //! The orchestrator crashes between any two of its effects: the saga ends in the same way.
 
 use quorate::id::ClusterId;
-use quorate::saga::{Action, Config, Definition, End, OnUnknownOutcome};
+use quorate::saga::{Config, Definition, End, OnUnknownOutcome};
 
-use crate::bench::{Bench, Fate, diamond, diamond_with_tail, forward_diamond, s};
-
-/// The outcomes of attempts that differ from the normal case.
-type Scenario = &'static [(u8, Action, &'static [Fate])];
-
-const SCENARIOS: &[Scenario] = &[
-    &[],
-    &[(1, Action::Do, &[Fate::Refused])],
-    &[(3, Action::Do, &[Fate::Refused])],
-    &[(0, Action::Do, &[Fate::Unanswered]), (2, Action::Do, &[Fate::Later])],
-    &[(1, Action::Do, &[Fate::Lost]), (3, Action::Do, &[Fate::Unanswered])],
-    &[
-        (2, Action::Do, &[Fate::Refused]),
-        (1, Action::Do, &[Fate::Unanswered]),
-        (1, Action::Undo, &[Fate::Later]),
-    ],
-    &[
-        (3, Action::Do, &[Fate::Refused]),
-        (0, Action::Undo, &[Fate::Unanswered]),
-        (2, Action::Undo, &[Fate::Refused]),
-    ],
-];
+use crate::bench::{Bench, SCENARIOS, Scenario, diamond, diamond_with_tail, forward_diamond};
 
 /// A bench whose executor crashes after `cut` effects, and after its recovery once more after `again` effects.
 fn bench(plan: &Definition, story: Scenario, cut: Option<usize>, again: Option<usize>) -> Bench {
@@ -36,32 +15,18 @@ fn bench(plan: &Definition, story: Scenario, cut: Option<usize>, again: Option<u
     bench
 }
 
-/// Runs the saga to its end. A begin request without an answer is repeated.
-fn finish(mut bench: Bench) -> (Bench, End) {
-    bench.boot();
-    for _ in 0..4 {
-        let begun = bench.begin();
-        if !bench.answers(begun).is_empty() {
-            break;
-        }
-    }
-    bench.run();
-    let end = bench.end().unwrap_or_else(|| panic!("the saga ended: {:?}", bench.notices));
-    (bench, end)
-}
-
 /// Whether both ends are of the same kind. The causes may differ if there were several at the same time.
 fn is_same_kind_of_end(one: End, other: End) -> bool {
     (one == End::Completed) == (other == End::Completed)
 }
 
 fn crash_at_each_effect(plan: &Definition, story: Scenario, lossy: bool) {
-    let (whole, end) = finish(bench(plan, story, None, None));
+    let (whole, end) = bench(plan, story, None, None).finish();
     assert_not_stuck_and_valid(&whole, plan, end);
     for cut in 0..whole.effects {
         let mut bench = bench(plan, story, Some(cut), None);
         bench.crashes_lose_messages = lossy;
-        let (bench, found) = finish(bench);
+        let (bench, found) = bench.finish();
         assert_eq!(bench.crashes, 1, "cut at {cut}");
         assert!(is_same_kind_of_end(found, end), "cut at {cut}: {found:?}, not {end:?}");
         assert_not_stuck_and_valid(&bench, plan, found);
@@ -92,10 +57,10 @@ fn one_crash_between_any_two_effects_leaves_the_same_end() {
 fn two_crashes_between_any_effects_leave_the_same_end() {
     for doubt in [OnUnknownOutcome::Probe, OnUnknownOutcome::Retry] {
         for story in SCENARIOS {
-            let (whole, end) = finish(bench(&diamond(doubt), story, None, None));
+            let (whole, end) = bench(&diamond(doubt), story, None, None).finish();
             for first in 0..whole.effects {
                 for second in 0..whole.effects {
-                    let (bench, found) = finish(bench(&diamond(doubt), story, Some(first), Some(second)));
+                    let (bench, found) = bench(&diamond(doubt), story, Some(first), Some(second)).finish();
                     assert!(
                         is_same_kind_of_end(found, end),
                         "cut at {first}, {second}: {found:?}, not {end:?}"
@@ -105,38 +70,6 @@ fn two_crashes_between_any_effects_leave_the_same_end() {
             }
         }
     }
-}
-
-#[test]
-fn a_stuck_saga_is_reported_after_a_crash_but_not_retried() {
-    let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
-    bench.set_fates(3, Action::Do, &[Fate::Lost; 3]);
-    bench.begin();
-    bench.run();
-    assert_eq!(bench.stuck(), [(s(3), Action::Do)]);
-    bench.crash();
-    bench.run();
-    assert_eq!(bench.stuck(), [(s(3), Action::Do); 2]);
-    assert!(!bench.services.received.contains(&(s(3), Action::Do)));
-}
-
-#[test]
-fn a_crash_neither_resets_nor_uses_up_attempts() {
-    let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
-    bench.set_fates(0, Action::Do, &[Fate::Lost; 9]);
-    bench.begin();
-    for _ in 0..5 {
-        bench.crash();
-    }
-    assert_eq!(bench.end(), None);
-    bench.fire_one(); // the first attempt failed
-    bench.fire_one(); // the second attempt
-    bench.crash();
-    bench.fire_one(); // failed
-    bench.fire_one(); // the third attempt
-    assert_eq!(bench.machine().sagas().next().map(|(_, standing)| standing.cause), Some(None));
-    bench.fire_one(); // failed
-    assert!(bench.machine().sagas().any(|(_, standing)| standing.cause.is_some()));
 }
 
 #[test]
@@ -162,7 +95,7 @@ fn a_cancelled_saga_ends_despite_a_crash_at_any_point() {
     for deliveries in 0..8 {
         for cut in 0..40 {
             let mut bench = bench(&plan, &[], Some(cut), None);
-            bench.boot();
+            bench.start();
             bench.begin();
             for _ in 0..deliveries {
                 bench.deliver_one();
@@ -170,7 +103,11 @@ fn a_cancelled_saga_ends_despite_a_crash_at_any_point() {
             bench.cancel();
             bench.run();
             let Some(end) = bench.end() else {
-                assert_eq!(bench.services.effect_log, [], "{deliveries}, {cut}: effects of an unknown saga");
+                assert_eq!(
+                    bench.services.effect_log(),
+                    [],
+                    "{deliveries}, {cut}: effects of an unknown saga"
+                );
                 continue;
             };
             assert_not_stuck_and_valid(&bench, &plan, end);
@@ -185,7 +122,7 @@ fn an_accepted_cancellation_survives_a_crash() {
     let plan = diamond(OnUnknownOutcome::Retry);
     for cut in 0..40 {
         let mut bench = bench(&plan, &[], None, None);
-        bench.boot();
+        bench.start();
         bench.begin();
         bench.deliver_one();
         bench.deliver_one();

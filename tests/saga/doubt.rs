@@ -81,7 +81,7 @@ fn a_call_that_arrives_after_its_own_compensation_has_no_effect() {
     assert_eq!(bench.end(), Some(end));
     bench.network.push_back(late);
     bench.deliver_all();
-    assert_eq!(bench.services.effect_log, []);
+    assert_eq!(bench.services.effect_log(), []);
     bench.assert_guarantees(&diamond(OnUnknownOutcome::Retry), end);
 }
 

@@ -43,7 +43,7 @@ fn a_replaced_executor_does_no_harm() {
             for early in [false, true] {
                 let mut bench = story();
                 run_until(&mut bench, taken_over);
-                bench.boot();
+                bench.start();
                 if early {
                     fire_all_timers(&mut bench, 0);
                 }
@@ -63,7 +63,7 @@ fn an_executor_that_learns_of_a_later_epoch_stops() {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     bench.begin();
     let call = bench.network.pop_front().expect("step 0 is called");
-    bench.boot();
+    bench.start();
     bench.deliver_all();
     bench.network.push_back(call);
     bench.deliver_all();
@@ -116,7 +116,7 @@ fn an_executor_starts_at_or_above_the_configured_epoch() {
     let mut config = Config::new(ClusterId(7), [diamond(OnUnknownOutcome::Retry)]);
     config.min_epoch = Epoch(41);
     let mut bench = Bench::not_started(config);
-    bench.boot();
+    bench.start();
     assert_eq!(bench.machine().epoch(), Epoch(41));
     bench.crash();
     assert_eq!(bench.machine().epoch(), Epoch(42));

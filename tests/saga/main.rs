@@ -10,14 +10,18 @@ mod crashes;
 mod definition;
 mod doubt;
 mod executors;
+mod faults;
 mod hostile;
-mod random;
 mod recovery;
 mod requests;
 mod service;
 mod service_bench;
+#[path = "../support/sagas/mod.rs"]
+mod shared;
 mod skipped_signals;
 mod stories;
 #[path = "../support/tier.rs"]
 mod tier;
 mod workflow;
+
+use quorate::saga as protocol;

@@ -1,35 +1,29 @@
 //! Recovery of an orchestrator from its disk.
 
-use quorate::durable::{IDENTITY, Identity, Record, Recover, RecoverError};
+use quorate::durable::{Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::saga::{
     Action, Cell, Config, Definition, EPOCH, End, Entry, Epoch, Event, FORGOTTEN, JOURNAL, Notice,
-    OnUnknownOutcome, Orchestrator, PerStep, Refusal, SagaId, Version,
+    OnUnknownOutcome, Orchestrator, Refusal, SagaId, Version,
 };
 
 use crate::bench::{Bench, DEFINITION, Disk, ME, SAGA, VERSION, diamond, forward_diamond, member, s};
+use crate::shared::recovery::{assert_inconsistent, event, with};
 
-fn recover(disk: &Disk) -> Result<Orchestrator<u32>, RecoverError> {
+/// The node that has written [`disk`].
+pub const OWNER: NodeId = ME;
+
+pub fn recover(disk: &Disk) -> Result<Orchestrator<u32>, RecoverError> {
     Orchestrator::recover(member([diamond(OnUnknownOutcome::Retry)]), disk, 0)
 }
 
 /// A disk with one unfinished saga.
-fn disk() -> Disk {
+pub fn disk() -> Disk {
     let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
     bench.begin();
     bench.deliver_one();
     bench.deliver_one();
     bench.disk
-}
-
-fn with(records: impl IntoIterator<Item = Record<Cell, Entry<u32>>>) -> Disk {
-    let mut disk = disk();
-    records.into_iter().for_each(|record| disk.apply(record).expect("applies"));
-    disk
-}
-
-fn event(index: u64, saga: u64, event: Event) -> Record<Cell, Entry<u32>> {
-    Record::append(JOURNAL, index, Entry::Event { saga: SagaId(saga), event })
 }
 
 #[test]
@@ -44,21 +38,7 @@ fn recovery_restores_the_durable_state() {
 }
 
 #[test]
-fn a_foreign_disk_is_refused() {
-    for (cluster, node) in [(ClusterId(8), ME), (ClusterId(7), NodeId(9))] {
-        let found = Identity { cluster, node };
-        let value = Cell::Identity(found);
-        let foreign = with([Record::Put { cell: IDENTITY, value }]);
-        assert_eq!(recover(&foreign).unwrap_err(), RecoverError::Foreign { found });
-    }
-}
-
-#[test]
 fn a_contradictory_disk_is_refused() {
-    assert_eq!(
-        recover(&with([Record::Remove { cell: IDENTITY }])).unwrap_err(),
-        RecoverError::Missing(IDENTITY)
-    );
     assert_eq!(recover(&with([Record::Remove { cell: EPOCH }])).unwrap_err(), RecoverError::Missing(EPOCH));
     let forgotten = Record::append(JOURNAL, 3, Entry::Forgotten { saga: SAGA });
     let too_many: [Event; 2] = [Event::Done(s(4)), Event::Done(s(255))];
@@ -79,42 +59,10 @@ fn a_contradictory_disk_is_refused() {
         with([forgotten]),
         with([event(3, 1, too_many[0])]),
     ];
-    for (at, disk) in inconsistent.iter().enumerate() {
-        assert!(
-            matches!(recover(disk), Err(RecoverError::Inconsistent(_))),
-            "case {at}: {:?}",
-            recover(disk)
-        );
-    }
-    let value = Cell::Identity(Identity { cluster: ClusterId(7), node: ME });
-    for index in [0, u64::MAX] {
-        let mut disk = Disk::default();
-        for record in [
-            Record::Put { cell: IDENTITY, value },
-            Record::Put { cell: EPOCH, value: Cell::Epoch(Epoch(1)) },
-            event(index, 1, Event::Done(s(0))),
-        ] {
-            disk.apply(record).expect("applies");
-        }
-        let expected = RecoverError::Inconsistent("the log's indices are out of range");
-        assert_eq!(recover(&disk).unwrap_err(), expected);
-    }
+    assert_inconsistent(&inconsistent);
     let headless = with([Record::Discard { log: JOURNAL, upto: 1 }]);
     assert!(matches!(recover(&headless), Err(RecoverError::Inconsistent(_))), "the first entry is missing");
     assert!(recover(&with([event(3, 1, too_many[1])])).is_ok_and(|machine| machine.check().is_ok()));
-}
-
-#[test]
-fn a_saga_with_too_many_steps_is_refused_without_its_definition() {
-    let machine = recover(&disk()).expect("recovers");
-    let mut standing = machine.sagas().map(|(_, standing)| standing.clone()).next().expect("present");
-    standing.version = Version(99);
-    for (steps, is_refused) in [(64, false), (65, true), (300, true)] {
-        standing.failed_attempts = PerStep::new(steps);
-        let entry = Entry::Saga { saga: SagaId(9), state: Box::new(standing.clone()) };
-        let found = recover(&with([Record::append(JOURNAL, 3, entry)]));
-        assert_eq!(found.is_err(), is_refused, "{steps} steps: {found:?}");
-    }
 }
 
 #[test]
@@ -170,26 +118,4 @@ fn a_request_before_start_begins_an_epoch() {
     bench.run();
     assert_eq!(bench.end(), Some(End::Completed));
     assert_eq!(bench.services.received.iter().filter(|heard| **heard == (s(0), Action::Do)).count(), 1);
-}
-
-#[test]
-fn a_rewritten_log_recovers_the_same_orchestrator() {
-    let mut bench = Bench::new(diamond(OnUnknownOutcome::Retry));
-    bench.begin();
-    for _ in 0..5 {
-        bench.deliver_one();
-    }
-    assert!(bench.disk.log(JOURNAL).count() > 1);
-    let anew = bench.machine().canonicalize(&bench.disk).expect("the disk recovers");
-    assert_eq!((anew.entries.len(), anew.machine.log_entries()), (1, 1));
-    let mut disk = Disk::default();
-    for cell in [IDENTITY, EPOCH] {
-        let value = *bench.disk.get(cell).expect("present");
-        disk.apply(Record::Put { cell, value }).expect("applies");
-    }
-    for (index, entry) in (1..).zip(anew.entries) {
-        disk.apply(Record::append(JOURNAL, index, entry)).expect("applies");
-    }
-    anew.machine.check_durable_state(&disk).expect("machine and disk must still agree");
-    assert!(anew.machine.sagas().eq(bench.machine().sagas()));
 }
