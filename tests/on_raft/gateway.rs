@@ -1,5 +1,10 @@
 //! Sagas through any replica, with the messages that a real network seldom loses or repeats.
 
+mod callers;
+#[path = "../support/choices.rs"]
+mod choices;
+mod random;
+
 use std::time::Duration;
 
 use quorate::durable::Recover;

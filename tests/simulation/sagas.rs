@@ -14,6 +14,7 @@ mod replicated;
 mod shop;
 mod stopped;
 mod timeouts;
+mod versions;
 mod waits;
 mod workload;
 

@@ -47,7 +47,13 @@ fn begin(input: Blob) -> Request<Blob> {
 #[test]
 fn an_orchestrator_calls_its_service() {
     let mut fleet = Fleet::<Either<Orchestrator<Blob>, Service<Blob>>>::new(2, |me, _| match me {
-        ONE => Either::Left(member(me, config(TWO))),
+        ONE => {
+            // The default log would take tens of thousands of sagas to fill.
+            let mut config = config(TWO);
+            config.max_sagas = 200;
+            config.max_log_entries = 400;
+            Either::Left(member(me, config))
+        }
         _ => Either::Right(member(me, service::Config::new(CLUSTER))),
     });
     fleet.work(
@@ -61,6 +67,11 @@ fn an_orchestrator_calls_its_service() {
             _ => {}
         },
     );
+    assert!(fleet.has_compacted(ONE));
+    fleet.restart(ONE);
+    let Either::Left(orchestrator) = fleet.machine(ONE) else { panic!("no orchestrator") };
+    let recovered = orchestrator.sagas().map(|(id, state)| (state.input.clone(), orchestrator.end(id)));
+    assert!(recovered.eq((0..200).map(|job| (Blob::mixed(job, LIMIT), Some(End::Completed)))));
 }
 
 #[test]

@@ -1,0 +1,253 @@
+//! Hand-overs at any time, while forwarded requests and their replies are lost, repeated, or later than any timeout and retention.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::time::Duration;
+
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::on_raft::Member;
+use quorate::raft;
+use quorate::saga::workflow::{self, Command, Engine, Filter, Plan, PlanStep, Returned, Work};
+use quorate::saga::{Kind, SagaId, StepId, Version};
+use quorate::testing::{Cluster, Envelope, Node, Random};
+use quorate_core::internal::gateway::{Config, Fallback, Gateway, Message, Request, Submission};
+
+use super::NODES;
+use super::callers::{Callers, OpenRequest, SINGLE, for_engine, stamped};
+use super::choices::Choices;
+
+const TICK: Duration = Duration::from_millis(100);
+const DRAIN_TIME: Duration = Duration::from_millis(200);
+/// Small, so that lists have several pages, and errors are shortened.
+const COMMAND_BYTES: usize = 2000;
+/// The most attempts on the way to a leader.
+const WINDOW: usize = 256;
+
+#[test]
+fn hand_overs_interrupt_no_call_and_repeat_no_request() {
+    let runs = crate::tier::seeds(0..240).map(|seed| Run::new(seed, Callers::calm()).finish());
+    assert!(runs.sum::<usize>() >= 10, "too few hand-overs have succeeded");
+}
+
+#[test]
+fn verdicts_are_true_under_crashes_stops_and_partitions() {
+    let runs = crate::tier::seeds(0..240).map(|seed| Run::new(seed, Callers::default()).finish());
+    assert!(runs.sum::<usize>() >= 3, "too few hand-overs have succeeded");
+}
+
+struct Run {
+    group: Cluster<Gateway, Callers>,
+    random: Choices,
+    last_id: u64,
+    /// Messages of forwarding that may arrive at any later time.
+    late: Vec<Envelope<Message>>,
+    stopping: BTreeSet<NodeId>,
+}
+
+fn plan() -> Plan {
+    let mut steps = vec![
+        PlanStep::new("reserve", Kind::Compensatable, Work::Call, vec![]),
+        PlanStep::new("charge", Kind::Pivot, Work::Call, vec![StepId(0), StepId(2)]),
+        PlanStep::new("check", Kind::Compensatable, Work::Call, vec![]),
+    ];
+    steps[usize::from(SINGLE.0)].is_at_most_once = true;
+    steps.iter_mut().for_each(|step| step.policy.backoff = Duration::ZERO);
+    Plan::new("order", Version(1), None, steps).unwrap()
+}
+
+const fn is_forwarding(message: &Message) -> bool {
+    !matches!(message, Message::Raft(_) | Message::ChunkSaved)
+}
+
+impl Run {
+    fn new(seed: u64, mut callers: Callers) -> Self {
+        let mut random = Choices::new(seed);
+        let mut engine = workflow::Config::new(ClusterId(1), vec![plan()], 7);
+        engine.sagas_per_block = random.pick(&[1, 2, 3]);
+        engine.log_entries_per_saga = random.pick(&[0, 1]);
+        callers.retains_all = seed % 2 == 1;
+        if !callers.retains_all {
+            engine.retention = TICK;
+        }
+        let engine = workflow::Member { me: NodeId(100), config: engine.into() };
+        let mut group = Cluster::with_application(Random::Seeded(seed.try_into().unwrap()), callers);
+        for me in NODES {
+            let mut raft = raft::Config::new(ClusterId(1), NODES);
+            raft.max_command_bytes = COMMAND_BYTES;
+            raft.trailing_entries = 2;
+            let mut member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine.clone());
+            member.compact_after_bytes = 4000;
+            member.max_pending_steps = random.pick(&[4, 1024, 1024]);
+            let config =
+                Config { member, run: 1, request_timeout: 7 * TICK, forwards: true, drain_time: DRAIN_TIME };
+            let mut node = Node::new(me, config);
+            node.recovers_each_prefix = false;
+            group.add_node(node);
+        }
+        group.advance(10 * TICK);
+        Self { group, random, last_id: 0, late: Vec::new(), stopping: BTreeSet::new() }
+    }
+
+    /// Returns the number of successful hand-overs.
+    fn finish(mut self) -> usize {
+        for _ in 0..300 {
+            self.next_move();
+        }
+        self.group.network.heal();
+        self.settle();
+
+        // A start that ran again after its retention would begin a second saga.
+        self.group.advance(2 * TICK);
+        self.late.extend(self.group.delivered.drain(..).filter(|(.., message)| is_forwarding(message)));
+        self.group.network.extend(self.late.drain(..));
+        self.settle();
+
+        let callers = &self.group.application;
+        assert_eq!(
+            callers.rejected.iter().find(|id| callers.sagas.contains_key(id)),
+            None,
+            "a rejected start has run"
+        );
+        if callers.retains_all {
+            let engine = self.engine().expect("a leader");
+            assert_eq!(engine.sagas().len() + engine.archived_sagas().count(), callers.sagas.len());
+        }
+        callers.handovers
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.group.find(|gateway| gateway.replica().machine().is_some())
+    }
+
+    fn engine(&self) -> Option<&Engine> {
+        self.group.machine(self.leader()?).replica().machine()
+    }
+
+    /// Runs without faults until each request, order, wait, stop and saga has ended.
+    fn settle(&mut self) {
+        for _ in 0..100 {
+            self.group.advance(TICK);
+            let Callers { requests, orders, waits, running, .. } = &self.group.application;
+            let are_answered =
+                requests.is_empty() && orders.is_empty() && waits.is_empty() && running.is_empty();
+            let is_idle =
+                self.engine().is_some_and(|engine| engine.open_sagas() == engine.sagas_needing_operator());
+            let is_current = |id: &NodeId| self.group.machine(*id).replica().raft().leader() == self.leader();
+            if are_answered && is_idle && self.stopping.is_empty() && NODES.iter().all(is_current) {
+                return;
+            }
+            for (node, call) in take(&mut self.group.application.running) {
+                self.group.request(node, for_engine(self.group.now, call.answer(Returned::Done([].into()))));
+                self.group.deliver_all();
+            }
+            self.follow_notices();
+        }
+        let Callers { requests, orders, waits, .. } = &self.group.application;
+        panic!("unfinished: {:?}, {orders:?}, {waits:?}, {:?}, or a saga", requests.keys(), self.stopping);
+    }
+
+    fn next_move(&mut self) {
+        let node = self.random.pick(&NODES);
+        let leader = self.leader().unwrap_or(node);
+        let mostly_leader = self.random.pick(&[node, leader, leader]);
+        match self.random.below(100) {
+            0..30 => self.group.deliver_round(),
+            30..42 => self.group.advance(TICK * self.random.pick(&[0, 1, 3])),
+            42..56 => self.submit_any(node),
+            56..80 => self.answer(),
+            80..85 => {
+                let id = self.next_id();
+                self.group.application.orders.insert(id, mostly_leader);
+                self.group.request(mostly_leader, Request::HandOver { id, to: self.random.pick(&NODES) });
+            }
+            85..90 => self.group.network.extend(self.random.try_pick(&self.late)),
+            90 if node != leader && self.random.one_in(4) => self.fill_window(node),
+            _ if self.group.application.is_calm => {}
+            91 => self.restart(mostly_leader),
+            92 => {
+                self.stopping.insert(mostly_leader);
+                let drain = stamped(self.group.now, Command::DrainWithin(DRAIN_TIME));
+                self.group.request(mostly_leader, Request::Stop(drain));
+            }
+            93 | 94 => self.group.network.partition([mostly_leader]),
+            _ => self.group.network.heal(),
+        }
+        let delayed =
+            self.group.network.intercept(|_, _, message| is_forwarding(message) && self.random.one_in(10));
+        self.late.extend(delayed);
+        self.follow_notices();
+    }
+
+    /// Does what a driver does: repeats the commands that a busy replica has returned, and ends a stopped process.
+    fn follow_notices(&mut self) {
+        for (node, command) in take(&mut self.group.application.returned) {
+            self.group.request(node, for_engine(self.group.now, command));
+        }
+        while let Some(node) = self.group.application.stopped.pop() {
+            self.restart(node);
+        }
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        self.group.application.forget(node);
+        self.stopping.remove(&node);
+        self.group.node_mut(node).config.run = self.random.below(usize::MAX) as u64;
+        self.group.restart(node);
+    }
+
+    fn answer(&mut self) {
+        let running = &mut self.group.application.running;
+        self.random.shuffle(running);
+        let Some((node, call)) = running.pop() else { return };
+        let fails = call.step != SINGLE && self.random.one_in(4);
+        let returned =
+            if fails { Returned::Failed("é".repeat(200).into()) } else { Returned::Done([].into()) };
+        self.group.request(node, for_engine(self.group.now, call.answer(returned)));
+    }
+
+    fn submit_any(&mut self, node: NodeId) {
+        let id = self.next_id();
+        let known: Vec<_> = self.group.application.sagas.keys().collect();
+        let command = match (self.random.below(4), self.random.try_pick(&known)) {
+            (0, Some(start)) => Command::Get { id, key: start.0.to_string().into() },
+            (1, _) => {
+                let after = SagaId(self.random.pick(&[0, 1, 3]));
+                Command::List { id, filter: Filter::All, after, limit: self.random.pick(&[2, 5, 99]) }
+            }
+            _ => {
+                let input = vec![7; self.random.pick(&[0, 1, 600, 1200, 1200, 1700, COMMAND_BYTES])];
+                Command::start(id, id.0.to_string().into(), "order".into(), Version(1), input.into(), vec![])
+            }
+        };
+        self.submit(node, command);
+    }
+
+    /// Lost reads occupy the window until their timeout.
+    fn fill_window(&mut self, node: NodeId) {
+        for _ in 0..WINDOW {
+            let id = self.next_id();
+            self.submit(node, Command::List { id, filter: Filter::All, after: SagaId(0), limit: 0 });
+        }
+        self.group.network.retain(|(.., message)| !is_forwarding(message));
+    }
+
+    fn submit(&mut self, node: NodeId, command: Command) {
+        if self.stopping.contains(&node) {
+            return;
+        }
+        let callers = &mut self.group.application;
+        let awaits = self.random.one_in(2);
+        let latest_saga = callers.sagas.values().copied().max().unwrap_or_default();
+        callers.requests.insert(
+            command.id().unwrap(),
+            OpenRequest { node, command: command.clone(), awaits, latest_saga },
+        );
+        let request = stamped(self.group.now, command);
+        self.group.request(node, Request::Submit(Submission { request, awaits, fallback: Fallback::Same }));
+    }
+
+    const fn next_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        RequestId(self.last_id)
+    }
+}
