@@ -31,27 +31,28 @@ fn start(key: usize) -> Command {
 
 #[test]
 fn no_saga_runs_twice_within_its_retention() {
-    crate::tier::seeds(0..240).for_each(repeat_starts);
+    crate::tier::seeds(0..400).for_each(repeat_starts);
 }
 
 fn repeat_starts(seed: u64) {
     let mut random = Choices::new(seed);
     let config = config(random.pick(&[1, 2, 3, 5]), None);
     let mut fixture = Fixture::new(&config);
+    let keys = random.pick(&[6, 20]);
     let mut true_time = START;
     let mut clock = START;
     let mut ends: BTreeMap<usize, (WallTime, Arc<Workflow>)> = BTreeMap::new();
     for _ in 0..400 {
-        let pause = SECOND * random.pick(&[0, 1, 3, 20]);
+        let pause = SECOND * random.pick(&[0, 1, 3, 20, 50]);
         true_time = true_time.after(pause);
         clock = clock.after(pause);
-        if seed % 2 == 1 && random.one_in(50) {
-            clock.0 -= random.pick(&[30, 100, 1_000_000]) * 1_000_000_000;
+        if !seed.is_multiple_of(4) && random.one_in(20) {
+            clock.0 -= random.pick(&[50, 100, 1_000_000]) * 1_000_000_000;
         }
-        if random.one_in(20) {
+        if random.one_in(40) {
             fixture.restart(&config, random.below(fixture.records_of_move() + 1));
         }
-        let key = random.below(20);
+        let key = random.below(keys);
         match &fixture.send(clock, start(key))[..] {
             [Notice::Accepted { .. }, Notice::Call(call)] => {
                 assert!(
@@ -71,6 +72,11 @@ fn repeat_starts(seed: u64) {
             }
             other => panic!("{other:?}"),
         }
+    }
+    if random.one_in(2) {
+        // Only the records show that the clock was ahead.
+        fixture.restart(&config, 0);
+        clock.0 /= 2;
     }
     for _ in 0..10 {
         clock = clock.after(RETENTION / 3);
@@ -106,5 +112,34 @@ fn a_burst_of_deadlines_calls_no_overdue_pivot() {
             }
         }
         assert_eq!((fixture.engine.sagas().len(), fixture.engine.archive_bytes()), (0, 0));
+    }
+}
+
+/// Starts a saga, and completes it if it is new. Returns whether it was.
+fn run(fixture: &mut Fixture, now: WallTime, key: usize) -> bool {
+    let Some(Notice::Call(call)) = fixture.send(now, start(key)).pop() else { return false };
+    fixture.send(now, call.answer(Returned::Done([].into())));
+    true
+}
+
+#[test]
+fn a_saga_from_a_wrong_clock_does_not_expire_its_block() {
+    let mut fixture = Fixture::new(&config(2, None));
+    assert!(run(&mut fixture, START.after(100 * RETENTION), 0));
+    fixture.send(START, Command::Tick);
+    let end = START.after(RETENTION - SECOND);
+    assert!(run(&mut fixture, end, 1));
+    assert!(!run(&mut fixture, end.after(RETENTION - SECOND), 1), "the saga runs twice");
+    fixture.send(end.after(RETENTION), Command::Tick);
+    assert_eq!(fixture.engine.archive_bytes(), 0);
+}
+
+#[test]
+fn small_steps_back_after_a_large_one_expire_nothing() {
+    let mut fixture = Fixture::new(&config(1, None));
+    fixture.send(START.after(100 * RETENTION), Command::Tick);
+    fixture.send(START, Command::Tick);
+    for seconds in [1000, 960, 920, 921] {
+        assert_eq!(run(&mut fixture, START.after(seconds * SECOND), 0), seconds == 1000);
     }
 }

@@ -179,7 +179,13 @@ impl Archive {
 
     /// The time at which the first block expires.
     pub(super) fn next_expiry(&self, retention: Duration, clock: Clock) -> Option<WallTime> {
-        let own = clock.end_of(self.blocks.front()?.ended_at, retention);
+        let first = self.blocks.front()?;
+        let mut own = clock.end_of(first.ended_at, retention);
+        if clock.is_ahead(first.ended_at, Duration::ZERO) {
+            // The block may also have sagas that have ended after the clock was set back.
+            let expiries = first.rows().iter().map(|row| clock.end_of(row.ended_at, retention));
+            own = expiries.fold(own, WallTime::max);
+        }
         // A block from a clock that was ahead is older than those behind it, and must not retain them.
         let credible = self.blocks.iter().find(|block| !clock.is_ahead(block.ended_at, Duration::ZERO));
         Some(credible.map_or(own, |block| own.min(block.ended_at.after(retention))))

@@ -17,6 +17,8 @@ const JUMP: Duration = Duration::from_secs(60 * 60);
 pub(super) struct Clock {
     /// The time of the current request.
     pub(super) now: WallTime,
+    /// The latest time since the clock was last set back. Small steps back are measured from it, so they add up.
+    latest: WallTime,
     set_back: Option<SetBack>,
 }
 
@@ -29,8 +31,10 @@ struct SetBack {
 impl Clock {
     /// Reads the time of a request. Returns whether the clock was set back since the last one.
     pub(super) fn read(&mut self, now: WallTime) -> bool {
-        let before = core::mem::replace(&mut self.now, now);
+        let before = self.now.max(self.latest);
+        self.now = now;
         let is_set_back = self.is_ahead(before, Duration::ZERO);
+        self.latest = if is_set_back { now } else { before.max(now) };
         if is_set_back || now > before.after(JUMP) {
             let from = self.set_back.map_or(before, |earlier| earlier.from.max(before));
             self.set_back = Some(SetBack { from, to: now });
