@@ -69,6 +69,8 @@ pub struct Bench {
     pub crashes: usize,
     /// The latest epoch that each service has seen.
     epochs: BTreeMap<NodeId, Epoch>,
+    /// The highest low watermark in any call.
+    low_watermark: SagaId,
     requests: u64,
 }
 
@@ -99,6 +101,7 @@ impl Bench {
             effects: 0,
             crashes: 0,
             epochs: BTreeMap::new(),
+            low_watermark: SagaId(0),
             requests: 0,
         }
     }
@@ -170,6 +173,10 @@ impl Bench {
             self.effects += 1;
             match effect {
                 PendingEffect::Output(Output::Send { to, message }) => {
+                    if is_latest && let Message::Call(call) = &message {
+                        self.low_watermark = self.low_watermark.max(call.low_watermark);
+                        assert!(self.low_watermark <= call.key.saga, "services may have forgotten {call:?}");
+                    }
                     self.network.push_back((ME, to, message));
                 }
                 PendingEffect::Output(Output::Notify(notice)) => self.notices.push(notice),

@@ -1,5 +1,7 @@
 //! The moves of the shared random test that are an orchestrator's own: its timers and crashes, and a second executor.
 
+use std::sync::Arc;
+
 use quorate::machine::Input;
 use quorate::saga::{Request, Resolution, Timer};
 
@@ -27,13 +29,26 @@ pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
                 bench.step_at(at, Input::Timer(timer));
             }
         }
+        20 => restart_without_definition(bench, random),
         _ => _ = bench.deliver_one(),
     }
+}
+
+/// The next start has the definition again.
+fn restart_without_definition(bench: &mut Bench, random: &mut Choices) {
+    let complete = bench.member.clone();
+    let definitions = &mut Arc::make_mut(&mut bench.member.config).definitions;
+    definitions.remove(random.below(definitions.len()));
+    bench.crash();
+    bench.member = complete;
 }
 
 /// Stops all faults, and retries stuck steps.
 pub fn heal(bench: &mut Bench) {
     bench.crash_after = None;
+    if bench.machine().config().definitions != bench.member.config.definitions {
+        bench.crash();
+    }
     for _ in 0..10 {
         bench.run();
         for (saga, state) in bench.machine().clone().sagas() {

@@ -25,13 +25,13 @@ const WINDOW: usize = 256;
 
 #[test]
 fn hand_overs_interrupt_no_call_and_repeat_no_request() {
-    let runs = crate::tier::seeds(0..240).map(|seed| Run::new(seed, Callers::calm()).finish());
+    let runs = crate::tier::seeds(0..200).map(|seed| Run::new(seed, Callers::calm()).finish());
     assert!(runs.sum::<usize>() >= 10, "too few hand-overs have succeeded");
 }
 
 #[test]
 fn verdicts_are_true_under_crashes_stops_and_partitions() {
-    let runs = crate::tier::seeds(0..240).map(|seed| Run::new(seed, Callers::default()).finish());
+    let runs = crate::tier::seeds(0..200).map(|seed| Run::new(seed, Callers::default()).finish());
     assert!(runs.sum::<usize>() >= 3, "too few hand-overs have succeeded");
 }
 
@@ -95,6 +95,8 @@ impl Run {
         }
         self.group.network.heal();
         self.settle();
+        self.fail_hand_over();
+        self.start_in_two_runs();
 
         // A start that ran again after its retention would begin a second saga.
         self.group.advance(2 * TICK);
@@ -113,6 +115,55 @@ impl Run {
             assert_eq!(engine.sagas().len() + engine.archived_sagas().count(), callers.sagas.len());
         }
         callers.handovers
+    }
+
+    fn leader_and_follower(&self) -> (NodeId, NodeId) {
+        let leader = self.leader().expect("a leader");
+        (leader, NODES[usize::from(leader == NODES[0])])
+    }
+
+    /// The successor is unreachable. No later election hides a leader that then withholds calls.
+    fn fail_hand_over(&mut self) {
+        let (leader, follower) = self.leader_and_follower();
+        self.group.network.partition([follower]);
+        self.order(leader, follower);
+        self.group.advance(10 * TICK);
+        self.group.network.heal();
+        self.settle();
+    }
+
+    /// Both runs of the follower use the same numbers for their attempts.
+    fn start_in_two_runs(&mut self) {
+        let (_, follower) = self.leader_and_follower();
+        for _ in 0..2 {
+            self.restart(follower);
+            self.start(follower, 0);
+            self.settle();
+        }
+    }
+
+    /// The followers receive a start, but the leader is deposed before it learns that.
+    fn depose_during_start(&mut self, leader: NodeId) {
+        self.group.deliver_all();
+        self.start(leader, 0);
+        self.group.deliver_except(|_, to, _| to == leader);
+        self.group.network.partition([leader]);
+        self.group.advance(10 * TICK);
+    }
+
+    fn order(&mut self, node: NodeId, to: NodeId) {
+        let id = self.next_id();
+        self.group.application.orders.insert(id, node);
+        self.group.request(node, Request::HandOver { id, to });
+    }
+
+    fn start(&mut self, node: NodeId, input_bytes: usize) {
+        let id = self.next_id();
+        let input = vec![7; input_bytes].into();
+        self.submit(
+            node,
+            Command::start(id, id.0.to_string().into(), "order".into(), Version(1), input, vec![]),
+        );
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -155,11 +206,7 @@ impl Run {
             30..42 => self.group.advance(TICK * self.random.pick(&[0, 1, 3])),
             42..56 => self.submit_any(node),
             56..80 => self.answer(),
-            80..85 => {
-                let id = self.next_id();
-                self.group.application.orders.insert(id, mostly_leader);
-                self.group.request(mostly_leader, Request::HandOver { id, to: self.random.pick(&NODES) });
-            }
+            80..85 => self.order(mostly_leader, node),
             85..90 => self.group.network.extend(self.random.try_pick(&self.late)),
             90 if node != leader && self.random.one_in(4) => self.fill_window(node),
             _ if self.group.application.is_calm => {}
@@ -169,7 +216,8 @@ impl Run {
                 let drain = stamped(self.group.now, Command::DrainWithin(DRAIN_TIME));
                 self.group.request(mostly_leader, Request::Stop(drain));
             }
-            93 | 94 => self.group.network.partition([mostly_leader]),
+            93 => self.depose_during_start(leader),
+            94 => self.group.network.partition([mostly_leader]),
             _ => self.group.network.heal(),
         }
         let delayed =
@@ -199,7 +247,7 @@ impl Run {
         let running = &mut self.group.application.running;
         self.random.shuffle(running);
         let Some((node, call)) = running.pop() else { return };
-        let fails = call.step != SINGLE && self.random.one_in(4);
+        let fails = call.step != SINGLE && self.random.one_in(2);
         let returned =
             if fails { Returned::Failed("é".repeat(200).into()) } else { Returned::Done([].into()) };
         self.group.request(node, for_engine(self.group.now, call.answer(returned)));
@@ -215,15 +263,17 @@ impl Run {
                 Command::List { id, filter: Filter::All, after, limit: self.random.pick(&[2, 5, 99]) }
             }
             _ => {
-                let input = vec![7; self.random.pick(&[0, 1, 600, 1200, 1200, 1700, COMMAND_BYTES])];
-                Command::start(id, id.0.to_string().into(), "order".into(), Version(1), input.into(), vec![])
+                let input_bytes = self.random.pick(&[0, 600, 1200, 1200, 1200, 1700, COMMAND_BYTES]);
+                return self.start(node, input_bytes);
             }
         };
         self.submit(node, command);
     }
 
-    /// Lost reads occupy the window until their timeout.
+    /// A start loses its reply, and lost reads occupy the rest of the window until their timeout.
     fn fill_window(&mut self, node: NodeId) {
+        self.start(node, 0);
+        self.group.deliver_except(|_, _, message| matches!(message, Message::Reply { .. }));
         for _ in 0..WINDOW {
             let id = self.next_id();
             self.submit(node, Command::List { id, filter: Filter::All, after: SagaId(0), limit: 0 });
