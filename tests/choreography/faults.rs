@@ -15,7 +15,7 @@ pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
         3 => bench.stop(node),
         4..8 if !bench.node(node).is_up() => bench.boot(node),
         8 if bench.node(saga.initiator).is_set(Timer::Deadline { saga }) => {
-            bench.fire(saga.initiator, Timer::Deadline { saga })
+            bench.fire(saga.initiator, Timer::Deadline { saga });
         }
         9..12 => {
             let step = s(random.pick(&[0, 1, 2, 3, 4, 5]));

@@ -15,7 +15,7 @@ pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
         1..3 => bench.crash_after = Some(random.below(6)),
         3 => bench.start(),
         4 if bench.executors[latest].is_set(Timer::Deadline { saga }) => {
-            bench.step(Input::Timer(Timer::Deadline { saga }))
+            bench.step(Input::Timer(Timer::Deadline { saga }));
         }
         5..8 => {
             let step = s(random.pick(&[0, 1, 2, 3, 4, 5]));
