@@ -12,6 +12,10 @@
 //! | replicate data without a leader | `crdt`, `leaderless` |
 //! | call other nodes and services | `rpc`, `routing`, `admission` |
 //!
+//! Each store is made once by `create`. `start` refuses a missing store, whereas `open` may create one. The handle of each node is a
+//! [`RunningNode`](running::RunningNode), and the errors of its requests are [`Retryable`](crate::retryable::Retryable).
+//! `docs/adapters.md` shows all three.
+//!
 //! To run a bare machine, call [`start`] with [`Options`] and a [`Store`], usually a [`WalStore`]. It recovers the machine, and
 //! returns a [`Handle`] for requests, and the [`Notices`] from the machine to the application, in order. The event loop, the network
 //! and the stores know no protocol.
@@ -121,6 +125,7 @@ pub use adapter::pending::Pending;
     feature = "saga"
 ))]
 pub use adapter::reply::Reply;
+pub use adapter::running;
 pub use event_loop::Driven;
 pub use event_loop::disk::StoreDamage;
 pub use event_loop::error::{NodeError, RequestError, StartError};

@@ -160,7 +160,7 @@
 //! - `src/core/<protocol>.rs` describes a protocol and names its sources; `src/core/<protocol>/` has one file for each concern.
 //!   `models/src/<protocol>.rs` has the properties that are checked, `models/mutants/<protocol>/` the planted bugs
 //!   that these properties detect.
-//! - The foundation (`machine`, `ledger`, `node`, `clock`, `config`, `durable`, `either`, `time`, `id`, `quorum`, `payload`, `run`)
+//! - The foundation (`machine`, `ledger`, `node`, `clock`, `config`, `durable`, `either`, `retryable`, `time`, `id`, `quorum`, `payload`, `run`)
 //!   depends on no protocol. Only [`replicated`], the modules named `*on_raft`, and `coordination`, `events` and `sharding`
 //!   build on other families. No machine uses sockets, files, clocks or threads.
 //! - The tests in `tests/absences` enforce this.
@@ -174,17 +174,15 @@
 //! - `leaderless`: quorum replication, also `no_std`, and not enabled by default.
 //! - `coordination`, `events`, `sharding`: services on Raft, also `no_std`. Each enables `raft`. `cron` adds schedules of jobs
 //!   to `coordination`.
-//! - `driver`: the driver, with threads, TCP and the log store. Enables `wire`.
-//! - `driver-tokio`: the same driver on the tasks and sockets of tokio.
-//! - `driver-tls`: mutual TLS between nodes. Needs a C compiler.
-//! - `driver-tower`: admission control as a `tower::Layer`. Enables `resilience` and `driver-tokio`.
-//! - `driver-http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `driver-tower`.
-//! - `driver-tracing`, `driver-metrics`: events and counters for the crates of these names.
-//! - `saga-json`: results of stuck steps as JSON, for tools of operators. Enables `saga` and `driver`.
-//! - `redb`: `driver::RedbStore`, and the migration of stores of the formats 1 and 2.
-//! - `std`: `driver`, `redb` and `raft`. Likewise `tokio`, `tls`, `tower`, `http`, `tracing` and `metrics` each enable `std` and
-//!   the `driver-` feature of their name. The documentation names these shorter features; an item that needs one of them is also
-//!   offered by its `driver-` feature, unless the item is part of `redb`.
+//! - `std`: the driver, with threads, TCP and the stores. Enables `wire`, `raft` and `redb`. The next five entries enable `std`.
+//! - `tokio`: the same driver on the tasks and sockets of tokio.
+//! - `tls`: mutual TLS between nodes. Needs a C compiler.
+//! - `tower`: admission control as a `tower::Layer`. Enables `resilience` and `tokio`.
+//! - `http`: a rate limit for HTTP servers such as axum, and a classifier for HTTP clients. Enables `tower`.
+//! - `tracing`, `metrics`: events and counters for the crates of these names.
+//! - `saga-json`: results of stuck steps as JSON, for tools of operators. Enables `saga` and the driver.
+//! - `redb`: `driver::RedbStore`, and the migration of stores of the formats 1 and 2. To leave it and `raft` out, write `driver` for
+//!   `std`, and `driver-tokio`, `driver-tls` and so on for the others. The compiler and the labels of items show those names.
 //! - `wire`: versioned serialisation of records and messages, and network frames. With `raft`, it enables
 //!   [`replicated`] and the machines [`on_raft`], which encode snapshots.
 //! - `cbor`: the self-describing encoding, for types of an application that change. Enables `wire`.
@@ -254,6 +252,10 @@ mod manual {
     #[cfg(all(feature = "cbor", feature = "raft", feature = "driver"))]
     #[doc = include_str!("../docs/service.md")]
     mod service {}
+
+    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[doc = include_str!("../docs/adapters.md")]
+    mod adapters {}
 
     #[cfg(all(feature = "commit", feature = "raft", feature = "driver"))]
     #[doc = include_str!("../docs/transactions.md")]

@@ -3,6 +3,7 @@
 //! | to | read |
 //! |---|---|
 //! | build a first service | [`tutorial`], then [`service`] |
+//! | start, probe and retry any family | [`adapters`] |
 //! | learn the model and its terms | [`concepts`], [`glossary`] |
 //! | understand the protocols | [`raft`], [`how_it_works`] |
 //! | run a machine on your own runtime | [`event_loop`], [`backups`] |

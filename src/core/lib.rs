@@ -59,6 +59,7 @@ pub mod raft;
 pub mod replicated;
 #[cfg(feature = "resilience")]
 pub mod resilience;
+pub mod retryable;
 #[cfg(feature = "routing")]
 pub mod routing;
 #[cfg(feature = "rpc")]

@@ -1,12 +1,16 @@
-//! What the adapters share: the addresses of a setup, and the replies to requests.
+//! What the adapters share: the addresses of a setup, the replies to requests, and the interface of a running node.
 
+#[cfg(any(feature = "commit", feature = "coordination", feature = "crdt", feature = "saga"))]
+pub(super) mod opening;
 pub(super) mod own_address;
 #[cfg(any(feature = "coordination", feature = "events", feature = "leaderless", feature = "sharding"))]
 pub(super) mod pending;
+pub(super) mod prometheus;
 #[cfg(any(feature = "commit", feature = "crdt", feature = "leaderless", feature = "raft", feature = "saga"))]
 pub(super) mod reply;
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod retry;
+pub mod running;
 
 /// Fills the arm that Rust demands in a `match` on a `#[non_exhaustive]` enum of the core.
 ///

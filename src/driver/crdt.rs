@@ -39,6 +39,7 @@ use serde::de::DeserializeOwned;
 
 use crate::crdt::sync::{AntiEntropy, Changes, Request};
 use crate::crdt::{Crdt, DotStore, Keys, Refusal};
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, RequestError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::Handle;
@@ -47,6 +48,7 @@ use crate::driver::runtime::lock;
 use crate::driver::runtime::metrics::Metrics;
 use crate::id::{NodeId, RequestId};
 use crate::internal::crdt::changed_keys;
+use crate::retryable::Retryable;
 
 use router::Hub;
 pub use setup::Setup;
@@ -220,6 +222,11 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 }
 
+impl<S: Syncable> RunningNode for SyncedCrdt<S> {
+    forward_lifecycle!();
+    forward_probes!();
+}
+
 /// Why a request to a [`SyncedCrdt`] failed. Except after [`Interrupted`](Self::Interrupted), nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -232,6 +239,19 @@ pub enum Error {
     Stopped,
     /// The node stopped before its reply. The change may be durable: read after the next start, before you repeat it.
     Interrupted,
+}
+
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Interrupted => true,
+            Self::Refused(_) | Self::Busy | Self::Stopped => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        !matches!(self, Self::Refused(_))
+    }
 }
 
 impl fmt::Display for Error {

@@ -25,6 +25,7 @@ use crate::config::ConfigError;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::adapter::pending::Pending;
 use crate::driver::adapter::reply::{Promise, Reply};
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::{NodeError, RequestError, StartError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::{Handle, Shared, launch};
@@ -113,6 +114,7 @@ impl Setup {
             if error.is_lost() { StartError::NeedsRebuild(error) } else { StartError::Store(error) }
         })?;
         let max_operations = config.max_operations;
+        let quorum = config.quorums.read.max(config.quorums.write);
         let machine = Node::recover(Launch::new(options.identity.node, config, random()), &store, 0)?;
         own.listen(&mut options)?;
         // `Waiting` bounds the queue instead, so that there is one limit.
@@ -125,7 +127,7 @@ impl Setup {
             has_stopped: false,
         }));
         let handle = launch(options, machine, store, Dispatcher(Arc::clone(&waiting)))?;
-        Ok(Owner { handle, waiting, encoding, max_operations })
+        Ok(Owner { handle, waiting, encoding, max_operations, quorum })
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
@@ -259,6 +261,24 @@ impl<K, V> Leaderless<K, V> {
     }
 }
 
+impl<K, V> RunningNode for Leaderless<K, V> {
+    forward_lifecycle!();
+
+    fn is_live(&self) -> bool {
+        self.health().is_live()
+    }
+
+    fn is_ready(&self) -> bool {
+        let health = self.health();
+        let reached = 1 + health.peers.iter().filter(|peer| peer.is_connected).count();
+        health.is_ready() && self.status() == Status::Counting && reached >= self.owner.quorum
+    }
+
+    fn to_prometheus(&self) -> String {
+        self.health().page(self.is_ready())
+    }
+}
+
 impl<K, V> Clone for Leaderless<K, V> {
     fn clone(&self) -> Self {
         Self { owner: Arc::clone(&self.owner), types: PhantomData }
@@ -281,6 +301,8 @@ struct Owner {
     waiting: Arc<Mutex<Waiting>>,
     encoding: Encoding,
     max_operations: usize,
+    /// The larger of R and W.
+    quorum: usize,
 }
 
 /// A key, and for a write its new content.

@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use super::runtime::random;
 use crate::config::ConfigError;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::node::{Handle, launch};
@@ -301,6 +302,11 @@ impl Rpc {
     pub async fn join_async(&self) -> Result<(), NodeError> {
         self.0.0.handle().join_async().await
     }
+}
+
+impl RunningNode for Rpc {
+    forward_lifecycle!();
+    forward_probes!();
 }
 
 impl fmt::Debug for Rpc {

@@ -2,7 +2,7 @@
 //!
 //! # Start here
 //! 1. Define a [`Saga`] from your functions. Each receives a [`Step`], and returns its result or a [`Failure`].
-//! 2. Register it with [`Setup::with`], and call [`Setup::open`].
+//! 2. Register it with [`Setup::with`], and call [`Setup::open`]. A deployment calls [`Setup::create`] once, and then [`Setup::start`].
 //! 3. Call [`Sagas::run`] with a key of your own, such as an order number. The [`Report`] has the outcome.
 //!
 //! `docs/sagas.md` is the guide. The model-checked [`Engine`](crate::saga::workflow) makes every decision and states the promises.
@@ -78,6 +78,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::driver::adapter::reply::Promise;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::runtime::monitor::block_on;
@@ -412,6 +413,33 @@ impl Sagas {
         let outcome = self.0.running.join().await;
         self.0.workers.join().await;
         outcome
+    }
+}
+
+impl RunningNode for Sagas {
+    forward_lifecycle!();
+
+    fn is_live(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if matches!(self.0.running, Running::Replicated(_)) {
+            return self.cluster().health().is_live();
+        }
+        self.health().is_live()
+    }
+
+    fn is_ready(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if matches!(self.0.running, Running::Replicated(_)) {
+            return self.cluster().health().is_ready();
+        }
+        self.health().is_ready()
+    }
+
+    fn to_prometheus(&self) -> String {
+        #[cfg(feature = "raft")]
+        return self.to_prometheus();
+        #[cfg(not(feature = "raft"))]
+        self.health().to_prometheus()
     }
 }
 

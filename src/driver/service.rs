@@ -3,7 +3,7 @@
 //! # Start here
 //! 1. Implement [`StateMachine`] for your state.
 //! 2. List the nodes in a [`Setup`]. Call [`Setup::create`] once in the life of a node, and [`Setup::start`] at each start. That
-//!    runs a [`Replica`](crate::replicated::Replica) on either [runtime](super::Runtime).
+//!    runs a [`Replica`](crate::replicated::Replica) on either [runtime](super::Runtime). For one node, [`Service::open`] does both.
 //! 3. Call [`Service::write`] and [`Service::read`]. Each request is submitted at once and returns a [`Reply`]: `.await` it, or block
 //!    with [`.wait()`](Reply::wait).
 //!
@@ -34,7 +34,6 @@
 //! # Ok(()) }
 //! ```
 
-#[cfg(any(feature = "coordination", feature = "events"))]
 pub(super) mod alone;
 mod backup;
 pub(super) mod cluster;
@@ -59,6 +58,7 @@ use core::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::Run;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::drain::Drain;
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::lock;
@@ -327,6 +327,15 @@ impl<S: Served> Service<S> {
     /// [`NodeError`], if the node stopped because of a failure.
     pub async fn join_async(&self) -> Result<(), NodeError> {
         self.node().handle.join_async().await
+    }
+}
+
+impl<S: Served> RunningNode for Service<S> {
+    forward_lifecycle!();
+    forward_probes!();
+
+    fn shutdown_gracefully(&self) {
+        self.shutdown_gracefully();
     }
 }
 

@@ -82,6 +82,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::service::{Health, Served};
 use crate::driver::adapter::pending::Pending;
 use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::block_on;
@@ -282,6 +283,26 @@ impl<S: Sharded> Node<S> {
 
     fn shared(&self) -> &Arc<Shared> {
         &self.0.shared
+    }
+}
+
+impl<S: Sharded> RunningNode for Node<S> {
+    forward_lifecycle!();
+
+    fn shutdown_gracefully(&self) {
+        self.shutdown_gracefully();
+    }
+
+    fn is_live(&self) -> bool {
+        self.overall_health().is_live()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.overall_health().is_ready()
+    }
+
+    fn to_prometheus(&self) -> String {
+        self.to_prometheus()
     }
 }
 

@@ -20,6 +20,7 @@ use crate::wire::{DecodeError, EncodeError};
 ///
 /// One thread owns the store, and nothing else may write to it. An implementation must refuse to open a store that is
 /// already open.
+#[diagnostic::on_unimplemented(note = "to start a CRDT in a directory, call `start_in`")]
 pub trait Store<V, E>: DurableState<V, E> + Send {
     /// Makes `records` durable, in order, and returns only when all of them are. Records that accumulate during one
     /// call are written by the next, so one sync serves many steps (group commit).
@@ -283,8 +284,8 @@ impl StoreError {
             }
             Self::Missing { path } => write!(
                 f,
-                "{} does not exist. In a new cluster, create the store first. If there was a store, it is lost: \
-                 {remedy}",
+                "{} does not exist. In a new cluster, create the store first. If there was a store, mount its \
+                 volume. If it is lost: {remedy}",
                 path.display()
             ),
             Self::Emptied { path } => {

@@ -48,6 +48,7 @@ use serde::de::DeserializeOwned;
 use crate::Payload;
 use crate::commit::{Coordinator, Participant, coordinator, participant};
 use crate::driver::adapter::reply::Promise;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::Driven;
 use crate::driver::event_loop::drain::Drain;
 use crate::driver::event_loop::error::NodeError;
@@ -273,6 +274,39 @@ macro_rules! lifecycle {
     )+};
 }
 lifecycle!(Transactions: with_coordinator, ResourceServer: with_server);
+
+impl<W: Work> RunningNode for Transactions<W> {
+    forward_lifecycle!();
+
+    fn is_live(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if let Some(cluster) = self.cluster() {
+            return cluster.health().is_live();
+        }
+        self.health().is_live()
+    }
+
+    fn is_ready(&self) -> bool {
+        #[cfg(feature = "raft")]
+        if let Some(cluster) = self.cluster() {
+            return cluster.health().is_ready();
+        }
+        self.health().is_ready()
+    }
+
+    fn to_prometheus(&self) -> String {
+        #[cfg(feature = "raft")]
+        if let Some(cluster) = self.cluster() {
+            return cluster.health().to_prometheus();
+        }
+        self.health().to_prometheus()
+    }
+}
+
+impl<W: Work> RunningNode for ResourceServer<W> {
+    forward_lifecycle!();
+    forward_probes!();
+}
 
 struct Node<W: Work, M: Role<W>> {
     handle: Handle<Host<W, M>>,

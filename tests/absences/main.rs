@@ -16,8 +16,21 @@ use source::Source;
 
 /// The modules that protocols are built on. All other modules in `src/core/` are protocols.
 const FOUNDATION: &[&str] = &[
-    "clock", "config", "durable", "either", "shared", "id", "ledger", "machine", "node", "payload", "quorum",
-    "serial", "time", "wire",
+    "clock",
+    "config",
+    "durable",
+    "either",
+    "shared",
+    "id",
+    "ledger",
+    "machine",
+    "node",
+    "payload",
+    "quorum",
+    "retryable",
+    "serial",
+    "time",
+    "wire",
 ];
 /// The layers above Raft, and the modules that each may use besides those in its name.
 const LAYERS: &[(&str, &str)] = &[

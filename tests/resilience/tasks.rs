@@ -107,6 +107,36 @@ fn a_refused_retry_returns_the_last_result() {
     });
 }
 
+/// A refusal promises that the call has not run. Here the breaker, the budget, the quota, the bulkhead or the deadline refuses a retry or a hedge.
+#[test]
+fn no_call_is_refused_after_an_attempt() {
+    let limits = [
+        r#"{"breaker": {}}"#,
+        r#"{"budget": {"share": [1, 2], "burst": 1}}"#,
+        r#"{"quota": {"cells": 1, "per": "9s", "burst": 2}}"#,
+        r#"{"bulkhead": {"max_calls": 1, "max_waiting": 0}}"#,
+    ];
+    let classes =
+        [Class::Failed, Class::NotSent, Class::Permanent, Class::Overloaded { retry_after: ms(990) }];
+    let attempts: Vec<_> =
+        [0, 70, 995, 9999].into_iter().flat_map(|took| classes.map(|class| (took, class))).collect();
+    let scripts = attempts.iter().flat_map(|first| attempts.iter().map(|later| [*first, *later, *later]));
+    run(async {
+        for script in scripts {
+            for (limit, hedge_after) in limits.into_iter().flat_map(|it| [(it, None), (it, Some(ms(20)))]) {
+                let policy = SharedPolicy::new("db", serde_json::from_str(limit).unwrap()).unwrap();
+                let operator = policy.clone();
+                tokio::spawn(async move {
+                    sleep(ms(5)).await;
+                    operator.set_mode(Mode::ForcedOpen);
+                });
+                let (result, _) = call(&policy, config(|it| it.hedge_after = hedge_after), &script).await;
+                assert!(!matches!(result, Err(CallError::Refused(_))), "{limit} {hedge_after:?} {script:?}");
+            }
+        }
+    });
+}
+
 #[test]
 fn waiters_get_their_cells_when_the_first_one_leaves() {
     run(async {

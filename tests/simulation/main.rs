@@ -12,6 +12,9 @@ mod coordination;
 mod crdt;
 #[cfg(feature = "events")]
 mod events;
+#[cfg(all(feature = "commit", feature = "coordination", feature = "crdt", feature = "events"))]
+#[cfg(all(feature = "leaderless", feature = "rpc", feature = "saga", feature = "sharding"))]
+mod families;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;

@@ -7,6 +7,7 @@ use super::ids::IdError;
 use super::jobs::JobError;
 use super::keyspace::KeyspaceError;
 use crate::replicated;
+use crate::retryable::Retryable;
 
 /// Why a request to the keyspace has failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -27,6 +28,19 @@ impl From<KeyspaceError> for CoordinationError {
 impl From<replicated::Error> for CoordinationError {
     fn from(error: replicated::Error) -> Self {
         Self::Unavailable(error)
+    }
+}
+
+impl Retryable for CoordinationError {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Unavailable(error) => error.may_have_run(),
+            Self::Refused(_) => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(error) if error.is_transient())
     }
 }
 

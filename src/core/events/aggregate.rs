@@ -63,6 +63,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{EventError, EventId, EventPosition, NewEvent, StoredEvent};
+use crate::retryable::Retryable;
 use crate::wire::{self, DecodeError, EncodeError, Encoding};
 
 pub use execution::{Execution, Step};
@@ -239,6 +240,24 @@ impl<R> From<EventError> for AggregateError<R> {
 impl<R> From<UnreadableEvent> for AggregateError<R> {
     fn from(error: UnreadableEvent) -> Self {
         Self::Unreadable(error)
+    }
+}
+
+impl<R> Retryable for AggregateError<R> {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Store(error) => error.may_have_run(),
+            Self::Rejected(_) | Self::Unreadable(_) | Self::Unwritable(_) => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            // Unlike an append, a command is decided again on the new version.
+            Self::Store(EventError::Conflict { .. }) => true,
+            Self::Store(error) => error.is_transient(),
+            _ => false,
+        }
     }
 }
 

@@ -28,6 +28,7 @@ use core::fmt;
 use core::str::FromStr;
 
 use super::{EventError, EventPosition, StoredEvent};
+use crate::retryable::Retryable;
 
 /// The storage of a read model: a live copy for readers, a second copy during a rebuild, and a checkpoint.
 #[allow(async_fn_in_trait, reason = "a runner is `Send` exactly if its view is")]
@@ -213,6 +214,17 @@ pub enum ProjectionError<E = Infallible> {
 impl<E> From<EventError> for ProjectionError<E> {
     fn from(error: EventError) -> Self {
         Self::Log(error)
+    }
+}
+
+/// A run may have changed its view before any error. It is idempotent, because the next one continues at the checkpoint.
+impl<E> Retryable for ProjectionError<E> {
+    fn may_have_run(&self) -> bool {
+        true
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(self, Self::Log(error) if error.is_transient())
     }
 }
 

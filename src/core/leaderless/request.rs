@@ -3,6 +3,7 @@
 use core::fmt;
 
 use crate::id::{NodeId, RequestId};
+use crate::retryable::Retryable;
 
 /// A request of the application. Operations wait, up to their timeout, until this store [counts](Status::Counting).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -151,6 +152,31 @@ pub enum Error {
     Unreadable,
     /// The node has stopped.
     Stopped,
+}
+
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::InDoubt => true,
+            Self::NoQuorum
+            | Self::NotCounting(_)
+            | Self::Busy { .. }
+            | Self::DiskBehind
+            | Self::TooLarge { .. }
+            | Self::Full { .. }
+            | Self::Unencodable
+            | Self::Unreadable
+            | Self::Stopped => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::NotCounting(status) => *status != Status::Excluded,
+            Self::InDoubt | Self::NoQuorum | Self::Busy { .. } | Self::DiskBehind | Self::Stopped => true,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Error {

@@ -9,6 +9,7 @@ use super::Operation;
 use crate::Run;
 use crate::id::{LogId, NodeId, RequestId, id, no_nodes_inside};
 use crate::raft::{self, Index, MemberChange, Position, Term};
+use crate::retryable::Retryable;
 
 id!(
     /// A client session: the index of the entry that opened it, plus the cluster's [id offset](super::ActiveLevel::id_offset).
@@ -419,6 +420,16 @@ impl Error {
             | Cause::DamagedPage(_)
             | Cause::QueryPanicked => false,
         }
+    }
+}
+
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        matches!(self, Self::Unknown(_))
+    }
+
+    fn is_transient(&self) -> bool {
+        Self::is_transient(self)
     }
 }
 

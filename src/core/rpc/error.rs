@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use crate::retryable::Retryable;
+
 /// A call has ended without an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -67,6 +69,19 @@ impl CallError {
     pub const fn cause(self) -> Cause {
         let (Self::NotRun(cause) | Self::MayHaveRun(cause)) = self;
         cause
+    }
+}
+
+impl Retryable for CallError {
+    fn may_have_run(&self) -> bool {
+        Self::may_have_run(*self)
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(
+            self.cause(),
+            Cause::TimedOut | Cause::CallerBusy | Cause::CalleeBusy | Cause::SessionLost | Cause::Stopped
+        )
     }
 }
 

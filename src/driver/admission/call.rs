@@ -15,9 +15,10 @@ use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{Runtime, timing_out};
 use crate::internal::resilience::{count_refusal, set_alternative};
-use crate::resilience::Outcome;
 use crate::resilience::policy::Refusal;
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
+use crate::resilience::{Outcome, breaker};
+use crate::retryable::Retryable;
 use crate::time::Time;
 
 const TIMED_OUT: &str = "the call timed out, and may have taken effect";
@@ -34,6 +35,18 @@ pub enum CallError<E> {
     TimedOut,
     /// The error of the last attempt.
     Failed(E),
+}
+
+/// `E` is not consulted: it describes only the last attempt, and an earlier one may have run. As in [`Class::of`], each such error
+/// counts as transient. The error of your fallback describes only that fallback.
+impl<E> Retryable for CallError<E> {
+    fn may_have_run(&self) -> bool {
+        !matches!(self, Self::Refused(_))
+    }
+
+    fn is_transient(&self) -> bool {
+        !matches!(self, Self::Refused(Refusal::Breaker(breaker::Refusal::ForcedOpen)))
+    }
 }
 
 impl<E: fmt::Display> fmt::Display for CallError<E> {

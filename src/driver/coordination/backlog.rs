@@ -80,6 +80,10 @@ impl KeyspaceNode {
         self.shared.backlog.until(|backlog| (backlog.clean_ups == 0).then_some(())).await;
     }
 
+    pub(super) fn has_stop_begun(&self) -> bool {
+        self.shared.backlog.read(|backlog| backlog.has_stop_begun)
+    }
+
     pub(super) async fn writes_sent(&self) {
         self.shared.backlog.until(|backlog| (backlog.unsent == 0).then_some(())).await;
     }

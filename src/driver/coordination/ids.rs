@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::KeyspaceNode;
 use super::node::wall_time;
 use crate::coordination::ids::{IdConfig, IdError, IdRange, Minter, Snowflake};
+use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::reply::{Promise, Reply};
 use crate::driver::runtime::monitor::{Monitor, block_on};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, catching, lock, random, spawn_thread};
@@ -26,7 +27,7 @@ impl KeyspaceNode {
         let minter = Minter::new(config)?;
         key_of_ids(name)?;
         let source = Source::Keyspace { node: self.background(), name: name.to_owned(), seed: random() };
-        Ok(IdGenerator::start(minter, source, Arc::clone(&self.shared.executor), Some(self.clone())))
+        Ok(IdGenerator::new(minter, source, Arc::clone(&self.shared.executor), Some(self.clone())))
     }
 }
 
@@ -78,7 +79,25 @@ impl IdGenerator {
     /// # Errors
     /// The configuration is invalid or differs from the stored one, or the store is damaged or in use.
     pub fn open(directory: impl AsRef<Path>, config: IdConfig, worker: u64) -> Result<Self, IdError> {
-        Self::local(directory.as_ref(), config, worker, false)
+        Self::local(directory.as_ref(), IfMissing::Create, config, worker, false)
+    }
+
+    /// Creates the store of `worker` in `directory`, once in its life.
+    ///
+    /// # Errors
+    /// The configuration is invalid, the directory is not empty, or the disk failed.
+    pub fn create(directory: impl AsRef<Path>, config: IdConfig, worker: u64) -> Result<(), IdError> {
+        // This validates the configuration.
+        Minter::new(config)?;
+        LocalMark::create(directory.as_ref(), &WorkerMark::new(&config, worker)?).map_err(local::io)
+    }
+
+    /// As [`open`](Self::open), but never [creates](Self::create) a store. An empty one could repeat ids.
+    ///
+    /// # Errors
+    /// As `open`, and [`IdError::Io`] if the store is missing.
+    pub fn start(directory: impl AsRef<Path>, config: IdConfig, worker: u64) -> Result<Self, IdError> {
+        Self::local(directory.as_ref(), IfMissing::Refuse, config, worker, false)
     }
 
     /// As [`open`](Self::open), for a directory that was [restored from a backup](crate::coordination::ids#restored-backups), or
@@ -91,12 +110,18 @@ impl IdGenerator {
         config: IdConfig,
         worker: u64,
     ) -> Result<Self, IdError> {
-        Self::local(directory.as_ref(), config, worker, true)
+        Self::local(directory.as_ref(), IfMissing::Create, config, worker, true)
     }
 
-    fn local(directory: &Path, config: IdConfig, worker: u64, is_restored: bool) -> Result<Self, IdError> {
+    fn local(
+        directory: &Path,
+        if_missing: IfMissing,
+        config: IdConfig,
+        worker: u64,
+        is_restored: bool,
+    ) -> Result<Self, IdError> {
         let minter = Minter::new(config)?;
-        let mut local = LocalMark::open(directory, &WorkerMark::new(&config, worker)?)?;
+        let mut local = LocalMark::open(directory, &WorkerMark::new(&config, worker)?, if_missing)?;
         // The writes block, so the generator has an executor of its own.
         let executor = Executor::new(&Runtime::Threads);
         if is_restored {
@@ -105,10 +130,10 @@ impl IdGenerator {
         let run = executor.run();
         spawn_thread("quorate-ids".to_owned(), || block_on(run))
             .map_err(|error| IdError::Io(format!("starting a thread: {error}")))?;
-        Ok(Self::start(minter, Source::Local(Box::new(Mutex::new(Some(local)))), executor, None))
+        Ok(Self::new(minter, Source::Local(Box::new(Mutex::new(Some(local)))), executor, None))
     }
 
-    fn start(minter: Minter, source: Source, executor: Arc<Executor>, node: Option<KeyspaceNode>) -> Self {
+    fn new(minter: Minter, source: Source, executor: Arc<Executor>, node: Option<KeyspaceNode>) -> Self {
         let dispenser = Mutex::new(Dispenser::new(minter));
         let shared = Arc::new(Shared { dispenser, needs: Monitor::default(), source, executor });
         let reserver = Arc::clone(&shared);

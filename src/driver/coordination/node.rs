@@ -12,10 +12,11 @@ use super::session::Sessions;
 use super::watch::Watches;
 use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::Keyspace;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::runtime::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, Sleep};
-use crate::driver::service::{BackupError, Restored, Service, Setup, alone};
+use crate::driver::service::{BackupError, Condition, Restored, Service, Setup, alone};
 use crate::internal::coordination::RenewalQueue;
 use crate::replicated::client::SessionClient;
 use crate::time::Time;
@@ -66,7 +67,7 @@ impl KeyspaceNode {
     /// [`StartError`], for example if another process uses the directory.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn open(directory: &Path) -> Result<KeyspaceNode, StartError> {
-            KeyspaceNode::new(alone::open(directory)?, Runtime::Threads)
+            KeyspaceNode::new(Service::open(directory)?, Runtime::Threads)
         }
         open(directory.as_ref())
     }
@@ -155,7 +156,12 @@ impl KeyspaceNode {
     /// As [`Service::health`].
     #[must_use]
     pub fn health(&self) -> crate::driver::service::Health {
-        self.service().health()
+        let mut health = self.service().health();
+        // The service learns of a stop only after its first stage.
+        if health.is_ready() && self.has_stop_begun() {
+            health.condition = Condition::Stopping;
+        }
+        health
     }
 
     /// The node's counters since its start.
@@ -173,6 +179,11 @@ impl KeyspaceNode {
             node.timeout(deadline.since(node.now()), node.cleaned_up()).await;
         };
         self.spawn_with(finish, |node| node.service().shutdown_gracefully());
+    }
+
+    /// As [`Service::shutdown_now`].
+    pub fn shutdown_now(&self) {
+        self.service().shutdown_now();
     }
 
     /// Blocks until the node has stopped, and its directory is free.
@@ -214,6 +225,11 @@ impl KeyspaceNode {
         self.shared.executor.close();
         result
     }
+}
+
+impl RunningNode for KeyspaceNode {
+    forward_lifecycle!();
+    forward_probes!();
 }
 
 /// Time and background work, for recipes.

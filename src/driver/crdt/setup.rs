@@ -10,6 +10,7 @@ use crate::clock::Epoch;
 use crate::config::{ConfigError, Member};
 use crate::crdt::Crdt;
 use crate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation};
+use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::event_loop::error::StartError;
 use crate::driver::event_loop::node::launch;
@@ -58,20 +59,21 @@ impl Setup {
     /// # Errors
     /// The setup is invalid, the port or the store is in use, the store is of another node or type, or the disk failed.
     /// Unlike a member of Raft, a replica with a damaged store retains its id: move the directory aside, and open an empty one.
-    pub fn open<S: Syncable>(mut self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
-        self.listen()?;
-        let open = || WalStore::open(directory.as_ref(), self.options.identity);
-        let store = match open() {
-            Err(StoreError::Missing { .. }) => {
-                self.create(&directory, &Crdt::<S>::default())?;
-                open()
-            }
-            opened => opened,
-        };
-        self.start(store.map_err(StartError::Store)?)
+    pub fn open<S: Syncable>(self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
+        self.launch(directory.as_ref(), IfMissing::Create)
     }
 
-    /// Creates a store that begins with `state`, to import data. Never pass a state that was read from a [`SyncedCrdt`] of this cluster:
+    /// As [`open`](Self::open), but never [creates](Self::create) a store. Other families call this `start`.
+    ///
+    /// # Errors
+    /// As `open`, and [`StoreError::Missing`].
+    pub fn start_in<S: Syncable>(self, directory: impl AsRef<Path>) -> Result<SyncedCrdt<S>, StartError> {
+        self.launch(directory.as_ref(), IfMissing::Refuse)
+    }
+
+    /// Creates a store that begins with `state`: `Crdt::default()`, or data to import.
+    ///
+    /// Never pass a state that was read from a [`SyncedCrdt`] of this cluster:
     /// after a [pruning](crate::crdt::sync#garbage-collection), its removed entries would return.
     ///
     /// # Errors
@@ -82,11 +84,10 @@ impl Setup {
         state: &Crdt<S>,
     ) -> Result<(), StartError> {
         self.validate().map_err(StartError::Options)?;
-        let owner = self.options.identity;
-        WalStore::create(directory.as_ref(), owner, &first_records(owner, state)).map_err(StartError::Store)
+        self.create_store(directory.as_ref(), state).map_err(StartError::Store)
     }
 
-    /// As [`open`](Self::open), on a store of any kind.
+    /// Starts the node on an open store of any kind. For a directory, use [`start_in`](Self::start_in).
     ///
     /// # Errors
     /// The setup is invalid, the port is in use, or the store is of another node or type.
@@ -101,6 +102,23 @@ impl Setup {
         let hub = Arc::new(Hub::new(&machine, max_callers));
         let handle = launch(self.options, machine, store, Router::new(Arc::clone(&hub)))?;
         Ok(SyncedCrdt(Arc::new(Node { handle, hub, max_pending_keys: self.max_pending_keys })))
+    }
+
+    fn launch<S: Syncable>(
+        mut self,
+        directory: &Path,
+        if_missing: IfMissing,
+    ) -> Result<SyncedCrdt<S>, StartError> {
+        self.listen()?;
+        let open = || WalStore::open(directory, self.options.identity);
+        let create = || self.create_store(directory, &Crdt::<S>::default());
+        let store = if_missing.open(open, create).map_err(StartError::Store)?;
+        self.start(store)
+    }
+
+    fn create_store<S: Syncable>(&self, directory: &Path, state: &Crdt<S>) -> Result<(), StoreError> {
+        let owner = self.options.identity;
+        WalStore::create(directory, owner, &first_records(owner, state))
     }
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::config::ConfigError;
 use crate::driver::store::StoreError;
 use crate::durable::RecoverError;
+use crate::retryable::Retryable;
 
 /// Why a node did not start.
 #[derive(Clone, Debug)]
@@ -130,6 +131,16 @@ pub enum RequestError<R> {
     Full(R),
     /// The node has stopped, or is stopping.
     Stopped(R),
+}
+
+impl<R> Retryable for RequestError<R> {
+    fn may_have_run(&self) -> bool {
+        false
+    }
+
+    fn is_transient(&self) -> bool {
+        true
+    }
 }
 
 impl<R> fmt::Display for RequestError<R> {

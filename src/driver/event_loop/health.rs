@@ -8,11 +8,13 @@ use super::error::NodeError;
 use super::node::Handle;
 use crate::driver::network::peers::{Directory, PeerHealth};
 use crate::driver::runtime::metrics::{Counters, Metrics};
-use crate::id::NodeId;
+use crate::id::{ClusterId, NodeId};
 use crate::machine::Machine;
 
 /// The text of the health names a call of the disk that lasts longer.
 const SLOW_DISK: Duration = Duration::from_secs(1);
+/// A node is not ready while a call of its disk lasts longer. This is the default `disk_timeout` of Raft.
+const STALLED_DISK: Duration = Duration::from_secs(3);
 /// A node no longer counts as running once a call of its disk has lasted so long. The liveness of a service has the same limit.
 const HUNG_DISK: Duration = Duration::from_secs(60);
 
@@ -32,6 +34,9 @@ pub struct NodeHealth {
     pub disk_busy_for: Duration,
     /// The entries that its store cannot read, up to 32.
     pub damage: Vec<StoreDamage>,
+    pub(in crate::driver) cluster: ClusterId,
+    /// A failed node is still stopping while a task of the application hangs.
+    has_failed: bool,
 }
 
 /// Whether a node runs.
@@ -70,13 +75,26 @@ impl NodeHealth {
             metrics: counters.snapshot(),
             disk_busy_for: disk.busy_for(),
             damage: disk.damage(),
+            cluster: peers.identity().cluster,
+            has_failed: false,
         }
     }
 
-    /// Whether the node accepts requests, and its disk has not hung for a minute: the answer for a liveness probe.
+    /// Whether the node accepts requests, and its disk has not hung for a minute. It is false during a clean stop, so a liveness
+    /// probe needs [`RunningNode::is_live`](crate::driver::running::RunningNode::is_live).
     #[must_use]
     pub const fn is_running(&self) -> bool {
         matches!(self.condition, NodeCondition::Running) && self.disk_busy_for.as_secs() < HUNG_DISK.as_secs()
+    }
+
+    pub(in crate::driver) fn is_live(&self) -> bool {
+        let has_ended = matches!(self.condition, NodeCondition::Stopped | NodeCondition::Failed(_));
+        !has_ended && !self.has_failed && self.disk_busy_for < HUNG_DISK
+    }
+
+    /// The readiness of a node that needs no other.
+    pub(in crate::driver) fn is_ready(&self) -> bool {
+        self.is_running() && self.disk_busy_for <= STALLED_DISK
     }
 }
 
@@ -86,13 +104,14 @@ impl<Mc: Machine> Handle<Mc> {
     pub fn health(&self) -> NodeHealth {
         let shared = &self.shared;
         let is_stopping = shared.drain.is_stopping() || shared.inbox.is_stopping();
-        NodeHealth::new(
+        let health = NodeHealth::new(
             &*shared.peers,
             is_stopping,
             shared.outcome.read(Clone::clone),
             &shared.counters,
             &shared.disk,
-        )
+        );
+        NodeHealth { has_failed: shared.inbox.failure().is_some(), ..health }
     }
 }
 

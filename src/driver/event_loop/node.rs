@@ -322,7 +322,6 @@ impl<Mc: Machine> Handle<Mc> {
     }
 
     /// Stops the node without waiting for the work of its adapter.
-    #[allow(dead_code, reason = "only adapters have such work")]
     pub(in crate::driver) fn shutdown_now(&self) {
         self.shared.drain.stop_now();
     }

@@ -8,6 +8,7 @@ use super::EventReply;
 use super::background::Background;
 use super::wakeups::Watch;
 use crate::driver::adapter::retry::retry;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::service::{BackupError, Reply, Restored, Service, Setup, alone};
 use crate::events::{EventCommand, EventLog, EventQuery};
@@ -50,7 +51,7 @@ impl EventNode {
     /// [`StartError`], also if the store is open already, or belongs to a cluster of several nodes.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn open(directory: &Path) -> Result<EventNode, StartError> {
-            EventNode::on(alone::open(directory)?)
+            EventNode::on(Service::open(directory)?)
         }
         open(directory.as_ref())
     }
@@ -69,7 +70,7 @@ impl EventNode {
     /// The setup of node 1 alone, without a socket: to [`start`](Self::start) it with other limits, or on tokio.
     #[must_use]
     pub fn single(cluster: ClusterId) -> Setup {
-        alone::setup(cluster)
+        Setup::single(cluster)
     }
 
     /// Runs a node in `directory`, which [`Setup::create`] or [`Setup::restore`] has prepared. Blocks while it reads the store.
@@ -115,6 +116,11 @@ impl EventNode {
         self.service().shutdown();
     }
 
+    /// As [`Service::shutdown_now`].
+    pub fn shutdown_now(&self) {
+        self.service().shutdown_now();
+    }
+
     /// Blocks until the node has stopped, and its directory is free.
     ///
     /// # Errors
@@ -146,6 +152,15 @@ impl EventNode {
             return Err(NodeError::RuntimeBlocked);
         }
         self.service.join()
+    }
+}
+
+impl RunningNode for EventNode {
+    forward_lifecycle!();
+    forward_probes!();
+
+    fn shutdown_gracefully(&self) {
+        self.service.shutdown_gracefully();
     }
 }
 

@@ -50,7 +50,11 @@ const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of a node's peers, whatever their messages are.
 pub(in crate::driver) trait Directory: Send + Sync {
-    fn me(&self) -> NodeId;
+    fn identity(&self) -> Identity;
+
+    fn me(&self) -> NodeId {
+        self.identity().node
+    }
 
     /// Adds `peer` with an address from the application, which replaces all earlier ones.
     fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()>;
@@ -228,8 +232,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
 }
 
 impl<M: Serialize + Send + 'static> Directory for Peers<M> {
-    fn me(&self) -> NodeId {
-        self.identity.node
+    fn identity(&self) -> Identity {
+        self.identity
     }
 
     fn set(&self, peer: NodeId, endpoint: &Endpoint) -> io::Result<()> {

@@ -14,6 +14,7 @@ use crate::driver::runtime::on_tokio::{detach, timeout};
 use crate::driver::runtime::{lock, wall_clock};
 use crate::id::RequestId;
 use crate::machine::{Effect, Input, Machine, Recorder};
+use crate::retryable::Retryable;
 use crate::routing::flights::{Config, Entry, Flights, Freshness, Notice, Request};
 use crate::time::Time;
 
@@ -63,6 +64,19 @@ impl<E> Clone for CacheError<E> {
             Self::TimedOut => Self::TimedOut,
             Self::Overloaded => Self::Overloaded,
         }
+    }
+}
+
+impl<E> Retryable for CacheError<E> {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Failed(_) | Self::TimedOut => true,
+            Self::Overloaded => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        true
     }
 }
 

@@ -10,6 +10,7 @@ use tower_service::Service;
 
 use super::SharedBalancer;
 use super::tried::{Running, Tried};
+use crate::retryable::Retryable;
 use crate::routing::balancer::{Outcome, Refusal};
 
 /// What a [`BalanceService`] must know about requests and results. `()` has all defaults: no affinity, and every error is a
@@ -52,6 +53,21 @@ pub enum BalanceError<E> {
     Failed(E),
     /// The error of an endpoint that the request [did not reach](RouteRules::is_unsent). Any request may be repeated after it.
     NotSent(E),
+}
+
+/// Each error is transient, because the next request may reach another endpoint. `NotSent` describes the endpoint's last attempt, so
+/// leave the retries to a layer above the balancer.
+impl<E> Retryable for BalanceError<E> {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Failed(_) => true,
+            Self::Refused(_) | Self::NotSent(_) => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        true
+    }
 }
 
 impl<E: fmt::Display> fmt::Display for BalanceError<E> {

@@ -4,6 +4,7 @@ use core::fmt;
 
 use super::{Refusal, Report};
 use crate::id::NodeId;
+use crate::retryable::Retryable;
 use crate::wire::{DecodeError, EncodeError};
 
 /// Why a request failed. It has changed nothing, except after [`Unknown`](Self::Unknown) and
@@ -77,6 +78,37 @@ pub enum Error {
         /// The error of the parser.
         problem: String,
     },
+}
+
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Unknown | Self::NeedsOperator(_) => true,
+            // The report of a saga that has run returns these too.
+            Self::NoResult { .. } | Self::WrongType { .. } | Self::Decode { .. } => true,
+            #[cfg(feature = "raft")]
+            Self::NotRegistered { .. } => false,
+            #[cfg(feature = "saga-json")]
+            Self::Json { .. } => false,
+            Self::Refused(_)
+            | Self::KeyInUse(_)
+            | Self::NotLeader { .. }
+            | Self::Busy
+            | Self::Stopped
+            | Self::Encode { .. } => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(Refusal::Full { .. })
+                | Self::NotLeader { .. }
+                | Self::Busy
+                | Self::Stopped
+                | Self::Unknown
+        )
+    }
 }
 
 impl fmt::Display for Error {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::definition::Format;
 use super::router::Router;
-use super::setup::{Disk, Running, open};
+use super::setup::{Disk, Running};
 use super::{Error, Setup, stamped};
 use crate::config::{ConfigError, Member};
 use crate::driver::event_loop::error::StartError;
@@ -113,22 +113,6 @@ impl Setup {
         setup
     }
 
-    /// Creates the store of a replica, once in its life. A replica that has lost its store cannot rejoin with a new one:
-    /// its requests fail with [`Error::NotRegistered`]. Replace it by a [joining](Self::joining) node with a new id.
-    ///
-    /// # Errors
-    /// The setup is invalid, the directory is not empty, or the disk failed.
-    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        self.create_store(directory.as_ref())
-    }
-
-    fn create_store(&self, directory: &Path) -> Result<(), StartError> {
-        let config = self.catalog().map_err(StartError::Options)?.config;
-        let member = self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?;
-        let first = member.map(|member| member.raft.identity_record::<()>());
-        Disk::create(directory, self.options.identity, first.as_slice()).map_err(StartError::Store)
-    }
-
     pub(super) const fn needed_command_bytes(&self) -> usize {
         self.config.max_saga_bytes.saturating_add(Self::OVERHEAD_BYTES)
     }
@@ -189,7 +173,7 @@ impl Setup {
         drain_time: Duration,
     ) -> Result<(Running, Cluster), StartError> {
         self.own.listen(&mut self.options)?;
-        let store = open(directory, self.options.identity)?;
+        let store = Disk::open(directory, self.options.identity).map_err(StartError::Store)?;
         let config = gateway::Config {
             member,
             run: random(),

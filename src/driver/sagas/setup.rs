@@ -4,14 +4,12 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
 use super::definition::{Catalog, Defined, Format};
 use super::router::{Requests, Router};
 use super::workers::Workers;
 use super::{Error, Fallback, Node, Saga, Sagas};
 use crate::config::{ConfigError, Member};
+use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::own_address::{OwnAddress, network_methods};
 use crate::driver::event_loop::Driven;
 use crate::driver::event_loop::drain::Drain;
@@ -48,7 +46,7 @@ pub struct Setup {
     /// The retention and the limits. Its plans and its cluster are set for you. Use the same limits on all replicas.
     pub config: Config,
     /// The runtime and the limits of the driver. Asynchronous steps run on this runtime if it is tokio, and otherwise on the one
-    /// that calls [`open`](Self::open).
+    /// that starts the node.
     pub options: Options,
     /// The format of new inputs, results and signals. Stored values are read in the format that they have.
     ///
@@ -127,21 +125,52 @@ impl Setup {
         self
     }
 
-    /// Opens the store in `directory`, and resumes its sagas. Blocks while it reads the store. Unless the setup is replicated, it
-    /// creates the store if there is none.
+    /// Creates the store in `directory`, once in the life of a node. A replica that has lost its store cannot rejoin with a new one:
+    /// its requests fail with `Error::NotRegistered`. Replace it by a joining node with a new id.
+    ///
+    /// # Errors
+    /// The setup is invalid, the directory is not empty, or the disk failed.
+    pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
+        self.create_store(directory.as_ref())
+    }
+
+    fn create_store(&self, directory: &Path) -> Result<(), StartError> {
+        let identity = self.options.identity;
+        #[cfg_attr(not(feature = "raft"), allow(unused_variables, reason = "only a replica needs it"))]
+        let config = self.catalog().map_err(StartError::Options)?.config;
+        #[cfg(feature = "raft")]
+        if let Some(member) =
+            self.replica(&config, self.options.limits.requests).map_err(StartError::Options)?
+        {
+            let first = member.raft.identity_record::<()>();
+            return Disk::create(directory, identity, &[first]).map_err(StartError::Store);
+        }
+        Disk::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)
+    }
+
+    /// Opens the store in `directory`, and resumes its sagas. Blocks while it reads the store. It never [creates](Self::create) one.
     ///
     /// A full disk would cause a crash loop, which uses up `config.max_restarts`. So a store in one directory refuses to open
     /// with interrupted steps while less than 1 MiB is free. A replica does start on a full disk. If all nodes then crash again
     /// and again, each new leader counts a restart for the running steps.
     ///
     /// # Errors
-    /// A definition or a limit is invalid, another process has the store open, or the disk failed.
+    /// A definition or a limit is invalid, the store is missing or open in another process, or the disk failed.
+    pub fn start(self, directory: impl AsRef<Path>) -> Result<Sagas, StartError> {
+        self.launch(directory.as_ref(), IfMissing::Refuse)
+    }
+
+    /// As [`start`](Self::start), but creates a missing store, unless the setup is replicated. So on a volume that is not mounted, it
+    /// resumes no saga, and runs a repeated key again.
+    ///
+    /// # Errors
+    /// As `start`.
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Sagas, StartError> {
-        self.launch(directory.as_ref())
+        self.launch(directory.as_ref(), IfMissing::Create)
     }
 
     /// Has no type parameter, so the engine and its driver are compiled here and not in each program.
-    fn launch(mut self, directory: &Path) -> Result<Sagas, StartError> {
+    fn launch(mut self, directory: &Path, if_missing: IfMissing) -> Result<Sagas, StartError> {
         let identity = self.options.identity;
         let catalog = Arc::new(self.catalog().map_err(StartError::Options)?);
         let workers = Workers::start(Arc::clone(&catalog), &self.options.runtime)?;
@@ -162,13 +191,8 @@ impl Setup {
                 format!("is {socket}, but the store has no other nodes: remove it, or call `replicated`");
             return Err(StartError::Options(ConfigError { field: "listen_on", problem }));
         }
-        let store = match open(directory, identity) {
-            Err(StartError::Store(StoreError::Missing { .. })) => {
-                Disk::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)?;
-                open(directory, identity)
-            }
-            opened => opened,
-        }?;
+        let create = || Disk::<(), ()>::create(directory, identity, &[]);
+        let store = if_missing.open(|| Disk::open(directory, identity), create).map_err(StartError::Store)?;
         let engine = Engine::recover(Member { me: identity.node, config }, &store, 0)?;
         require_room(&engine, store.free_bytes()).map_err(StartError::Store)?;
         #[cfg(feature = "raft")]
@@ -237,14 +261,6 @@ fn require_room(engine: &Engine, free_bytes: Option<u64>) -> Result<(), StoreErr
     let problem = format!("{kind}: {free_bytes} bytes are free, but {MIN_FREE_BYTES} are needed");
     let cause = Arc::new(io::Error::new(kind, problem));
     Err(StoreError::Io { doing: "resuming interrupted steps", cause })
-}
-
-pub(super) fn open<V, E>(directory: &Path, identity: Identity) -> Result<Disk<V, E>, StartError>
-where
-    V: Serialize + DeserializeOwned,
-    E: Serialize + DeserializeOwned,
-{
-    Disk::open(directory, identity).map_err(StartError::Store)
 }
 
 /// The driver of an engine, or of a replica of one.

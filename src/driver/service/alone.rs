@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use super::{BackupError, Restored, Served, Service, Setup};
+use super::{Served, Service, Setup};
 use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
 use crate::driver::network::options::Options;
@@ -16,17 +16,36 @@ const ME: NodeId = NodeId(1);
 /// The upper half of each cluster id that this file has drawn. It starts no other store, since that node may have peers.
 const DRAWN: u64 = 0x6576;
 
-/// The setup of node 1 alone.
-pub(in crate::driver) fn setup(cluster: ClusterId) -> Setup {
-    let mut setup = Setup::new(cluster, ME, [(ME, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
-    // These options have no address to listen on.
-    setup.options = Options::new(setup.options.identity);
-    setup
+impl Setup {
+    /// The setup of node 1 alone, without a socket. Unlike [`Service::open`], it has limits and a runtime to choose, and its
+    /// [`start`](Self::start) refuses a missing store. It also [restores](Self::restore) a backup.
+    ///
+    /// For a directory from `open`, pass the cluster in [`Service::health`].
+    #[must_use]
+    pub fn single(cluster: ClusterId) -> Self {
+        let mut setup = Self::new(cluster, ME, [(ME, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
+        // These options have no address to listen on.
+        setup.options = Options::new(setup.options.identity);
+        setup
+    }
 }
 
-/// Starts the node in `directory`. Creates its store first, if there is none.
-pub(in crate::driver) fn open<S: Served>(directory: &Path) -> Result<Service<S>, StartError> {
-    let new = setup(new_cluster());
+/// A service of one node.
+impl<S: Served> Service<S> {
+    /// Runs a cluster of one node in `directory`, on threads and without a socket. Blocks while it reads the store.
+    ///
+    /// A missing or empty directory gets a new store, and so does a volume that is not mounted. To refuse those, use [`Setup::single`].
+    /// To add nodes later, [start](Setup::start) it with an address, as node 1 of the cluster in [`health`](Self::health).
+    ///
+    /// # Errors
+    /// [`StartError`], also if the store is open already, was created by a [`Setup`], or has further members.
+    pub fn open(directory: impl AsRef<Path>) -> Result<Self, StartError> {
+        open(directory.as_ref())
+    }
+}
+
+fn open<S: Served>(directory: &Path) -> Result<Service<S>, StartError> {
+    let new = Setup::single(new_cluster());
     match new.create(directory) {
         Ok(()) | Err(StartError::Store(StoreError::Exists { .. })) => {}
         Err(error) => return Err(error),
@@ -38,7 +57,7 @@ pub(in crate::driver) fn open<S: Served>(directory: &Path) -> Result<Service<S>,
     if found.cluster.0 >> u32::BITS != DRAWN || found.node != ME {
         return Err(not_alone(found));
     }
-    let service = setup(found.cluster).start(directory)?;
+    let service = Setup::single(found.cluster).start(directory)?;
     if service.members().len() > 1 {
         service.shutdown();
         let _ = service.join();
@@ -48,11 +67,12 @@ pub(in crate::driver) fn open<S: Served>(directory: &Path) -> Result<Service<S>,
 }
 
 /// Prepares `directory` for [`open`].
+#[cfg(any(feature = "coordination", feature = "events"))]
 pub(in crate::driver) fn restore<S: Served>(
     backup: &Path,
     directory: &Path,
-) -> Result<Restored, BackupError> {
-    setup(new_cluster()).restore::<S>(backup, directory, |_, _| {})
+) -> Result<super::Restored, super::BackupError> {
+    Setup::single(new_cluster()).restore::<S>(backup, directory, |_, _| {})
 }
 
 fn new_cluster() -> ClusterId {

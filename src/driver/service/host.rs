@@ -35,6 +35,7 @@ use super::transport::check_limits;
 use super::{Node, Served, Service, Setup};
 use crate::config::ConfigError;
 use crate::driver::adapter::reply::Reply;
+use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::disk::DiskState;
 use crate::driver::event_loop::error::{NodeError, StartError};
 use crate::driver::event_loop::health::NodeHealth;
@@ -424,6 +425,11 @@ impl Host {
         self.0.core.groups.guarded.0.get_or_init(|| guard);
         Notes(Arc::clone(&self.0.core.groups))
     }
+}
+
+impl RunningNode for Host {
+    forward_lifecycle!();
+    forward_probes!();
 }
 
 type Started = (Handle<Hosted>, Arc<State>);

@@ -1,10 +1,7 @@
 //! The health of a node in the text format of Prometheus.
 
-use core::fmt::{Display, Write};
-use core::time::Duration;
-
 use super::{Condition, Health, MemberHealth};
-use crate::driver::runtime::metrics::BUCKET_MICROS;
+use crate::driver::adapter::prometheus::{Page, node_labels};
 
 impl Health {
     /// The text for a `/metrics` route, with the content type `text/plain; version=0.0.4`.
@@ -32,14 +29,15 @@ impl Health {
             last = Some(group);
         }
         if let Some(any) = last {
-            any.add_counters(&mut page);
+            page.labels = node_labels(any.cluster, any.node);
+            page.add_counters(&any.metrics);
         }
         page.into_text()
     }
 
     fn add_gauges(&self, page: &mut Page) {
         let group = self.group.map(|group| format!(",group=\"{}\"", group.0));
-        page.labels = self.node_labels() + &group.unwrap_or_default();
+        page.labels = node_labels(self.cluster, self.node) + &group.unwrap_or_default();
         let status = &self.status;
         let progress = match self.condition {
             Condition::Loading(it)
@@ -50,9 +48,8 @@ impl Health {
         };
         let condition = format!(",condition=\"{}\"", self.condition.name());
         page.family("condition", "gauge", "What the node does, or waits for.", [(condition, 1)]);
+        page.add_probes(self.is_ready(), self.is_live());
         let gauges = [
-            ("ready", "Whether the node is ready.", Some(self.is_ready().into())),
-            ("live", "Whether the node runs, and does not hang.", Some(self.is_live().into())),
             ("damaged_entries", "The entries that the disk cannot read.", Some(self.damage.len() as u64)),
             ("progress_done", "The finished part of loading or catching up.", progress.map(|it| it.done)),
             ("progress_goal", "The whole of loading or catching up.", progress.and_then(|it| it.total)),
@@ -96,33 +93,10 @@ impl Health {
         page.family("member_last_contact_seconds", "gauge", "The time since its last message.", silence);
     }
 
-    fn add_counters(&self, page: &mut Page) {
-        page.labels = self.node_labels();
-        for (name, count) in self.metrics.counters() {
-            page.family(
-                &format!("{name}_total"),
-                "counter",
-                "See driver::Metrics.",
-                [(String::new(), count)],
-            );
-        }
-        let labels = self.node_labels();
-        let text = page.text_of("batch_seconds", "histogram", "The time to write and sync a batch.");
-        let bounds = BUCKET_MICROS.map(|micros| Duration::from_micros(micros).as_secs_f64().to_string());
-        let times = self.metrics.batch_times;
-        let mut total = 0;
-        for (bound, count) in bounds.iter().map(String::as_str).chain(["+Inf"]).zip(times.counts) {
-            total += count;
-            let _ = writeln!(text, "quorate_batch_seconds_bucket{{{labels},le=\"{bound}\"}} {total}");
-        }
-        let _ = writeln!(text, "quorate_batch_seconds_sum{{{labels}}} {}", times.sum.as_secs_f64());
-        let _ = writeln!(text, "quorate_batch_seconds_count{{{labels}}} {total}");
-    }
-
     /// An adapter's own samples, with the same labels: the name, help and value of each. A counter's name ends with `_total`.
     #[allow(dead_code, reason = "each adapter is a feature")]
     pub(in crate::driver) fn samples(&self, samples: &[(&str, &str, Option<u64>)]) -> String {
-        let mut page = Page { labels: self.node_labels(), ..Page::default() };
+        let mut page = Page::of_node(self.cluster, self.node);
         for (name, help, value) in samples {
             let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
             page.family(name, kind, help, value.map(|value| (String::new(), value)));
@@ -141,55 +115,13 @@ impl Health {
         let label = |(name, text): (&str, &str)| {
             format!(",{name}=\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
         };
-        let mut page = Page { labels: self.node_labels(), ..Page::default() };
+        let mut page = Page::of_node(self.cluster, self.node);
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         page.family(name, kind, help, samples.map(|(labels, value)| (labels.map(label).concat(), value)));
         page.into_text()
     }
 
-    fn node_labels(&self) -> String {
-        format!("cluster=\"{}\",node=\"{}\"", self.cluster.0, self.node.0)
-    }
-
     fn of_members<T>(&self, value: fn(&MemberHealth) -> Option<T>) -> impl Iterator<Item = (String, T)> {
         self.members.iter().filter_map(move |it| Some((format!(",member=\"{}\"", it.node.0), value(it)?)))
-    }
-}
-
-/// It escapes no label.
-#[derive(Default)]
-struct Page {
-    /// The name and the lines of each metric.
-    families: Vec<(String, String)>,
-    /// Those of the next samples.
-    labels: String,
-}
-
-impl Page {
-    fn family(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        samples: impl IntoIterator<Item = (String, impl Display)>,
-    ) {
-        let common = self.labels.clone();
-        let text = self.text_of(name, kind, help);
-        for (labels, value) in samples {
-            let _ = writeln!(text, "quorate_{name}{{{common}{labels}}} {value}");
-        }
-    }
-
-    fn text_of(&mut self, name: &str, kind: &str, help: &str) -> &mut String {
-        let at = self.families.iter().position(|(known, _)| known == name).unwrap_or_else(|| {
-            let head = format!("# HELP quorate_{name} {help}\n# TYPE quorate_{name} {kind}\n");
-            self.families.push((name.to_owned(), head));
-            self.families.len() - 1
-        });
-        &mut self.families[at].1
-    }
-
-    fn into_text(self) -> String {
-        self.families.into_iter().map(|(_, text)| text).collect()
     }
 }

@@ -21,6 +21,7 @@ use crate::driver::runtime::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Executor, OnDrop, Runtime, Tasks, catching, random};
 use crate::driver::service::{self, BudgetRules, Location};
 use crate::driver::store::StoreError;
+use crate::driver::store::wal_store::GroupStore;
 use crate::id::{ClusterId, NodeId};
 use crate::internal::require;
 use crate::internal::sharding::{BriefingCopy, Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
@@ -134,8 +135,17 @@ impl Setup {
         let saved = Saved::new(random(), self.service.config.raft.voters.to_vec());
         self.validate().map_err(StartError::Options)?;
         saved.check_contact(self.service.nodes().len() == 1).map_err(StartError::Options)?;
-        self.service.create_host(directory)?;
+        match self.service.create_host(directory) {
+            Err(StartError::Store(StoreError::Exists { .. })) if self.is_half_created(directory) => {}
+            created => created?,
+        }
         LayoutFile::open(directory).and_then(|file| file.write(&saved)).map_err(StartError::Store)
+    }
+
+    /// Whether a creation was interrupted between the store and the layout. No node starts without a layout, so the store has no group.
+    fn is_half_created(&self, directory: &Path) -> bool {
+        matches!(Self::saved_layout(directory), Err(StoreError::Missing { .. }))
+            && GroupStore::open(directory, self.service.options.identity).is_ok_and(|store| store.is_unused())
     }
 
     /// Opens the store in `directory`, and starts the node. Blocks while it reads the store. It needs no other node.

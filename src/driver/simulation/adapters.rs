@@ -95,7 +95,7 @@ impl super::Sim {
             if boot.is_first() {
                 setup.create(boot.directory())?;
             }
-            Ok(setup.open(boot.directory())?)
+            Ok(setup.start(boot.directory())?)
         })
     }
 }

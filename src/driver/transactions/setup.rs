@@ -14,6 +14,7 @@ use super::waiters::Waiters;
 use super::{Coordinating, Event, Node, OnEvent, Resource, ResourceServer, Role, Transactions, Work};
 use crate::commit::{Config, Mode};
 use crate::config::ConfigError;
+use crate::driver::adapter::opening::IfMissing;
 use crate::driver::adapter::own_address::{OwnAddress, as_text, network_methods};
 use crate::driver::event_loop::error::StartError;
 use crate::driver::event_loop::node::launch;
@@ -207,37 +208,49 @@ impl<W: Work> Setup<W> {
         self
     }
 
-    /// Creates the store of a [node](Self::node) in `directory`, once in its life. Other nodes rely on what it has
+    /// Creates the store in `directory`, once in the life of a node. Other nodes rely on what it has
     /// stored, so a node that has lost its store needs a new id.
     ///
     /// # Errors
     /// The list of nodes is invalid, the directory is not empty, or the disk failed.
     pub fn create(&self, directory: impl AsRef<Path>) -> Result<(), StartError> {
-        fn create(directory: &Path, identity: Identity) -> Result<(), StartError> {
-            WalStore::<(), ()>::create(directory, identity, &[]).map_err(StartError::Store)
-        }
         #[cfg(feature = "raft")]
         if self.replication.is_some() {
             return self.create_replica(directory.as_ref());
         }
         self.own.validate().map_err(StartError::Options)?;
-        create(directory.as_ref(), self.options.identity)
+        create_store(directory.as_ref(), self.options.identity).map_err(StartError::Store)
     }
 
     /// Starts a coordinator on the store in `directory`, and resumes its unfinished transactions. Blocks while it reads
-    /// the store. Without other nodes, it creates the store if there is none.
+    /// the store. It never [creates](Self::create) one.
     ///
     /// The store is the only record of the outcomes. Never run a copy of it, and never restore an older one: it would
     /// abort branches of transactions that have committed.
     ///
     /// # Errors
     /// [`StartError`].
+    pub fn start(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
+        self.coordinate(directory.as_ref(), IfMissing::Refuse)
+    }
+
+    /// As [`start`](Self::start), but a coordinator without other nodes creates a missing store. So on a volume that is not mounted,
+    /// it resumes no transaction, and the prepared branches retain their locks.
+    ///
+    /// # Errors
+    /// [`StartError`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
+        // A new store has a new prefix, so it leaves the branches of a lost one alone. The scan reports them.
+        let if_missing = if self.has_network() { IfMissing::Refuse } else { IfMissing::Create };
+        self.coordinate(directory.as_ref(), if_missing)
+    }
+
+    fn coordinate(self, directory: &Path, if_missing: IfMissing) -> Result<Transactions<W>, StartError> {
         #[cfg(feature = "raft")]
         if let Some(replication) = &self.replication {
-            return replication.opener()(self, directory.as_ref());
+            return replication.opener()(self, directory);
         }
-        Ok(Transactions { node: Coordinating::Alone(self.start(directory.as_ref(), false)?) })
+        Ok(Transactions { node: Coordinating::Alone(self.launch(directory, if_missing, false)?) })
     }
 
     /// Serves `resource` to the coordinators among the [peers](Self::peer), with the store that was
@@ -251,12 +264,18 @@ impl<W: Work> Setup<W> {
         resource: impl Resource<W>,
         directory: impl AsRef<Path>,
     ) -> Result<ResourceServer<W>, StartError> {
-        Ok(ResourceServer { node: self.resource(name, resource).start(directory.as_ref(), true)? })
+        let node = self.resource(name, resource).launch(directory.as_ref(), IfMissing::Refuse, true)?;
+        Ok(ResourceServer { node })
     }
 
-    fn start<M: Role<W>>(mut self, directory: &Path, is_served: bool) -> Result<Arc<Node<W, M>>, StartError> {
+    fn launch<M: Role<W>>(
+        mut self,
+        directory: &Path,
+        if_missing: IfMissing,
+        is_served: bool,
+    ) -> Result<Arc<Node<W, M>>, StartError> {
         self.validate(is_served).map_err(StartError::Options)?;
-        let mut store = self.open_store::<M>(directory)?;
+        let mut store = self.open_store::<M>(directory, if_missing)?;
         let mut catalog = Catalog::load(&store, random())?;
         let slots = if is_served {
             vec![Slot::MAIN]
@@ -276,7 +295,7 @@ impl<W: Work> Setup<W> {
                 if !discard_in_slots(directory, self.options.identity, &needed)? {
                     return Err(RecoverError::Unreadable.into());
                 }
-                store = self.open_store::<M>(directory)?;
+                store = self.open_store::<M>(directory, IfMissing::Refuse)?;
                 recover(&store)?
             }
             recovered => recovered?,
@@ -317,17 +336,13 @@ impl<W: Work> Setup<W> {
         Ok(Arc::new(Node { handle, roster, waiters }))
     }
 
-    fn open_store<M: Role<W>>(&self, directory: &Path) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
+    fn open_store<M: Role<W>>(
+        &self,
+        directory: &Path,
+        if_missing: IfMissing,
+    ) -> Result<WalStore<Cell<M>, Entry<W, M>>, StartError> {
         let open = || WalStore::open(directory, self.options.identity);
-        match open() {
-            // A new store has a new prefix, so it leaves the branches of a lost one alone. The scan reports them.
-            Err(StoreError::Missing { .. }) if !self.has_network() => {
-                self.create(directory)?;
-                open()
-            }
-            opened => opened,
-        }
-        .map_err(StartError::Store)
+        if_missing.open(open, || create_store(directory, self.options.identity)).map_err(StartError::Store)
     }
 
     pub(super) const fn call_limits(&self) -> CallLimits {
@@ -425,6 +440,10 @@ impl<W: Work> Setup<W> {
         );
         Ok(())
     }
+}
+
+fn create_store(directory: &Path, identity: Identity) -> Result<(), StoreError> {
+    WalStore::<(), ()>::create(directory, identity, &[])
 }
 
 /// Prints all possible damage and the report of a stop to standard error, and one other event in each [`PRINT_INTERVAL`].

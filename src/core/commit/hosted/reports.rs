@@ -10,6 +10,7 @@ use core::hash::{Hash, Hasher};
 use super::BranchId;
 use crate::commit::{Outcome, Rejection, TxId, coordinator, participant};
 use crate::id::NodeId;
+use crate::retryable::Retryable;
 
 /// The most bytes of an error's text that are sent to another node.
 const REASON_BYTES_MAX: usize = 512;
@@ -82,6 +83,33 @@ pub enum Error {
     Stopped,
     /// No leader of the replicated coordinator has accepted the request in time.
     NoLeader,
+}
+
+/// An abort is transient, unless a resource is known to have voted no. The error of a resource may be a deadlock or a lost connection.
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Unknown { .. } => true,
+            Self::Aborted { .. }
+            | Self::NoSuchResource(_)
+            | Self::DuplicateResource(_)
+            | Self::WrittenOff(_)
+            | Self::Refused(_)
+            | Self::NotResolved(_)
+            | Self::Busy
+            | Self::Stopped
+            | Self::NoLeader => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Aborted { resource, cause, .. } => resource.is_none() || cause.is_some(),
+            Self::Refused(refusal) => *refusal == coordinator::Refusal::Full,
+            Self::Unknown { .. } | Self::Busy | Self::Stopped | Self::NoLeader => true,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Error {

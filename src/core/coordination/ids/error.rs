@@ -9,6 +9,7 @@ use crate::config::ConfigError;
 use crate::coordination::UnixMillis;
 use crate::coordination::keyspace::KeyspaceError;
 use crate::replicated;
+use crate::retryable::Retryable;
 
 /// Why no range of ids can be reserved. No error makes an id repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,31 @@ pub enum IdError {
     Unavailable(replicated::Error),
     /// The local store or the operating system has failed, for this reason.
     Io(String),
+}
+
+/// A request for an id is idempotent: a failed one leaves at most a gap.
+impl Retryable for IdError {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Unavailable(error) => error.may_have_run(),
+            Self::Io(_) => true,
+            Self::Invalid(_)
+            | Self::ClockBehind(_)
+            | Self::ClockAhead(_)
+            | Self::OutsideLayout(_)
+            | Self::OtherLayout(_)
+            | Self::Unreadable(_)
+            | Self::Refused(_) => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Unavailable(error) => error.is_transient(),
+            Self::ClockBehind(_) => true,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for IdError {

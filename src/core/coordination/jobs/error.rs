@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use crate::config::ConfigError;
 use crate::coordination::RecipeError;
+use crate::retryable::Retryable;
 
 /// Why a job cannot be declared, run or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,21 @@ pub enum JobError {
     Superseded,
     /// The keyspace or the lock has failed.
     Keyspace(RecipeError),
+}
+
+/// As for a [`RecipeError`], every valid request may have run.
+impl Retryable for JobError {
+    fn may_have_run(&self) -> bool {
+        !matches!(self, Self::Invalid(_))
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Keyspace(error) => error.is_transient(),
+            Self::ClockBehind(_) => true,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for JobError {

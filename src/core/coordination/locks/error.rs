@@ -7,6 +7,7 @@ use core::fmt;
 use crate::config::ConfigError;
 use crate::coordination::keyspace::KeyspaceError;
 use crate::replicated;
+use crate::retryable::Retryable;
 
 /// Why a lock, an election, a registration or a setting has failed or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,6 +43,22 @@ pub enum RecipeError {
         /// The error of the decoder.
         problem: String,
     },
+}
+
+/// A recipe makes several writes, and its error describes only one. So every valid request may have run. An acquisition is
+/// idempotent: a failed one holds nothing, and its key is deleted or expires.
+impl Retryable for RecipeError {
+    fn may_have_run(&self) -> bool {
+        !matches!(self, Self::Invalid(_))
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Unavailable(error) => error.is_transient(),
+            Self::Busy | Self::TimedOut | Self::LeaseLost | Self::KeyLost => true,
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for RecipeError {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MessageId;
 use crate::replicated;
+use crate::retryable::Retryable;
 
 /// Why an operation of the broker has failed. Only [`Request`](Self::Request) may have an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -120,6 +121,41 @@ pub(super) fn in_range(field: &str, value: u64, min: u64, max: u64) -> Result<()
 impl From<replicated::Error> for BrokerError {
     fn from(error: replicated::Error) -> Self {
         Self::Request(error)
+    }
+}
+
+/// The error of a `flush` describes one publish. Other messages of that flush may be stored.
+impl Retryable for BrokerError {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Request(error) => error.may_have_run(),
+            // These can also answer the repetition of an attempt with an unknown outcome.
+            Self::ProducerExpired
+            | Self::OldSequence { .. }
+            | Self::NoSuchGroup { .. }
+            | Self::FilterDiffers { .. }
+            | Self::TooManyGroups { .. }
+            | Self::TooManyProducers { .. } => true,
+            // The message was delivered.
+            Self::NotDecodable { .. } => true,
+            Self::OutOfRange { .. }
+            | Self::Wildcard { .. }
+            | Self::GroupFull { .. }
+            | Self::Full { .. }
+            | Self::StaleReceipt
+            | Self::Missed { .. }
+            | Self::NotEncodable { .. }
+            | Self::CursorAhead { .. }
+            | Self::CursorLost { .. } => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Request(error) => error.is_transient(),
+            Self::GroupFull { .. } | Self::Full { .. } => true,
+            _ => false,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Append, EventId, EventPosition, StreamVersion};
 use crate::raft::Index;
 use crate::replicated;
+use crate::retryable::Retryable;
 
 /// Why an append or a read has failed. Only [`Request`](Self::Request) may have an unknown outcome: after any other error,
 /// the attempt has changed nothing.
@@ -101,6 +102,30 @@ impl EventError {
 impl From<replicated::Error> for EventError {
     fn from(error: replicated::Error) -> Self {
         Self::Request(error)
+    }
+}
+
+impl Retryable for EventError {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Request(error) => error.may_have_run(),
+            Self::WindowPassed { .. } => true,
+            Self::Conflict { .. }
+            | Self::IdReused { .. }
+            | Self::StreamName { .. }
+            | Self::EventCount { .. }
+            | Self::TooLarge { .. }
+            | Self::Limit { .. }
+            | Self::PositionLost { .. }
+            | Self::PositionAhead { .. }
+            | Self::VersionAhead { .. }
+            | Self::PositionsExhausted
+            | Self::DamagedPage { .. } => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(self, Self::Request(error) if error.is_transient())
     }
 }
 

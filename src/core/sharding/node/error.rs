@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{GroupId, NodeId};
 use crate::replicated::{self, Cause};
+use crate::retryable::Retryable;
 use crate::sharding::{Epoch, MapError, Partitioning};
 
 /// Why a request has failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
@@ -97,6 +98,29 @@ impl From<replicated::Error> for Error {
         match error {
             replicated::Error::NotApplied(cause) => Self::NotApplied(cause),
             replicated::Error::Unknown(cause) => Self::Unknown(cause),
+        }
+    }
+}
+
+impl Retryable for Error {
+    fn may_have_run(&self) -> bool {
+        match self {
+            Self::Unknown(_) | Self::AnswerNotSent => true,
+            Self::Moved(_) | Self::CrossShard | Self::NoKey | Self::Refused(_) | Self::NotApplied(_) => false,
+        }
+    }
+
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::NotApplied(cause) | Self::Unknown(cause) => {
+                replicated::Error::NotApplied(*cause).is_transient()
+            }
+            Self::Refused(objection) => matches!(
+                objection,
+                Objection::NotFounded | Objection::Busy(_) | Objection::Map(MapError::Busy(..))
+            ),
+            Self::Moved(_) => true,
+            Self::CrossShard | Self::NoKey | Self::AnswerNotSent => false,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::coordination::ids::IdError;
+use crate::driver::adapter::opening::IfMissing;
 use crate::driver::store::wal_store::WalStore;
 use crate::driver::store::{Store, StoreError};
 use crate::durable::{DurableState, Identity, Record};
@@ -20,13 +21,13 @@ pub(super) struct LocalMark {
 }
 
 impl LocalMark {
-    /// A missing store is created with the mark `new`.
-    pub(super) fn open(directory: &Path, new: &WorkerMark) -> Result<Self, IdError> {
-        let store = match WalStore::open(directory, IDENTITY) {
-            Err(StoreError::Missing { .. }) => WalStore::create(directory, IDENTITY, &[record(new)])
-                .and_then(|()| WalStore::open(directory, IDENTITY)),
-            opened => opened,
-        };
+    pub(super) fn create(directory: &Path, mark: &WorkerMark) -> Result<(), StoreError> {
+        WalStore::create(directory, IDENTITY, &[record(mark)])
+    }
+
+    /// The stored mark must have the worker and the layout of `new`.
+    pub(super) fn open(directory: &Path, new: &WorkerMark, if_missing: IfMissing) -> Result<Self, IdError> {
+        let store = if_missing.open(|| WalStore::open(directory, IDENTITY), || Self::create(directory, new));
         let store: WalStore<Vec<u8>, Never> = store.map_err(io)?;
         let mark = store.cell(CELL).map_err(io)?.and_then(|bytes| WorkerMark::from_bytes(&bytes));
         let mark = mark.ok_or_else(|| IdError::Unreadable(directory.display().to_string()))?;
@@ -49,6 +50,6 @@ fn record(mark: &WorkerMark) -> Record<Vec<u8>, Never> {
     Record::Put { cell: CELL, value: mark.to_bytes() }
 }
 
-fn io(error: impl core::fmt::Display) -> IdError {
+pub(super) fn io(error: impl core::fmt::Display) -> IdError {
     IdError::Io(error.to_string())
 }

@@ -206,6 +206,12 @@ impl GroupStore {
         self.wal.index.groups.keys().copied()
     }
 
+    /// Whether the store has never had a group.
+    #[cfg(feature = "sharding")]
+    pub(in crate::driver) fn is_unused(&self) -> bool {
+        self.wal.index.groups.is_empty() && self.wal.index.removed.is_empty()
+    }
+
     pub(in crate::driver) fn state(&self, group: GroupId) -> GroupState {
         self.wal.state(group)
     }

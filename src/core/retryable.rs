@@ -1,0 +1,23 @@
+//! What the errors of all families have in common: whether the request may have run, and whether a retry can help.
+
+/// The error of a request, in any family. It tells a retry loop whether another attempt is safe and useful.
+///
+/// An error describes one call, with the retries that its adapter has made. It knows nothing of your earlier calls. So once an attempt
+/// may have run, your loop must not report a later refusal as "nothing has changed". `docs/adapters.md` has such a loop.
+pub trait Retryable {
+    /// Whether the request may have taken effect, in part or in full, or may still do so.
+    ///
+    /// `false` is a promise. `true` is also the answer if the error cannot tell, and may be the answer for a read.
+    fn may_have_run(&self) -> bool;
+
+    /// Whether the same request may succeed later, or at another node. That does not make a repetition safe.
+    ///
+    /// The errors of a stopped node are transient, although its handle never recovers. So limit the attempts.
+    fn is_transient(&self) -> bool;
+
+    /// Whether another attempt is both useful and safe. A request `is_idempotent` if it may run twice, even with the first attempt
+    /// after the second.
+    fn may_retry(&self, is_idempotent: bool) -> bool {
+        self.is_transient() && (is_idempotent || !self.may_have_run())
+    }
+}
