@@ -68,8 +68,10 @@ impl<N: NodeOptions> Run<N> {
         }
         let me = node.options.identity.node;
         log_opening(me, directory);
-        let sagas =
-            setup.replicated_as(node).open(directory).map_err(|error| explain_start(error, me, directory))?;
+        let sagas = setup
+            .replicated_as(node)
+            .start(directory)
+            .map_err(|error| explain_start(error, me, directory))?;
         let mounted = Mounted::new(&sagas, directory, &self.monitoring)?;
         on_stop_signal(move || sagas.shutdown())?;
         Ok(mounted)

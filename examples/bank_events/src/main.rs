@@ -20,6 +20,7 @@ use std::thread;
 use anyhow::Context;
 use clap::{Args, Parser};
 use quorate::driver::events::{EventNode, ProjectionError, Projector, Repository};
+use quorate::driver::running::RunningNode;
 use quorate::events::{EventError, EventLog};
 use quorate::replicated::{Cause, Error};
 use quorate_operator::{Monitoring, NodeOptions, Run, Server, stop_on_signals};
@@ -96,7 +97,7 @@ fn serve(server: Server<EventLog>, directory: &Path, options: Options) -> anyhow
     // SQLite blocks, so the view has a thread. The node stops with it.
     let runner = thread::spawn(move || {
         let Err(error) = projector.run(&mut view).wait();
-        node.service().shutdown_gracefully();
+        node.shutdown_gracefully();
         error
     });
     server.join()?;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, process, thread};
 
-use quorate::coordination::RecipeError;
 use quorate::driver::coordination::{KeyspaceNode, LockGuard};
 use quorate::driver::service::Setup;
 use quorate::id::{ClusterId, NodeId};
+use quorate::retryable::Retryable;
 
 use crate::{Result, storage};
 
@@ -23,7 +23,8 @@ pub(crate) fn run(directory: &Path, port: u16, id: u16) -> Result {
             Ok(guard) => {
                 lead(&guard, directory, port).unwrap_or_else(|error| println!("steps down: {error}"));
             }
-            Err(RecipeError::Unavailable(error)) if error.is_transient() => {
+            // A failed campaign holds nothing, so it may be repeated.
+            Err(error) if error.is_transient() => {
                 thread::sleep(Duration::from_secs(1));
             }
             Err(error) => return Err(error.into()),

@@ -83,7 +83,7 @@ fn open(args: &NodeArgs) -> Result<Replica, Box<dyn Error>> {
     if let Err(StoreError::Missing { .. }) = StoreReader::<(), ()>::open(&store) {
         setup.create(&store, &import::read(&args.dir, NodeId(args.id))?)?;
     }
-    Ok(setup.open(store)?)
+    Ok(setup.start_in(store)?)
 }
 
 fn execute(replica: &Replica, peers: &[(u64, SocketAddr)], line: &str) -> Result<(), Box<dyn Error>> {

@@ -24,7 +24,7 @@ pub fn run(CoordinatorArgs { node, banks, mode }: CoordinatorArgs) -> Result<(),
     setup.mode = mode;
     let setup =
         banks.iter().fold(setup, |setup, bank| setup.remote(bank.name.as_str(), bank.id, bank.listen));
-    let transactions = setup.open(&node.dir).map_err(|error| node.explain(&error))?;
+    let transactions = setup.start(&node.dir).map_err(|error| node.explain(&error))?;
     let running = transactions.clone();
     node.serve_clients(move |request| match request {
         Request::Transfer(request) => transfer(&transactions, &banks, &request),
