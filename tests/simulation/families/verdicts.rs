@@ -41,6 +41,7 @@ fn a_transient_refusal_is_always_repeated() {
 #[test]
 fn a_transient_doubt_needs_an_idempotent_request() {
     let errors: &[&dyn Failure] = &[
+        &quorate::driver::service::GroupError::Stopped,
         &BrokerError::Request(UNKNOWN),
         &AggregateError::<()>::Store(UNKNOWN.into()),
         &IdError::Unavailable(UNKNOWN),

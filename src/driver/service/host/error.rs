@@ -7,6 +7,7 @@ use crate::driver::event_loop::error::StartError;
 use crate::driver::store::wal_store::{GroupState, GroupStore, Refusal};
 use crate::durable::RecoverError;
 use crate::id::GroupId;
+use crate::retryable::Retryable;
 
 /// Why a [`Host`](super::Host) did not create, start or remove a group. Nothing has changed, unless the host has stopped.
 #[derive(Clone, Debug)]
@@ -43,6 +44,16 @@ impl GroupError {
             Refusal::Unknown => Self::Unknown(group),
             Refusal::Invalid(error) => Self::Start(StartError::Store(error)),
         }
+    }
+}
+
+impl Retryable for GroupError {
+    fn may_have_run(&self) -> bool {
+        matches!(self, Self::Stopped)
+    }
+
+    fn is_transient(&self) -> bool {
+        matches!(self, Self::Stopped)
     }
 }
 
