@@ -3,7 +3,9 @@
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
 mod availability;
+mod changes;
 mod cluster;
+mod diverged;
 mod election;
 mod heartbeats;
 mod hostile;

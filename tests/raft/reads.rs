@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::RequestId;
+use quorate::machine::{Effect, Input, Machine};
 use quorate::raft::{Cell, Config, MemberChange, Message, Notice, PROMISE, Refusal, Request, Timer};
 use quorate::time::Time;
 
@@ -56,6 +57,13 @@ pub fn has_lease_at(cluster: &mut Cluster, ms: u64) -> bool {
     cluster.take_notices(n(1));
     read(cluster, 1, 0);
     matches!(answers(cluster, 1)[..], [(0, Ok(_))])
+}
+
+/// As [`has_lease_at`], at a copy of the leader.
+fn would_read_at(cluster: &Cluster, ms: u64) -> bool {
+    let read = Input::Request(Request::Read { id: RequestId(0) });
+    let (_, effects) = cluster.machine(n(1)).stepped(read, Time::ZERO.after(Duration::from_millis(ms)), &[]);
+    effects.iter().any(|effect| matches!(effect, Effect::Notify { notice: Notice::ReadReady { .. }, .. }))
 }
 
 /// Whether the second node campaigns, or votes for the third.
@@ -163,6 +171,27 @@ fn a_lease_runs_from_the_heartbeat_less_the_error() {
     assert!(elects_at(&mut cluster, 150));
 }
 
+/// A leader retains the times of 64 rounds, and only for one lease. The oldest replies arrive first, after the last round.
+#[test]
+fn a_late_promise_counts_from_no_later_heartbeat() {
+    for (rounds, pause) in [(3, 20), (8, 20), (64, 1), (65, 1), (90, 1), (140, 1)] {
+        let mut cluster = leased();
+        cluster.network.cut_off.push(n(3));
+        let mut replies = Vec::new();
+        for sent in (1..=rounds).map(|round| round * pause) {
+            set_time(&mut cluster, sent);
+            cluster.fire(n(1), Timer::Heartbeat);
+            cluster.deliver_round();
+            replies.extend(cluster.network.drain(..).map(|(_, _, reply)| (sent, reply)));
+        }
+        for (sent, reply) in replies {
+            cluster.deliver_to(n(1), n(2), reply);
+            assert!(!would_read_at(&cluster, sent + 70), "the reply to {sent} ms, of {rounds} rounds");
+        }
+        assert!(would_read_at(&cluster, rounds * pause + 69));
+    }
+}
+
 #[test]
 fn a_lease_lasts_only_as_long_as_a_quorum_promises() {
     let mut cluster = led(|config| config.lease = Duration::from_millis(100));
@@ -187,6 +216,35 @@ fn a_promise_outlasts_restarts_with_leases_off() {
     assert_eq!(cluster.disk(n(2)).get(PROMISE), Some(&Cell::Promise(Duration::ZERO)));
     cluster.restart(n(2));
     assert!(elects_at(&mut cluster, 100));
+}
+
+/// The second node restarts twice with other leases, and receives heartbeats in between. Its disk may lose what it writes then.
+#[test]
+fn a_restart_breaks_no_promise_of_any_duration() {
+    const LEASES: [u64; 4] = [0, 40, 100, 150];
+    for (second, third) in LEASES.into_iter().flat_map(|second| LEASES.map(|third| (second, third))) {
+        for (now, disk_works) in [(10, true), (10, false), (70, true), (70, false)] {
+            let mut cluster = leased();
+            restart_with(&mut cluster, 2, |config| config.lease = Duration::from_millis(second));
+            cluster.node_mut(2).disk_works = disk_works;
+            cluster.delivered.clear();
+            set_time(&mut cluster, now);
+            cluster.heartbeat_round(1);
+            cluster.heartbeat_round(1);
+            let ends = cluster.delivered.iter().filter_map(|(from, _, message)| match message {
+                Message::HeartbeatReply { promise, .. } if *from == n(2) => {
+                    Some(now + u64::try_from(promise.as_millis()).unwrap())
+                }
+                _ => None,
+            });
+            let end = ends.fold(100, u64::max);
+
+            restart_with(&mut cluster, 2, |config| config.lease = Duration::from_millis(third));
+            cluster.heartbeat_round(1);
+            assert!(!elects_at(&mut cluster, end - 1), "{second} ms, then {third} ms at {now} ms");
+            assert!(elects_at(&mut cluster, now + 150));
+        }
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::id::{NodeId, RequestId};
 use quorate::machine::Input;
 use quorate::raft::{
-    Config, Entry, Index, LOG, Message, Notice, Outcome, Raft, Refusal, Request, SnapshotInfo,
+    Config, Entry, Index, LOG, Message, Notice, Outcome, Raft, Refusal, Request, SnapshotInfo, Timer,
 };
 use quorate::testing::{self, Application, Random};
 
@@ -253,6 +253,55 @@ fn a_lost_chunk_is_sent_again() {
     pass_time(&mut cluster);
     assert!(lost > 0);
     assert_eq!(cluster.application.replicas[&n(3)].commands, (1..=25).collect::<Vec<_>>());
+}
+
+/// Each fault strikes before each message of a transfer in turn. The hash of the snapshot must never be needed.
+#[test]
+fn a_transfer_survives_a_fault_in_each_phase() {
+    let faults: [fn(&mut Cluster, NodeId); 6] = [
+        |cluster, _| _ = cluster.network.pop_front(),
+        |cluster, _| cluster.network.make_contiguous().reverse(),
+        |cluster, _| cluster.network.extend(cluster.delivered.iter().cloned()),
+        |cluster, _| cluster.restart(n(3)),
+        |cluster, leader| cluster.restart(leader),
+        fail_next_load,
+    ];
+    for (kind, fault) in faults.into_iter().enumerate() {
+        for phase in 0.. {
+            println!("fault {kind} after {phase} messages");
+            let mut cluster = cluster(9, |_| {});
+            cluster.nodes.values_mut().for_each(|node| node.recovers_each_prefix = false);
+            cluster.network.cut_off.push(n(3));
+            cluster.fire(n(2), Timer::Election);
+            cluster.deliver_all();
+            for command in 1..=10 {
+                propose(&mut cluster, command);
+                cluster.deliver_all();
+            }
+
+            cluster.network.heal();
+            cluster.delivered.clear();
+            cluster.fire(n(2), Timer::Probe);
+            if !(0..phase).all(|_| cluster.deliver_one()) {
+                assert!(phase > 8, "four chunks and their replies");
+                break;
+            }
+            fault(&mut cluster, n(2));
+            cluster.advance(Duration::from_secs(1));
+            assert_eq!(cluster.application.replicas[&n(3)].commands, Vec::from_iter(1..=10));
+            assert!(!cluster.node(n(3)).notices().iter().any(|it| matches!(it, Notice::Rejected { .. })));
+        }
+    }
+}
+
+/// The next load of `node` returns nothing.
+fn fail_next_load(cluster: &mut Cluster, node: NodeId) {
+    cluster.node_mut(node).loads_wait = true;
+    cluster.deliver_all();
+    cluster.node_mut(node).loads_wait = false;
+    for (log, from, _) in std::mem::take(&mut cluster.node_mut(node).loads) {
+        cluster.step(node, Input::Loaded { log, from, entries: Vec::new() });
+    }
 }
 
 #[test]

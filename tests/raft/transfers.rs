@@ -114,3 +114,24 @@ fn priorities_are_ignored_after_a_failed_transfer() {
     cluster.heartbeat_round(1);
     assert_eq!(cluster.leaders(), [2]);
 }
+
+#[test]
+fn successors_are_the_live_voters_by_the_length_of_their_logs() {
+    let mut cluster = Cluster::new(6);
+    cluster.campaign(3);
+    let changes = vec![MemberChange::Demote { node: n(2) }];
+    cluster.request(n(3), Request::ChangeMembers { id: RequestId(0), changes });
+    cluster.deliver_all();
+    for lagging in [4, 1, 6] {
+        cluster.network.cut_off.push(n(lagging));
+        cluster.replicate(3, &[7]);
+    }
+    assert_eq!(cluster.machine(n(3)).successors(cluster.now), [5, 6, 1, 4].map(n));
+
+    // The voter with the longest log stops replying.
+    cluster.now = cluster.now.after(Duration::from_millis(301));
+    cluster.network.cut_off = vec![n(5)];
+    cluster.fire(n(3), Timer::Heartbeat);
+    cluster.deliver_all();
+    assert_eq!(cluster.machine(n(3)).successors(cluster.now), [6, 1, 4].map(n));
+}

@@ -78,6 +78,54 @@ fn only_a_command_that_fits_no_message_is_refused() {
     assert!(matches!(fleet.answer(leader, several), Some(Notice::Accepted { .. })));
 }
 
+/// The largest chunks fill several windows. Both ends crash during the transfer.
+#[test]
+fn bare_raft_sends_a_snapshot() {
+    const CHUNKS: u8 = 20;
+    const ID: RequestId = RequestId(0);
+    let mut fleet = Fleet::<Raft<Blob>>::new(3, |me, _| {
+        let mut config = Config::new(CLUSTER, NODES);
+        config.trailing_entries = 0;
+        member(me, config)
+    });
+    fleet.net.stop(THREE);
+    fleet.wait(SECOND);
+    fleet.net.ask(fleet.find(Raft::is_leader), proposal([Blob::new(0, 1)]));
+    fleet.wait(SECOND);
+
+    let index = fleet.machine(ONE).commit();
+    let save = |chunk: u8, bytes| {
+        let data = vec![chunk; bytes].into();
+        Request::SaveSnapshot { id: ID, index, chunk: chunk.into(), data, is_last: chunk + 1 == CHUNKS }
+    };
+    let too_large = Notice::Refused { id: ID, reason: Refusal::TooLarge { limit: LIMIT } };
+    assert_eq!(fleet.answer(ONE, save(0, LIMIT + 1)), Some(too_large));
+    for node in [ONE, TWO] {
+        for chunk in 0..CHUNKS {
+            assert_eq!(fleet.answer(node, save(chunk, LIMIT)), Some(Notice::SnapshotSaved { id: ID }));
+        }
+    }
+
+    fleet.restart(THREE);
+    for (chunks, victim) in [(2, THREE), (11, fleet.find(Raft::is_leader))] {
+        fleet.wait_for(THREE, |raft| raft.received_chunks().is_some_and(|(done, _)| done >= chunks));
+        fleet.restart(victim);
+    }
+    fleet.first(|_, node, notice| (node == THREE && matches!(notice, Notice::Restore { .. })).then_some(()));
+    for chunk in 0..CHUNKS {
+        let read = fleet.answer(THREE, Request::ReadSnapshot { id: ID, index, chunk: chunk.into() });
+        assert_eq!(read, Some(Notice::SnapshotChunk { id: ID, data: vec![chunk; LIMIT].into() }));
+    }
+
+    // The entry of the new leader follows the snapshot.
+    fleet.net.ask(THREE, Request::Restored { index });
+    let next = fleet.first(|_, node, notice| match notice {
+        Notice::Committed { first, .. } if node == THREE => Some(first),
+        _ => None,
+    });
+    assert_eq!(next.0, index.0 + 1);
+}
+
 #[derive(Default)]
 struct Table(BTreeMap<u64, String>);
 
