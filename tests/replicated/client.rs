@@ -7,6 +7,7 @@ use quorate::replicated::client::{
     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionEnd, SessionWrite, WriteStep,
 };
 use quorate::replicated::{Cause, CommandNumber, Error, SessionId};
+use quorate::testing::Random;
 use quorate::time::Time;
 
 const FULL: Error = Error::NotApplied(Cause::Full);
@@ -150,4 +151,87 @@ fn a_burst_stays_in_its_session_until_only_old_writes_hold_it_up() {
     }
     writes.drain(1..4).for_each(|write| client.finish(write, Ok(())));
     assert_eq!(client.next(&mut SessionWrite::new(at(0))), Ok(WriteStep::OpenSession));
+}
+
+#[test]
+fn each_sequence_of_failures_has_the_right_verdict() {
+    let transient =
+        [Cause::TimedOut, Cause::Full, Cause::Replaced, Cause::SessionFull, Cause::Refused(Refusal::Full)];
+    let lasting =
+        [Cause::SessionExpired, Cause::Acknowledged, Cause::ResponseNotRetained, Cause::LeadershipEnded];
+    let causes = transient.into_iter().chain(lasting).chain([Cause::Stopped]);
+    let failures: Vec<_> = causes.flat_map(|cause| [(cause, false), (cause, true)]).collect();
+    let error = |cause, is_unknown| if is_unknown { Error::Unknown(cause) } else { Error::NotApplied(cause) };
+    let kinds =
+        [(Attempts::idempotent(), true), (Attempts::numbered(), true), (Attempts::at_most_once(), false)];
+    let mut random = Random::Seeded(0);
+    for (mut attempts, is_repeatable) in kinds.into_iter().cycle().take(3000) {
+        let mut is_in_doubt = false;
+        let mut is_at_any_node = false;
+        for _ in 0..4 {
+            if random.draw().is_multiple_of(4) {
+                attempts = attempts.at_any_node();
+                is_at_any_node = true;
+            }
+            let (cause, is_unknown) = failures[random.draw() as usize % failures.len()];
+            is_in_doubt |= is_unknown;
+            let is_useful = transient.contains(&cause) || (cause == Cause::Stopped && is_at_any_node);
+            let is_safe = is_repeatable || !is_in_doubt;
+            let verdict = error(cause, is_in_doubt);
+
+            let mut overdue = RetrySchedule::new(RetryTiming::new(MAX_IDLE), at(0));
+            assert_eq!(
+                overdue.on_failure(&mut attempts.clone(), error(cause, is_unknown), at(100)),
+                Err(verdict)
+            );
+            let expected = if is_useful && is_safe { Ok(()) } else { Err(verdict) };
+            assert_eq!(attempts.on_failure(error(cause, is_unknown)), expected, "{attempts:?}");
+        }
+    }
+}
+
+/// Writes overlap and end in any order, while sessions expire, become idle, fill up and are retired.
+#[test]
+fn a_write_retains_its_number_until_it_is_finished() {
+    let mut random = Random::Seeded(0);
+    let mut client = SessionClient::new(MAX_IDLE).with_max_responses(4);
+    let mut writes = vec![SessionWrite::new(at(0)); 6];
+    let mut unfinished = [None; 6];
+    let mut next_numbers = std::collections::BTreeMap::new();
+    for now in (0..30_000).step_by(3) {
+        let slot = random.draw() as usize % writes.len();
+        let results = [Ok(()), Ok(()), Ok(()), Err(SILENCE), Err(Error::Unknown(Cause::SessionExpired))];
+        match random.draw() as usize % 32 {
+            0 => client.retire_session(),
+            choice @ 1..9 => {
+                let write = std::mem::replace(&mut writes[slot], SessionWrite::new(at(now)));
+                client.finish(write, results[choice % results.len()]);
+                unfinished[slot] = None;
+            }
+            _ => match client.next(&mut writes[slot]) {
+                Ok(WriteStep::Send(sent)) => {
+                    let next = next_numbers.get_mut(&sent.session).expect("the session is open");
+                    if unfinished[slot].is_none() {
+                        unfinished[slot] = Some((sent.session, *next));
+                        *next += 1;
+                    }
+                    assert_eq!(Some((sent.session, sent.number)), unfinished[slot]);
+                    let oldest = unfinished.iter().flatten().filter(|(of, _)| *of == sent.session).min();
+                    assert_eq!(Some(&(sent.session, sent.acknowledged)), oldest);
+                }
+                step => {
+                    assert_eq!((step, unfinished[slot]), (Ok(WriteStep::OpenSession), None));
+                    client.on_opened(Ok(SessionId(now)), at(now));
+                    next_numbers.insert(SessionId(now), 0);
+                }
+            },
+        }
+        while let Some(end @ (SessionEnd::Close(session) | SessionEnd::Release(session))) =
+            client.take_ended()
+        {
+            assert!(unfinished.iter().flatten().all(|(of, _)| *of != session), "{session} is in use");
+            assert_eq!(next_numbers.remove(&session).unwrap() > 0, end == SessionEnd::Close(session));
+        }
+        assert!(next_numbers.len() <= unfinished.iter().flatten().count() + 1, "a session is not ended");
+    }
 }

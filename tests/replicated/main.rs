@@ -21,4 +21,5 @@ mod tier;
 mod time;
 mod values;
 mod versions;
+mod workload;
 mod writes;

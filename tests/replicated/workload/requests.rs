@@ -1,0 +1,173 @@
+//! The requests of clients, of an operator, and of a driver.
+
+use std::collections::BTreeMap;
+
+use quorate::id::{NodeId, RequestId};
+use quorate::machine::Machine;
+use quorate::raft::{CHUNKS, LOG, MemberChange, Status, StoreId, Term};
+use quorate::replicated::{CommandNumber, SessionId};
+
+use super::faults::Fixture;
+use super::tally::Command;
+use super::{Dice, NODES, Raft, Request};
+
+pub struct Clients {
+    dice: Dice,
+    last_id: u64,
+    /// The commands of each session, by number.
+    numbered: BTreeMap<SessionId, BTreeMap<u64, Command>>,
+    /// The last write and read at each node after the faults.
+    probes: BTreeMap<NodeId, [RequestId; 2]>,
+}
+
+impl Clients {
+    pub fn new(seed: u32) -> Self {
+        Self { dice: Dice::new(!seed), last_id: 0, numbered: BTreeMap::new(), probes: BTreeMap::new() }
+    }
+
+    /// Sends a burst of requests to one node.
+    pub fn act(&mut self, fixture: &mut Fixture) {
+        let any = self.dice.pick(&NODES);
+        // A deposed leader counts too.
+        let mut leaders = NODES.to_vec();
+        leaders.retain(|node| fixture.cluster.machine(*node).raft().is_leader());
+        let leader = self.dice.recent(&leaders, NODES.len()).unwrap_or(any);
+        let node = self.dice.pick(&[leader, any, any]);
+        for _ in 0..self.dice.pick(&[1, 1, 2, 6]) {
+            let id = self.next_id();
+            match self.dice.below(50) {
+                0 => fixture.ask(leader, id, Request::TransferLeadership { id, to: any }),
+                1..4 => {
+                    let changes = self.changes(fixture, leader, id);
+                    fixture.ask(leader, id, Request::ChangeMembers { id, changes });
+                }
+                4..7 => self.maintain(fixture, node),
+                _ => {
+                    let request = self.request(fixture, node, id);
+                    fixture.ask(node, id, request);
+                }
+            }
+        }
+    }
+
+    /// Whether all requests are answered, and each member has served a new write and a new read. Otherwise sends these.
+    pub fn are_served(&mut self, fixture: &mut Fixture) -> bool {
+        let is_stable = |raft: &&Raft| !raft.is_changing_members() && raft.commit() == raft.last().index;
+        let Some(members) = fixture.leader().filter(is_stable).map(|raft| raft.membership().clone()) else {
+            return false;
+        };
+        let is_member = |node: &NodeId| members.get(*node).is_some_and(|it| it.status != Status::Removed);
+        let (present, removed): (Vec<_>, _) = NODES.into_iter().partition(is_member);
+        // Without pre-vote and check-quorum, a node that has missed its removal deposes each leader.
+        fixture.cluster.network.cut_off = removed;
+        if !fixture.verdicts.is_idle() {
+            return false;
+        }
+
+        let is_final = |status| matches!(status, Status::Voter | Status::Learner | Status::Removed);
+        let mut are_served = members.members().iter().all(|member| is_final(member.status));
+        for node in present {
+            let has_succeeded = |id| fixture.verdicts.succeeded.contains(id);
+            if self.probes.get(&node).is_some_and(|ids| ids.iter().all(has_succeeded)) {
+                continue;
+            }
+            let write = self.write(fixture, node);
+            let read = self.next_id();
+            fixture.ask(node, read, Request::Read { id: read, query: () });
+            self.probes.insert(node, [write, read]);
+            are_served = false;
+        }
+        let reference = &fixture.verdicts.reference;
+        let is_upgraded = (reference.version, reference.rules.level) == (1, 2);
+        are_served && reference.summary.deadline.is_none() && is_upgraded == fixture.outdated.is_none()
+    }
+
+    pub fn write(&mut self, fixture: &mut Fixture, node: NodeId) -> RequestId {
+        let id = self.next_id();
+        let command = Command { id: id.0, padding: "x".to_owned(), ..Command::default() };
+        fixture.ask(node, id, Request::Write { id, command, number: None });
+        id
+    }
+
+    const fn next_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        RequestId(self.last_id)
+    }
+
+    fn request(&mut self, fixture: &Fixture, node: NodeId, id: RequestId) -> Request {
+        let replica = fixture.cluster.machine(node);
+        let command = Command::random(id.0, &mut self.dice);
+        match (self.dice.below(30), self.dice.recent(&fixture.verdicts.sessions, 2)) {
+            (0..6, _) => Request::Write { id, command, number: None },
+            (6..8, _) => {
+                let term = Term(replica.raft().term().0.saturating_sub(self.dice.pick(&[0, 0, 0, 1])));
+                Request::WriteInTerm { id, command, term }
+            }
+            (8..18, _) => Request::Read { id, query: () },
+            (18..21, _) => Request::ReadCaughtUp { id, query: () },
+            (21, _) => Request::ReadLocal { id, query: () },
+            (22, _) => Request::ReadPage { id, page: self.dice.below(replica.state().summary.pages + 1) },
+            (24.., Some(session)) => {
+                // A new number, a gap, or a retry.
+                let commands = self.numbered.entry(session).or_default();
+                let highest = commands.last_key_value().map_or(0, |(number, _)| *number);
+                let number = (highest + self.dice.below(5)).saturating_sub(2);
+                let acknowledged = number.saturating_sub(self.dice.below(4));
+                let command = commands.entry(number).or_insert(command).clone();
+                Request::Write { id, command, number: Some(CommandNumber { session, number, acknowledged }) }
+            }
+            _ => Request::OpenSession { id },
+        }
+    }
+
+    /// Makes a call that has no answer.
+    fn maintain(&mut self, fixture: &mut Fixture, node: NodeId) {
+        let replica = fixture.cluster.machine(node);
+        // Other damage would halt the node.
+        let is_restored = replica.raft().applying() >= replica.raft().log_start().index;
+        let request = match (self.dice.below(6), self.dice.recent(&fixture.verdicts.sessions, 5)) {
+            (0, Some(session)) => Request::CloseSession(session),
+            (1, Some(session)) => Request::ReleaseSession(session),
+            (2, _) => Request::Damaged { log: LOG, index: replica.applied().0 },
+            (3, _) if is_restored => Request::Damaged { log: self.dice.pick(&CHUNKS), index: 1 },
+            #[cfg(feature = "std")]
+            (4, _) => {
+                let replica = &mut fixture.cluster.node_mut(node).machine;
+                let entries = self.dice.pick(&[1, 8]);
+                let bytes = self.dice.pick(&[20, 1000]);
+                let is_paced = self.dice.one_in(2);
+                return quorate_core::internal::replicated::set_share(replica, entries, bytes, is_paced);
+            }
+            _ => Request::CatchUp,
+        };
+        fixture.send(node, request);
+    }
+
+    /// Up to two changes, after one that makes `id` the address of the leader.
+    fn changes(&mut self, fixture: &Fixture, leader: NodeId, id: RequestId) -> Vec<MemberChange> {
+        let members = fixture.cluster.machine(leader).raft().membership();
+        // The cluster could be upgraded in the absence of the outdated node.
+        let may_leave = |node: &NodeId| fixture.outdated.is_none_or(|(outdated, _)| outdated != *node);
+        let mut changes =
+            vec![MemberChange::Move { node: leader, address: id.0.to_le_bytes().to_vec().into() }];
+        let mut candidates = NODES.to_vec();
+        for _ in 0..self.dice.pick(&[1, 1, 2]) {
+            let node = self.dice.pick(&candidates);
+            candidates.retain(|other| *other != node);
+            let replaces = self.dice.one_in(4).then(|| self.dice.pick(&NODES)).filter(may_leave);
+            let promotion = MemberChange::Promote { node, replaces };
+            match members.get(node).map(|member| member.status) {
+                None | Some(Status::Removed) => {
+                    let store = StoreId(fixture.cluster.machine(node).origin().unwrap().store);
+                    changes.push(MemberChange::Add { node, store, address: vec![].into() });
+                    changes.extend((!self.dice.one_in(3)).then_some(promotion));
+                }
+                _ if self.dice.one_in(4) && may_leave(&node) => changes.push(MemberChange::Remove { node }),
+                Some(Status::Learner) => changes.push(promotion),
+                _ if self.dice.one_in(4) => changes.push(MemberChange::Demote { node }),
+                _ => changes.push(MemberChange::Force),
+            }
+        }
+        changes
+    }
+}

@@ -1,0 +1,293 @@
+//! Compares each answer and each state with the committed log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate::Payload;
+use quorate::id::{NodeId, RequestId};
+use quorate::raft::{self, EntryPayload, Index, Refusal, Term};
+use quorate::replicated::{Cause, CommandNumber, Encoded, Error, Operation, SessionId};
+use quorate::time::Time;
+
+use super::consensus::{Consensus, Moment};
+use super::reference::{Outcome, Reference};
+use super::tally::{Command, Summary};
+use super::{Entry, Notice, Replica, Request, ms, to_usize};
+
+#[derive(Default)]
+pub struct Verdicts {
+    pub reference: Reference,
+    /// The state after each committed entry.
+    states: Vec<State>,
+    /// The unanswered requests of each node.
+    open: BTreeMap<NodeId, BTreeMap<RequestId, Call>>,
+    /// The commit index when each node last started.
+    starts: BTreeMap<NodeId, Index>,
+    /// The commands and the changes of members, by the id of their first request.
+    changes: BTreeMap<u64, Change>,
+    /// The sessions that no client has received, with their nodes and entries.
+    unclaimed: BTreeMap<SessionId, (NodeId, Index)>,
+    /// The sessions of clients.
+    pub sessions: Vec<SessionId>,
+    log_time: BTreeMap<Term, Duration>,
+    pub succeeded: BTreeSet<RequestId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct State {
+    summary: Summary,
+    version: u32,
+    level: u32,
+    id_offset: u64,
+    sessions: Vec<SessionId>,
+    response_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Call {
+    request: Request,
+    began: Moment,
+    is_confirmed: bool,
+}
+
+#[derive(Default)]
+struct Change {
+    number: Option<CommandNumber>,
+    term: Option<Term>,
+    is_committed: bool,
+    /// Whether its caller has received `NotApplied`.
+    is_denied: bool,
+    /// Why its entries have had no response.
+    failures: Vec<Cause>,
+}
+
+impl Verdicts {
+    pub fn on_start(&mut self, node: NodeId, now: Moment) {
+        self.open.insert(node, BTreeMap::new());
+        self.starts.insert(node, now.commit);
+    }
+
+    pub fn on_request(&mut self, node: NodeId, id: RequestId, request: Request, began: Moment) {
+        match &request {
+            Request::Write { command, number, .. } => self.change(command.id).number = *number,
+            Request::WriteInTerm { command, term, .. } => self.change(command.id).term = Some(*term),
+            _ => {}
+        }
+        self.open.entry(node).or_default().insert(id, Call { request, began, is_confirmed: false });
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.open.values().all(BTreeMap::is_empty)
+    }
+
+    pub fn on_step(&mut self, replica: &Replica, notices: Vec<Notice>, consensus: &Consensus, now: Time) {
+        while let Some(entry) = consensus.committed.get(self.states.len()) {
+            self.on_committed(entry, now.since(consensus.leaderships[&entry.term].began));
+        }
+        self.check_state(replica);
+
+        let node = replica.raft().id();
+        let mut open = self.open.remove(&node).unwrap_or_default();
+        for call in
+            open.values_mut().filter(|it| matches!(it.request, Request::Read { .. }) && !it.is_confirmed)
+        {
+            call.is_confirmed = consensus.is_confirmed(replica.raft(), call.began, now);
+        }
+        for notice in notices {
+            let call = notice.request().map(|id| open.remove(&id).expect("a request is answered once"));
+            match (call, notice) {
+                (Some(call), Notice::Failed { error, .. }) => self.check_failure(replica, &call, error, now),
+                (Some(call), notice) => self.check_success(replica, &call, notice),
+                (None, notice) => assert!(is_harmless(&notice), "{notice:?}"),
+            }
+        }
+        assert_eq!(replica.status().pending, open.len(), "{open:?}");
+        self.open.insert(node, open);
+    }
+
+    fn change(&mut self, id: u64) -> &mut Change {
+        self.changes.entry(id).or_default()
+    }
+
+    fn state_at(&self, index: Index) -> State {
+        self.states[..to_usize(index.0)].last().cloned().unwrap_or_default()
+    }
+
+    fn check_state(&self, replica: &Replica) {
+        let status = replica.status();
+        let state = State {
+            summary: replica.state().summary,
+            version: replica.state().version,
+            level: status.level,
+            id_offset: replica.state().id_offset,
+            sessions: replica.sessions().collect(),
+            response_bytes: status.response_bytes,
+        };
+        assert_eq!(state, self.state_at(replica.applied()));
+    }
+}
+
+/// Entries.
+impl Verdicts {
+    /// The leader of `entry` was elected `tenure` ago.
+    fn on_committed(&mut self, entry: &Entry, tenure: Duration) {
+        let index = Index(self.states.len() as u64 + 1);
+        match entry.command().map(|operation| (operation, self.reference.apply(index, operation))) {
+            Some((Operation::Write { command, number }, outcome)) => {
+                self.on_write(command, *number, entry.term, &outcome);
+            }
+            Some((Operation::Open { node, .. }, Outcome::Opened(id))) => {
+                self.unclaimed.insert(id, (*node, index));
+            }
+            Some((Operation::Advance { elapsed_ms }, _)) => {
+                let counted = self.log_time.entry(entry.term).or_default();
+                *counted += ms((*elapsed_ms).into());
+                assert!(*counted <= tenure, "log time runs ahead");
+            }
+            _ => {}
+        }
+        // Each change of members writes the id of its request into an address.
+        if let EntryPayload::Members(members) = &entry.payload {
+            for id in members.members().iter().filter_map(|member| member.address.first_chunk()) {
+                self.change(u64::from_le_bytes(*id)).commit();
+            }
+        }
+        let reference = &self.reference;
+        self.states.push(State {
+            summary: reference.summary,
+            version: reference.version,
+            level: reference.rules.level,
+            id_offset: reference.id_offset,
+            sessions: reference.sessions.keys().copied().collect(),
+            response_bytes: reference.response_bytes(),
+        });
+    }
+
+    fn on_write(&mut self, command: &Encoded, number: Option<CommandNumber>, term: Term, outcome: &Outcome) {
+        // A node acknowledges its own session by a write without a command.
+        let Some(command) = command.decode::<Command>() else { return };
+        assert!(command.version <= self.reference.version, "{command:?} precedes its version");
+        let of_client = number.filter(|number| self.sessions.contains(&number.session));
+        let change = self.change(command.id);
+        let name = |number: CommandNumber| (number.session, number.number);
+        assert_eq!(of_client.map(name), change.number.map(name), "{command:?}");
+        assert!(change.term.is_none_or(|own| own == term), "{command:?} runs in another leadership");
+        match outcome {
+            Outcome::Failed(cause) => change.failures.push(*cause),
+            _ => change.commit(),
+        }
+    }
+}
+
+/// Answers.
+impl Verdicts {
+    fn check_success(&mut self, replica: &Replica, call: &Call, notice: Notice) {
+        let node = replica.raft().id();
+        let start = self.starts[&node];
+        self.succeeded.extend(notice.request());
+        match (&call.request, notice) {
+            (
+                Request::Write { command, .. } | Request::WriteInTerm { command, .. },
+                Notice::Applied { response, .. },
+            ) => {
+                assert_eq!(Some(&response), self.reference.responses.get(&command.id), "{call:?}");
+            }
+            (Request::Read { .. }, Notice::Answered { answer, .. }) => {
+                assert!(call.is_confirmed, "no quorum has confirmed {call:?}");
+                self.check_answer(replica, answer, call.began.commit);
+            }
+            (Request::ReadCaughtUp { .. }, Notice::Answered { answer, .. }) => {
+                self.check_answer(replica, answer, start);
+            }
+            (Request::ReadLocal { .. }, Notice::Answered { answer, .. }) => {
+                self.check_answer(replica, answer, Index(0));
+            }
+            (Request::ReadPage { page, .. }, Notice::Page { data, .. }) => {
+                assert_eq!(*data, *self.reference.pages[to_usize(*page)].as_bytes());
+            }
+            (Request::OpenSession { .. }, Notice::SessionOpened { session, .. }) => {
+                let (owner, index) = self.unclaimed.remove(&session).expect("a session has one client");
+                assert!(owner == node && index > start, "{session} belongs to another process");
+                self.sessions.push(session);
+            }
+            (Request::ChangeMembers { .. }, Notice::Done { id }) => {
+                assert!(self.change(id.0).is_committed, "{call:?}");
+            }
+            (Request::TransferLeadership { to, .. }, Notice::Done { .. }) => {
+                assert_eq!(replica.raft().leader(), Some(*to));
+            }
+            (_, notice) => panic!("{notice:?} answers {call:?}"),
+        }
+    }
+
+    fn check_answer(&self, replica: &Replica, answer: Summary, oldest: Index) {
+        let mut allowed = (oldest.0..=replica.applied().0).rev();
+        assert!(allowed.any(|index| self.state_at(Index(index)).summary == answer), "a read misses {oldest}");
+    }
+
+    fn check_failure(&mut self, replica: &Replica, call: &Call, error: Error, now: Time) {
+        let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
+        let is_denied = matches!(error, Error::NotApplied(_));
+        let config = replica.config();
+        let is_true = match (&call.request, cause) {
+            (_, Cause::TimedOut | Cause::NeedsVersion(_)) => {
+                now.since(call.began.time) >= config.request_timeout
+            }
+            (_, Cause::Full) => now == call.began.time,
+            (_, Cause::DiskFull(_)) => config.enforce_quota,
+            (Request::WriteInTerm { term, .. }, Cause::LeadershipEnded) => {
+                replica.leadership() != Some(*term)
+            }
+            (
+                Request::Write { command, .. } | Request::WriteInTerm { command, .. },
+                Cause::Refused(Refusal::TooLarge { .. }),
+            ) => Encoded::new(command).unwrap().size_bytes() > config.raft.max_command_bytes,
+            (Request::Write { command, .. }, Cause::SessionExpired | Cause::ResponseNotRetained)
+            | (Request::Write { command, number: Some(_), .. }, Cause::SessionFull | Cause::Acknowledged) => {
+                self.change(command.id).failures.contains(&cause)
+            }
+            (Request::ReadPage { page, .. }, Cause::NoSuchPage(_)) => *page >= replica.state().summary.pages,
+            (Request::TransferLeadership { .. }, Cause::Refused(Refusal::TimedOut)) => !is_denied,
+            (Request::TransferLeadership { .. } | Request::ChangeMembers { .. }, Cause::Refused(_))
+            | (Request::OpenSession { .. }, Cause::TooManySessions)
+            | (_, Cause::Replaced) => is_denied,
+            _ => false,
+        };
+        assert!(is_true, "{error:?} answers {call:?}");
+
+        match call.request {
+            Request::Write { number: Some(_), .. } => {
+                assert!(!is_denied, "another attempt may run: {call:?}");
+            }
+            Request::Write { id, .. }
+            | Request::WriteInTerm { id, .. }
+            | Request::ChangeMembers { id, .. } => {
+                let change = self.change(id.0);
+                assert!(!is_denied || !change.is_committed, "{error:?} denies {call:?}");
+                change.is_denied = is_denied;
+            }
+            Request::TransferLeadership { .. } => {}
+            _ => assert!(is_denied, "{call:?} changes nothing"),
+        }
+    }
+}
+
+impl Change {
+    fn commit(&mut self) {
+        assert!(!self.is_denied, "a request runs after NotApplied");
+        self.is_committed = true;
+    }
+}
+
+/// Whether correct nodes with intact disks can cause `notice`.
+const fn is_harmless(notice: &Notice) -> bool {
+    match notice {
+        // A node that joins may not know its cluster yet.
+        Notice::Raft(raft::Notice::Rejected { reason, .. }) => {
+            matches!(reason, raft::Rejection::OtherCluster)
+        }
+        Notice::Raft(raft::Notice::LostEntries { .. } | raft::Notice::NotRegistered { .. }) => false,
+        Notice::Raft(_) | Notice::Outdated { .. } => true,
+        _ => false,
+    }
+}
