@@ -15,6 +15,7 @@ mod network;
 mod requests;
 mod restores;
 mod rot;
+mod verdicts;
 
 use std::error::Error;
 use std::time::Duration;
