@@ -1,4 +1,4 @@
-//! Admission control by example. `models/src/policy.rs` checks the composition, and `tests/loom` the sharing.
+//! Admission control, by example and against references. `models/src/policy.rs` checks the composition, and `tests/loom` the sharing.
 #![allow(missing_docs, reason = "a test")]
 #![allow(
     clippy::disallowed_methods,
@@ -7,8 +7,13 @@
 )]
 
 mod adaptive;
+#[cfg(feature = "tower")]
+#[path = "../support/dice.rs"]
+mod dice;
 #[cfg(feature = "wire")]
 mod files;
+#[cfg(feature = "tower")]
+mod generated;
 #[cfg(feature = "tower")]
 mod healthy;
 #[cfg(feature = "tower")]
@@ -16,6 +21,8 @@ mod overload;
 #[cfg(feature = "tower")]
 mod reactions;
 mod recovery;
+#[cfg(feature = "tower")]
+mod reference;
 #[cfg(feature = "tower")]
 mod shared_breaker;
 mod steps;

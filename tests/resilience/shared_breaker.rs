@@ -4,101 +4,15 @@ use std::future::{pending, ready};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use proptest::prelude::*;
 use quorate::driver::admission::{CallError, SharedBreaker};
-use quorate::resilience::breaker::{self, Breaker, Mode, State, UntrackedConfig};
+use quorate::resilience::Outcome;
+use quorate::resilience::breaker::{self, Mode, State, UntrackedConfig};
 use quorate::resilience::retry::Class;
-use quorate::resilience::{Outcome, Ratio};
-use quorate::time::{Delay, Time};
+use quorate::time::Delay;
 use tokio::time::{advance, timeout};
 
 use super::ms;
 use super::tasks::run;
-
-#[derive(Clone, Debug)]
-enum Action {
-    Begin,
-    End(usize, Outcome),
-    Wait,
-    Set(Mode),
-    Look,
-}
-
-fn action() -> impl Strategy<Value = Action> {
-    let outcome =
-        prop_oneof![6 => Just(Outcome::Succeeded), 3 => Just(Outcome::Failed), 1 => Just(Outcome::Ignored)];
-    let modes = vec![Mode::Normal, Mode::Normal, Mode::MetricsOnly, Mode::Disabled, Mode::ForcedOpen];
-    prop_oneof![
-        40 => Just(Action::Begin),
-        40 => (0..99_usize, outcome).prop_map(|(which, outcome)| Action::End(which, outcome)),
-        8 => Just(Action::Wait),
-        1 => prop::sample::select(modes).prop_map(Action::Set),
-        4 => Just(Action::Look),
-    ]
-}
-
-proptest! {
-    #[test]
-    fn recorded_calls_count_as_calls_with_tokens_do(
-        (window, missing, max_age) in (1..9_u32, 0..8_u32, prop::option::of(1..4_u64)),
-        runs in prop::collection::vec((0..12_u32, prop::bool::weighted(0.3)), 0..12),
-    ) {
-        let mut config = breaker::Config::default();
-        (config.window, config.min_calls, config.max_age) = (window, window - missing % window, max_age.map(ms));
-        let [mut recorded, mut tracked] = [config; 2].map(|config| Breaker::new(config).unwrap());
-        for (millis, (calls, failed)) in (0..).zip(runs) {
-            let (now, outcome) = (Time::ZERO.after(ms(millis)), if failed { Outcome::Failed } else { Outcome::Succeeded });
-            let calls = if failed { calls / 4 } else { calls };
-            let expected = (0..calls).find_map(|_| {
-                let token = tracked.acquire(now, |_| 0).ok()?;
-                tracked.finish(token, outcome, now, |_| 0).unwrap()
-            });
-            prop_assert_eq!(recorded.record(calls, failed, || now, |_| 0), expected);
-            prop_assert!(recorded.outcomes().eq(tracked.outcomes()) && recorded.check().is_ok());
-        }
-    }
-
-    #[test]
-    fn it_decides_as_the_pure_breaker_does(
-        (window, missing, quarters) in (1..9_u32, 0..8_u32, 1..=4_u32),
-        actions in prop::collection::vec(action(), 0..200),
-    ) {
-        let (mut config, mut tracked) = (UntrackedConfig::default(), breaker::Config::default());
-        let rule = (window, window - missing % window, Ratio::new(quarters, 4).unwrap(), Delay::exactly(ms(15)), 2);
-        (config.window, config.min_calls, config.threshold, config.open_for, config.probes) = rule;
-        (tracked.window, tracked.min_calls, tracked.threshold, tracked.open_for, tracked.probes) = rule;
-        run(async {
-            let (shared, mut pure) = (SharedBreaker::new("", config).unwrap(), Breaker::new(tracked).unwrap());
-            let (mut running, mut now) = (Vec::new(), Time::ZERO);
-            for action in actions.into_iter().chain([Action::Look]) {
-                match action {
-                    Action::Begin => match (shared.try_acquire(), pure.acquire(now, |_| 0)) {
-                        (Ok(permit), Ok(token)) => running.push((permit, token)),
-                        (ours, theirs) => assert_eq!(ours.err(), theirs.err()),
-                    },
-                    Action::End(..) if running.is_empty() => {}
-                    Action::End(which, outcome) => {
-                        let (permit, token) = running.swap_remove(which % running.len());
-                        permit.finish(outcome);
-                        _ = pure.finish(token, outcome, now, |_| 0);
-                    }
-                    Action::Wait => {
-                        advance(ms(10)).await;
-                        now = now.after(ms(10));
-                    }
-                    Action::Set(mode) => {
-                        shared.set_mode(mode);
-                        pure.set_mode(mode);
-                    }
-                    Action::Look => {
-                        while pure.poll(now, |_| 0).is_some() {}
-                        assert_eq!(shared.state(), pure.state());
-                    }
-                }
-            }
-        });
-    }
-}
 
 #[test]
 fn a_hanging_call_counts_when_it_is_dropped() {
@@ -170,4 +84,65 @@ fn a_new_mode_ends_the_open_time() {
         breaker.set_mode(Mode::ForcedOpen);
         assert_eq!(breaker.try_acquire().err(), Some(breaker::Refusal::ForcedOpen));
     });
+}
+
+#[test]
+fn racing_threads_lose_no_outcome() {
+    const THREADS: usize = 4;
+    const ROUNDS: usize = 2000;
+    let mut config = UntrackedConfig::default();
+    config.window = breaker::MAX_WINDOW;
+    config.min_calls = 1;
+    let breaker = SharedBreaker::new("", config).unwrap();
+    let call = |outcome| breaker.try_acquire().map(|permit| permit.finish(outcome)).is_ok();
+    let start = std::sync::Barrier::new(THREADS);
+    let caller = || {
+        start.wait();
+        for _ in 0..ROUNDS {
+            assert!((0..3).all(|_| call(Outcome::Succeeded)) && call(Outcome::Failed));
+            assert_eq!(breaker.state(), State::Closed);
+        }
+    };
+    std::thread::scope(|scope| (0..THREADS).for_each(|_| _ = scope.spawn(caller)));
+    // The breaker opens when the failures equal the successes.
+    assert_eq!((0..config.window).take_while(|_| call(Outcome::Failed)).count(), 2 * THREADS * ROUNDS);
+}
+
+#[test]
+fn each_way_to_open_draws_its_jitter() {
+    run(async {
+        let mut config = UntrackedConfig::consecutive(1);
+        config.open_for = Delay::between(ms(10), ms(20));
+        config.probes = 1;
+        config.probe_lease = ms(5);
+        let breakers = [(); 12].map(|()| SharedBreaker::new("", config).unwrap());
+        // A call fails, a probe fails, and the lease of a probe expires.
+        for takes in [0, 0, 5] {
+            let permits = breakers.each_ref().map(|it| it.try_acquire().unwrap());
+            advance(ms(takes)).await;
+            drop(permits);
+            let waits = breakers.each_ref().map(|it| it.try_acquire().unwrap_err().retry_after());
+            assert!(waits.iter().all(|wait| (ms(10)..=ms(20)).contains(wait)), "{waits:?}");
+            assert_ne!(waits, [waits[0]; 12]);
+            advance(ms(20)).await;
+        }
+    });
+}
+
+#[test]
+fn a_listener_that_lags_ends_with_the_true_state() {
+    for toggles in [3, 2000, 2001] {
+        let breaker = SharedBreaker::new("", UntrackedConfig::default()).unwrap();
+        let once = std::sync::Mutex::new(Some(breaker.clone()));
+        breaker.on_transition(move |_| {
+            let Some(breaker) = once.lock().unwrap().take() else { return };
+            (0..toggles).for_each(|number| breaker.set_mode([Mode::Normal, Mode::ForcedOpen][number % 2]));
+        });
+        let (sender, seen) = mpsc::channel();
+        breaker.on_transition(move |it| sender.send((it.from, it.to)).unwrap());
+        breaker.set_mode(Mode::ForcedOpen);
+        let delivered = if toggles < 1024 { toggles } else { 1024 - toggles % 2 };
+        let expected = [(State::Closed, State::Open), (State::Open, State::Closed)].into_iter().cycle();
+        assert_eq!(Vec::from_iter(seen.try_iter()), Vec::from_iter(expected.take(1 + delivered)));
+    }
 }

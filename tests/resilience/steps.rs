@@ -171,3 +171,20 @@ fn keys_become_idle_after_the_clock_went_back() {
     let admitted = [Time(u64::MAX), at(0), at(9), at(10)].map(|now| limiter.check("new", 1, now).is_ok());
     assert_eq!(admitted, [false, false, false, true]);
 }
+
+#[test]
+fn a_step_back_of_the_clock_reorders_the_timeouts() {
+    // The clock goes back behind one, two or all three arrivals.
+    for (back_to, expected) in [
+        (25, [(0, 50), (1, 52), (2, 53)]),
+        (15, [(2, 43), (1, 47), (0, 50)]),
+        (5, [(2, 33), (1, 37), (0, 45)]),
+    ] {
+        let mut bulkhead = Bulkhead::new(bulkhead::Config { max_calls: 1, max_waiting: 3 }).unwrap();
+        let _running = bulkhead.acquire(ms(0), at(0)).unwrap();
+        let tokens = [(10, 40), (20, 32), (30, 28)]
+            .map(|(now, wait)| token(bulkhead.acquire(ms(wait), at(now)).unwrap()));
+        let events = Vec::from_iter((back_to..99).filter_map(|now| Some((bulkhead.poll(at(now))?, now))));
+        assert_eq!(events, expected.map(|(call, now)| (Event::TimedOut(tokens[call].clone()), now)));
+    }
+}
