@@ -19,6 +19,13 @@ pub type Work = u32;
 pub type Site = Either<Coordinator<Work>, Participant<Work>>;
 pub type Notice = <Site as Machine>::Notice;
 
+pub fn check(site: &Site) -> Result<(), &'static str> {
+    match site {
+        Either::Left(coordinator) => coordinator.check(),
+        Either::Right(participant) => participant.check(),
+    }
+}
+
 impl testing::Application<Site> for Applications {
     fn on_notice(&mut self, node: &Node<Site>, notice: &Notice) -> Option<<Site as Machine>::Request> {
         let Right(notice) = notice else { return None };
@@ -70,10 +77,7 @@ impl Bench {
         for me in config.members.clone() {
             let member = Member { me, config: config.clone() };
             let role = if me == C { Either::Left(member) } else { Either::Right(member) };
-            bench.add_node(Node::new(me, role).with_check(|site| match site {
-                Either::Left(coordinator) => coordinator.check(),
-                Either::Right(participant) => participant.check(),
-            }));
+            bench.add_node(Node::new(me, role).with_check(check));
         }
         bench
     }

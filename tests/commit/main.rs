@@ -4,8 +4,12 @@
 
 mod bench;
 mod bounds;
+#[path = "../support/branches.rs"]
+mod branches;
 mod corrupt;
 mod deciding;
+#[path = "../support/dice.rs"]
+mod dice;
 mod duplicates;
 mod hostile;
 mod in_doubt;
@@ -19,4 +23,5 @@ mod recovery;
 mod resource;
 #[path = "../support/tier.rs"]
 mod tier;
+mod timeouts;
 mod write_off;

@@ -1,46 +1,209 @@
-//! Random events and faults: each transaction has one outcome, and all of them end.
+//! Two coordinators with random options, requests and faults: each transaction has one outcome, and all of them end.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::commit::{Mode, Outcome, Vote, coordinator::Request};
-use quorate::either::Either;
-use quorate::id::{NodeId, RequestId};
+use quorate::commit::coordinator::{Notice, Phase, Request};
+use quorate::commit::participant::Notice::{Abort, Commit};
+use quorate::commit::{Config, Member, Mode, Outcome, TxId, participant};
+use quorate::either::{self, Either};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::machine::Machine;
+use quorate::testing::{Application, Cluster, Node, Random};
 
-use crate::bench::{Bench, C};
+use crate::bench::{self, Site};
+use crate::branches::{Databases, vary};
+use crate::dice::{Dice, for_seeds};
+use crate::tier::cases;
 
-const PARTICIPANTS: [NodeId; 3] = [NodeId(2), NodeId(3), NodeId(4)];
+const COORDINATORS: [NodeId; 2] = [NodeId(1), NodeId(5)];
+const PARTICIPANTS: [NodeId; 3] = [NodeId(2), NodeId(4), NodeId(7)];
+const ID: RequestId = RequestId(0);
+const SEEDS: u32 = cases(600);
 
 #[test]
 fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
     let mut commits = 0;
-    for seed in 0..crate::tier::cases(500) {
-        println!("seed {seed}");
-        let mut bench = Bench::with(3, |config| (config.max_tombstones, config.journal_slack) = (3, 2));
-        bench.reseed(seed);
-        for _ in 0..15 {
-            let mode = [Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing][bench.choose(3)];
-            let branches = PARTICIPANTS[bench.choose(3)..].iter().map(|id| (*id, 1)).collect();
-            bench.request(C, Either::Left(Request::Begin { id: RequestId(0), mode, branches }));
-            let vote = [Some(Vote::Yes), Some(Vote::No), Some(Vote::ReadOnly), None][bench.choose(4)];
-            let id = PARTICIPANTS[bench.choose(3)];
-            bench.votes(id, vote);
-            bench.random_events(10);
+    for_seeds(SEEDS, &mut |dice| {
+        let mut run = Run::new(dice);
+        for round in 0..20 {
+            run.begin(dice);
+            for _ in 0..3 {
+                run.interfere(dice);
+                run.cluster.random_events(5);
+            }
+            if round > 12 && dice.one_in(10) {
+                let participant = dice.pick(&PARTICIPANTS);
+                run.write_off(dice.pick(&COORDINATORS), participant);
+            }
         }
-        bench.heal();
-        for id in PARTICIPANTS {
-            bench.votes(id, Vote::Yes);
-            bench.restart(id);
+        run.finish();
+        commits += run.cluster.application.commits();
+    });
+    assert!(commits > 3 * SEEDS as usize, "{commits} transactions are committed");
+}
+
+struct Run {
+    cluster: Cluster<Site, Databases>,
+    /// The mode of each branch.
+    modes: Vec<Mode>,
+    /// Each coordinator and participant of a write-off.
+    write_offs: Vec<(NodeId, NodeId)>,
+}
+
+impl Run {
+    fn new(dice: &mut Dice) -> Self {
+        let databases = Databases { records_prepares: dice.one_in(2), ..Databases::default() };
+        let mut cluster = Cluster::with_application(Random::Seeded(dice.roll(0..=1 << 30)), databases);
+        let mut config = Config::new(ClusterId(7), COORDINATORS.into_iter().chain(PARTICIPANTS));
+        config.record_prepares = cluster.application.records_prepares;
+        for me in config.members.clone() {
+            vary(&mut config, dice);
+            let member = Member { me, config: Arc::new(config.clone()) };
+            let role = if COORDINATORS.contains(&me) { Either::Left(member) } else { Either::Right(member) };
+            cluster.add_node(Node::new(me, role).with_check(bench::check));
         }
-        bench.advance(Duration::from_secs(600));
-        let mut outcomes = BTreeMap::new();
-        let told = PARTICIPANTS.iter().flat_map(|id| bench.outcomes_at(*id)).copied();
-        for (tx, outcome) in told.chain(bench.outcomes()) {
-            assert_eq!(*outcomes.entry(tx).or_insert(outcome), outcome, "{tx} has two outcomes");
-        }
-        commits += outcomes.values().filter(|outcome| **outcome == Outcome::Commit).count();
-        assert!(PARTICIPANTS.iter().all(|id| bench.participant(*id).in_flight() == 0));
-        assert_eq!(bench.coordinator().in_flight(), 0);
+        Self { cluster, modes: Vec::new(), write_offs: Vec::new() }
     }
-    assert!(commits > crate::tier::cases(500) as usize, "{commits} transactions are committed");
+
+    fn begin(&mut self, dice: &mut Dice) {
+        let mode = dice.pick(&[Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing]);
+        let is_ordered = dice.one_in(2);
+        let branches = self.cluster.application.plan(&dice.some_of(&PARTICIPANTS), is_ordered, dice);
+        self.modes.extend(branches.iter().map(|_| mode));
+        let request = if is_ordered {
+            Request::BeginInOrder { id: ID, mode, branches }
+        } else {
+            Request::Begin { id: ID, mode, branches }
+        };
+        self.cluster.request(dice.pick(&COORDINATORS), Either::Left(request));
+    }
+
+    fn interfere(&mut self, dice: &mut Dice) {
+        let cluster = &mut self.cluster;
+        let node = dice.pick(&PARTICIPANTS);
+        match (dice.roll(0..=19), cluster.application.open_transaction()) {
+            (0, Some(tx)) => cluster.request(tx.coordinator, Either::Left(Request::Cancel { id: ID, tx })),
+            (1, Some(tx)) => {
+                let id = RequestId(tx.number);
+                cluster.request(tx.coordinator, Either::Left(Request::Query { id, tx }));
+            }
+            (2 | 3, _) => {
+                let Some((node, resolve)) = cluster.application.guess(dice) else { return };
+                cluster.request(node, Either::Right(resolve));
+            }
+            (4, _) => cluster.application.slow = Some(node),
+            (5 | 6, _) => self.restart(self.cluster.application.slow.unwrap_or(node), dice),
+            // An old message outlasts the tombstone of its transaction.
+            (7..10, _) => cluster.network.extend(dice.take(&mut cluster.delivered)),
+            (10..17, _) => cluster.deliver_round(),
+            (17, _) => cluster.heal(),
+            _ => {
+                let Some((node, reply)) = dice.take(&mut cluster.application.delayed) else { return };
+                cluster.request(node, Either::Right(reply));
+            }
+        }
+    }
+
+    /// A participant crashes with its database's replies. It must repeat the unconfirmed instructions, in order.
+    fn restart(&mut self, node: NodeId, dice: &mut Dice) {
+        let cluster = &mut self.cluster;
+        cluster.application.delayed.retain(|(other, _)| *other != node);
+        let stored = cluster.application.positions.get(&node).filter(|_| dice.one_in(3));
+        let mut last = stored.copied().unwrap_or(0);
+        cluster.node_mut(node).applied = last;
+        cluster.take_notices(node);
+        cluster.restart(node);
+        for notice in cluster.take_notices(node) {
+            if let either::Notice::Right(Commit { position, .. } | Abort { position, .. }) = notice {
+                assert!(position > last, "{notice:?} follows position {last}");
+                last = position;
+            }
+        }
+    }
+
+    fn write_off(&mut self, coordinator: NodeId, participant: NodeId) {
+        self.write_offs.push((coordinator, participant));
+        self.cluster.request(coordinator, Either::Left(Request::WriteOff { id: ID, participant }));
+    }
+
+    /// The faults end. No running node restarts, because that would hide a lost timer.
+    fn finish(&mut self) {
+        self.cluster.application.slow = None;
+        self.cluster.heal();
+        for (node, reply) in std::mem::take(&mut self.cluster.application.delayed) {
+            self.cluster.request(node, Either::Right(reply));
+        }
+        self.cluster.advance(Duration::from_secs(40));
+        for id in COORDINATORS {
+            assert_eq!(self.cluster.machine(id).left().unwrap().in_flight(), 0);
+        }
+        for id in PARTICIPANTS {
+            if self.write_offs.iter().all(|(_, lost)| *lost != id) {
+                self.judge_participant(id);
+            }
+        }
+        for (coordinator, participant) in self.write_offs.clone() {
+            self.judge_report(coordinator, participant);
+        }
+    }
+
+    fn judge_participant(&mut self, id: NodeId) {
+        let participant = self.cluster.machine(id).right().unwrap();
+        assert_eq!((participant.in_flight(), participant.held_bytes()), (0, 0));
+        self.cluster.take_notices(id);
+        for tx in self.cluster.application.judge(id) {
+            self.cluster.request(id, Either::Right(participant::Request::Forget { tx }));
+            assert_eq!(self.cluster.take_notices(id), [], "damage is retained until it is forgotten");
+        }
+    }
+
+    /// The report, or else the presumption, has the outcome of each branch that is left.
+    fn judge_report(&mut self, coordinator: NodeId, participant: NodeId) {
+        self.write_off(coordinator, participant);
+        let notice = self.cluster.take_notices(coordinator).pop();
+        let Some(either::Notice::Left(Notice::WrittenOff { report, .. })) = notice else {
+            panic!("{notice:?}")
+        };
+        assert_eq!(report.participant, participant);
+        let databases = &mut self.cluster.application;
+        let mut outcomes = report.transactions;
+        for (branch, mode) in databases.branches.iter().zip(&self.modes) {
+            if let Some(tx) = branch.tx.filter(|tx| tx.coordinator == coordinator)
+                && branch.node == participant
+                && branch.holds_locks
+                && outcomes.iter().all(|(listed, _)| *listed != tx)
+            {
+                outcomes.push((
+                    tx,
+                    Some(if *mode == Mode::PresumedCommit { Outcome::Commit } else { Outcome::Abort }),
+                ));
+            }
+        }
+        for (tx, outcome) in outcomes {
+            outcome.inspect(|outcome| databases.learn(tx, *outcome));
+        }
+    }
+}
+
+impl Application<Site> for Databases {
+    fn on_notice(&mut self, node: &Node<Site>, notice: &bench::Notice) -> Option<<Site as Machine>::Request> {
+        match *notice {
+            either::Notice::Right(ref notice) => return self.on_notice(node.id(), notice).map(Either::Right),
+            either::Notice::Left(Notice::Decided { tx, outcome }) => self.learn(tx, outcome),
+            either::Notice::Left(Notice::Status { id, phase: Some(Phase::Decided(outcome)), .. }) => {
+                self.learn(TxId { coordinator: node.id(), number: id.0 }, outcome);
+            }
+            either::Notice::Left(Notice::HeuristicDamage { tx, participant, heuristic_outcome }) => {
+                self.damaged(participant, tx, heuristic_outcome);
+            }
+            either::Notice::Left(Notice::Rejected { .. }) => panic!("{}: {notice:?}", node.id()),
+            _ => {}
+        }
+        None
+    }
+
+    fn on_restart(&mut self, node: &Node<Site>) -> Vec<<Site as Machine>::Request> {
+        self.on_restart(node.id()).into_iter().map(Either::Right).collect()
+    }
 }

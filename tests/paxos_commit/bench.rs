@@ -22,6 +22,28 @@ pub type Said = Message<Work>;
 pub type Site = Either<Either<ResourceManager<Work>, Acceptor<Work>>, Leader<Work>>;
 pub type Notice = <Site as Machine>::Notice;
 
+/// A node in the role that `config` gives it.
+pub fn node(me: NodeId, config: &Arc<Config>) -> Node<Site> {
+    let member = Member { me, config: config.clone() };
+    let role = match config.role(me) {
+        Role::ResourceManager => Either::Left(Either::Left(member)),
+        Role::Acceptor => Either::Left(Either::Right(member)),
+        Role::Leader => Either::Right(member),
+    };
+    Node::new(me, role).with_check(check)
+}
+
+/// Whether a node holds no unfinished transaction.
+pub fn is_idle(site: &Site) -> bool {
+    match site {
+        Either::Left(Either::Left(manager)) => {
+            manager.participant().in_flight() == 0 && manager.participant().held_bytes() == 0
+        }
+        Either::Left(Either::Right(acceptor)) => acceptor.in_flight() == 0,
+        Either::Right(leader) => leader.in_flight() == 0 && leader.held_bytes() == 0,
+    }
+}
+
 fn check(site: &Site) -> Result<(), &'static str> {
     match site {
         Either::Left(Either::Left(manager)) => manager.check(),
@@ -80,13 +102,7 @@ impl Bench {
         let cluster = Cluster::with_application(Random::Fixed(0), Applications::new(managers));
         let mut bench = Self { cluster, config: config.clone(), requests: 0 };
         for id in &config.commit.members {
-            let member = Member { me: *id, config: config.clone() };
-            let role = match config.role(*id) {
-                Role::ResourceManager => Either::Left(Either::Left(member)),
-                Role::Acceptor => Either::Left(Either::Right(member)),
-                Role::Leader => Either::Right(member),
-            };
-            bench.add_node(Node::new(*id, role).with_check(check));
+            bench.add_node(node(*id, &config));
         }
         bench
     }
@@ -249,15 +265,10 @@ impl Bench {
 
     /// Whether no reachable node holds an unfinished transaction.
     pub fn is_idle(&self) -> bool {
-        self.nodes.iter().filter(|(id, _)| !self.network.cut_off.contains(id)).all(|(_, node)| {
-            match &node.machine {
-                Either::Left(Either::Left(manager)) => {
-                    manager.participant().in_flight() == 0 && manager.participant().held_bytes() == 0
-                }
-                Either::Left(Either::Right(acceptor)) => acceptor.in_flight() == 0,
-                Either::Right(leader) => leader.in_flight() == 0 && leader.held_bytes() == 0,
-            }
-        })
+        self.nodes
+            .iter()
+            .filter(|(id, _)| !self.network.cut_off.contains(id))
+            .all(|(_, node)| is_idle(&node.machine))
     }
 
     /// The reasons for which `id` rejected messages, in order.

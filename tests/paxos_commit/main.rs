@@ -4,8 +4,13 @@
 
 mod bench;
 mod bounds;
+#[path = "../support/branches.rs"]
+mod branches;
 mod costs;
+mod counting;
 mod deciding;
+#[path = "../support/dice.rs"]
+mod dice;
 mod forgetting;
 mod hostile;
 mod random;

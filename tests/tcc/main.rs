@@ -6,9 +6,12 @@ mod application;
 mod bench;
 mod bounds;
 mod deciding;
+#[path = "../support/dice.rs"]
+mod dice;
 mod failing;
 mod hostile;
 mod lapsing;
+mod late_confirmation;
 mod random;
 mod recovery;
 mod reordering;

@@ -1,0 +1,208 @@
+//! The databases of participants in a random run. They check each instruction against the transactions that the test has planned.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate::commit::participant::{Notice, Refusal, Request};
+use quorate::commit::{Config, Outcome, Rejection, TxId, Vote};
+use quorate::id::NodeId;
+use quorate::time::Delay;
+
+use crate::dice::Dice;
+
+/// The number of a branch in [`Databases::branches`].
+type Work = u32;
+
+/// Draws limits that a short run reaches.
+pub fn vary(config: &mut Config, dice: &mut Dice) {
+    config.max_transactions = dice.pick(&[2, 4, 64]);
+    config.max_bytes = size_of::<Work>() * dice.pick(&[3, 6, 99, 99]);
+    config.max_tombstones = dice.pick(&[1, 2, 3, 5]);
+    config.numbers_reserved = dice.pick(&[1, 2, 1024]);
+    config.journal_slack = dice.pick(&[1, 2, 8]);
+    config.resend_interval = Delay::between(Duration::from_secs(2), Duration::from_secs(3));
+}
+
+#[derive(Debug)]
+pub struct Branch {
+    /// The work of the first branch of its transaction.
+    first: usize,
+    pub node: NodeId,
+    /// `None` if the prepare fails half way.
+    vote: Option<Vote>,
+    waits_for_previous: bool,
+    /// Set by the prepare.
+    pub tx: Option<TxId>,
+    pub holds_locks: bool,
+    /// The outcome that was carried out, and the position of its instruction.
+    ended: Option<(Outcome, u64)>,
+    /// An operator's decision, which the participant may have refused or lost.
+    pub guess: Option<Outcome>,
+}
+
+impl Branch {
+    fn agrees(&self) -> bool {
+        self.tx.is_some() && matches!(self.vote, Some(Vote::Yes | Vote::ReadOnly))
+    }
+}
+
+#[derive(Default)]
+pub struct Databases {
+    pub branches: Vec<Branch>,
+    /// Each outcome that any node has stated.
+    pub outcomes: BTreeMap<TxId, Outcome>,
+    /// The last position that each database has carried out.
+    pub positions: BTreeMap<NodeId, u64>,
+    pub records_prepares: bool,
+    /// The database whose confirmations, and a third of whose votes, go to `delayed`.
+    pub slow: Option<NodeId>,
+    pub delayed: Vec<(NodeId, Request)>,
+}
+
+impl Databases {
+    /// Plans a transaction over `nodes`, and returns its branches.
+    pub fn plan(&mut self, nodes: &[NodeId], is_ordered: bool, dice: &mut Dice) -> Vec<(NodeId, Work)> {
+        let first = self.branches.len();
+        for &node in nodes {
+            let vote = match dice.roll(0..=15) {
+                0 => None,
+                1 => Some(Vote::No),
+                2..5 => Some(Vote::ReadOnly),
+                _ => Some(Vote::Yes),
+            };
+            let waits_for_previous = is_ordered && node != nodes[0];
+            let branch = Branch {
+                first,
+                node,
+                vote,
+                waits_for_previous,
+                tx: None,
+                holds_locks: false,
+                ended: None,
+                guess: None,
+            };
+            self.branches.push(branch);
+        }
+        nodes.iter().copied().zip(Work::try_from(first).unwrap()..).collect()
+    }
+
+    /// The latest transaction that holds locks.
+    pub fn open_transaction(&self) -> Option<TxId> {
+        self.branches.iter().rfind(|it| it.holds_locks)?.tx
+    }
+
+    /// An operator decides the oldest branch that holds locks.
+    pub fn guess(&mut self, dice: &mut Dice) -> Option<(NodeId, Request)> {
+        let branch = self.branches.iter_mut().find(|it| it.holds_locks && it.guess.is_none())?;
+        let outcome = *branch.guess.insert(dice.pick(&[Outcome::Commit, Outcome::Abort]));
+        Some((branch.node, Request::Resolve { tx: branch.tx?, outcome }))
+    }
+
+    pub fn on_notice(&mut self, node: NodeId, notice: &Notice<Work>) -> Option<Request> {
+        let reply = match *notice {
+            Notice::Prepare { tx, work } => self.prepare(node, tx, work as usize),
+            Notice::Commit { tx, position, work, .. } => {
+                let branch = &self.branches[work as usize];
+                assert_eq!((branch.node, branch.tx), (node, Some(tx)), "the work of another branch");
+                assert!(branch.holds_locks || branch.ended.is_some(), "nothing is prepared: {branch:?}");
+                self.end(node, tx, Outcome::Commit, position)
+            }
+            Notice::Abort { tx, position, .. } => self.end(node, tx, Outcome::Abort, position),
+            Notice::HeuristicDamage { tx, heuristic_outcome, outcome } => {
+                self.learn(tx, outcome);
+                self.damaged(node, tx, heuristic_outcome);
+                Request::Done { tx }
+            }
+            Notice::Refused { tx, reason: Refusal::NoVoteWanted | Refusal::AlreadyFinished } => {
+                self.find(node, tx)?.holds_locks = false;
+                return None;
+            }
+            Notice::Rejected { reason, .. } if reason != Rejection::TooLate => panic!("{node}: {notice:?}"),
+            _ => return None,
+        };
+        let is_prompt = matches!(notice, Notice::Prepare { work, .. } if work % 3 > 0);
+        if self.slow == Some(node) && !is_prompt {
+            self.delayed.push((node, reply));
+            return None;
+        }
+        Some(reply)
+    }
+
+    /// The votes of the database are lost, and it asks about its prepared branches.
+    pub fn on_restart(&mut self, node: NodeId) -> Vec<Request> {
+        self.delayed.retain(|(other, reply)| *other != node || matches!(reply, Request::Done { .. }));
+        // With recorded prepares, each branch gets its instruction without a question.
+        let found =
+            self.branches.iter().filter(|it| it.node == node && it.holds_locks && !self.records_prepares);
+        found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).collect()
+    }
+
+    pub fn learn(&mut self, tx: TxId, outcome: Outcome) {
+        assert_eq!(*self.outcomes.entry(tx).or_insert(outcome), outcome, "{tx} has two outcomes");
+        if outcome == Outcome::Commit {
+            let first = self.branches.iter().find(|it| it.tx == Some(tx)).expect("a prepare").first;
+            let mut all = self.branches.iter().filter(|it| it.first == first);
+            assert!(all.all(|it| it.tx == Some(tx) && it.agrees()), "{tx} commits without all votes");
+        }
+    }
+
+    /// A node reports heuristic damage.
+    pub fn damaged(&mut self, node: NodeId, tx: TxId, guess: Outcome) {
+        assert_eq!(self.find(node, tx).unwrap().guess, Some(guess), "false damage in {tx}");
+        self.learn(tx, guess.opposite());
+    }
+
+    /// Requires that `node` has carried out all outcomes. Returns the transactions in which its operator was wrong.
+    pub fn judge(&self, node: NodeId) -> Vec<TxId> {
+        let mut damaged = Vec::new();
+        for branch in self.branches.iter().filter(|it| it.node == node) {
+            assert!(!branch.holds_locks, "{branch:?}");
+            let Some((tx, outcome)) = branch.tx.and_then(|tx| self.outcomes.get_key_value(&tx)) else {
+                continue;
+            };
+            let done = branch.ended.map_or(Outcome::Abort, |(outcome, _)| outcome);
+            if branch.vote == Some(Vote::Yes) && done != *outcome {
+                assert_eq!(branch.guess, Some(done), "{branch:?}");
+                damaged.push(*tx);
+            }
+        }
+        damaged
+    }
+
+    pub fn commits(&self) -> usize {
+        self.outcomes.values().filter(|outcome| **outcome == Outcome::Commit).count()
+    }
+
+    fn find(&mut self, node: NodeId, tx: TxId) -> Option<&mut Branch> {
+        self.branches.iter_mut().find(|it| (it.node, it.tx) == (node, Some(tx)))
+    }
+
+    fn prepare(&mut self, node: NodeId, tx: TxId, work: usize) -> Request {
+        let Branch { first, waits_for_previous, .. } = self.branches[work];
+        assert!(!waits_for_previous || self.branches[work - 1].agrees(), "{tx} prepares out of turn");
+        assert!(self.branches.iter().all(|it| it.tx != Some(tx) || it.first == first), "{tx} is reused");
+        let branch = &mut self.branches[work];
+        assert_eq!((branch.node, branch.ended), (node, None), "{branch:?}");
+        assert!(branch.tx.is_none() || !self.records_prepares, "a second prepare: {branch:?}");
+        branch.tx = Some(tx);
+        branch.holds_locks = matches!(branch.vote, None | Some(Vote::Yes));
+        branch.vote.map_or(Request::Fail { tx }, |vote| Request::Vote { tx, vote })
+    }
+
+    fn end(&mut self, node: NodeId, tx: TxId, outcome: Outcome, position: u64) -> Request {
+        let last = self.positions.get(&node).copied().unwrap_or(0);
+        self.positions.insert(node, last.max(position));
+        // A crash may have lost the notice of a recorded prepare.
+        if let Some(branch) = self.find(node, tx) {
+            match branch.ended.replace((outcome, position)) {
+                Some(earlier) => assert_eq!(earlier, (outcome, position), "{branch:?}"),
+                None => assert!(position > last, "a new instruction looks like a repetition: {branch:?}"),
+            }
+            branch.holds_locks = false;
+        }
+        if self.find(node, tx).is_none_or(|it| it.guess != Some(outcome)) {
+            self.learn(tx, outcome);
+        }
+        Request::Done { tx }
+    }
+}
