@@ -3,11 +3,16 @@
 #[cfg(feature = "raft")]
 mod convoys;
 mod databases;
+#[cfg(feature = "raft")]
+#[path = "../support/dice.rs"]
+mod dice;
 #[path = "../transactions/fixture.rs"]
 mod fixture;
 mod local;
 mod order;
 mod places;
+#[cfg(feature = "raft")]
+mod plans;
 mod receipts;
 mod remote;
 #[cfg(feature = "raft")]

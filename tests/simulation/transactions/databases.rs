@@ -124,11 +124,19 @@ pub struct Database {
     max_prepared: Option<usize>,
 }
 
+/// Two of three transfers have receipts.
+fn receipt(id: &BranchId, transfer: Transfer) -> Option<String> {
+    (!transfer.is_multiple_of(3)).then(|| id.to_string())
+}
+
 impl Resource<Transfer> for Database {
     async fn prepare(&self, id: &BranchId, &transfer: &Transfer) -> Result<Vote, ResourceError> {
         let Self { name: database, all, .. } = self;
         let branch =
             Branch { database, transfer, tx: id.tx(), state: State::Begun, commits: 0, is_called: false };
+        let is_repeated = all.branches_of(transfer).iter().any(|it| it.database == *database);
+        assert!(!is_repeated, "a transfer runs twice: {branch:?}");
+        receipt(id, transfer).inspect(|line| id.add_receipt(line));
         let earlier = all.branches().insert(id.to_string(), branch);
         assert!(earlier.is_none(), "an id is prepared twice: {earlier:?}");
         let call = all.call(id);
@@ -154,6 +162,7 @@ impl Resource<Transfer> for Database {
     async fn commit(&self, id: &BranchId, transfer: &Transfer) -> Result<(), ResourceError> {
         let call = self.all.call(id);
         assert!(call.edit(|branch| branch.commits += 1), "{id} commits without a prepare");
+        assert!(id.receipts().eq(receipt(id, *transfer).as_deref()), "{id} lacks its receipt");
         self.all.travel().await?;
         call.edit(|branch| {
             assert_eq!((self.name, *transfer), (branch.database, branch.transfer), "the work of {id}");

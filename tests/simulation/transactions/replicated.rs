@@ -432,3 +432,38 @@ fn receipts_wait_for_their_level() {
         }
     });
 }
+
+/// A follower forwards more requests than fit into its window. The replies are lost, for a short or a long time.
+#[test]
+fn verdicts_are_true_when_a_full_window_gets_no_reply() {
+    const BURST: i64 = 264;
+    for outage in [3, 12].map(Duration::from_secs) {
+        on_three_nodes(async move |fixture| {
+            let [leader, follower, _] = fixture.roles().await;
+            transfer(&follower).await.unwrap();
+            fixture.sim.inject(Fault::CutOneWay(leader.host(), follower.host()));
+            // Most requests only fill the window: the leader has no such resource. The others add one bit each.
+            let work = |number: i64| if number % 12 == 11 { ("b", 8 << (number / 12 * 2)) } else { ("c", 0) };
+            let burst =
+                async |node: &Transactions<i64>| Vec::from_iter((0..BURST).map(|it| node.run([work(it)])));
+            let replies = follower.call(burst).await.unwrap();
+            fixture.sim.sleep(outage).await;
+            fixture.sim.inject(Fault::Reset(follower.host()));
+            fixture.sim.heal_all();
+            fixture.sim.sleep(Duration::from_secs(3)).await;
+
+            let mut unexplained = fixture.b.settled() - 5;
+            let mut has_unknown_commit = false;
+            for ((_, bit), reply) in (0..BURST).map(work).zip(replies) {
+                let has_run = unexplained & bit != 0;
+                unexplained &= !bit;
+                match reply.await {
+                    Err(Error::Unknown { .. }) => has_unknown_commit |= has_run,
+                    verdict => assert_eq!(verdict.is_ok(), has_run, "{verdict:?}"),
+                }
+            }
+            assert_eq!(unexplained, 0, "a request has run twice");
+            assert!(has_unknown_commit, "no reply was lost");
+        });
+    }
+}

@@ -106,7 +106,7 @@ fn setup(boot: &Boot, nodes: &[NodeId]) -> Result<Setup<Transfer>, StartError> {
 fn varied(boot: &Boot, mut setup: Setup<Transfer>) -> Result<Setup<Transfer>, StartError> {
     let sim = boot.sim();
     boot.vary_limits(&mut setup.options.limits);
-    setup.mode = sim.vary("mode", setup.mode, &[Mode::PresumedCommit]);
+    setup.mode = sim.vary("mode", setup.mode, &[Mode::PresumedCommit, Mode::PresumedNothing]);
     setup.parallel_prepares = sim.vary("parallel_prepares", false, &[true]);
     setup.max_calls = sim.vary("max_calls", setup.max_calls, &[1, 2]);
     setup.scan_interval = sim.vary("scan_interval", setup.scan_interval, &[Duration::ZERO]);
