@@ -6,19 +6,31 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::check::{Check, Level, Progress, Report, RunOptions, Violation};
+use crate::basics::Level;
 use crate::draw::Drawing;
+use crate::engine::{Check, Progress, RunOptions};
 use crate::gaps::{judged_alone, remedy};
 use crate::panics::take_property_panic;
+use crate::replay::Replayer;
+use crate::report::{Report, Verdict, Violation};
 use crate::spec::Waiver;
-use crate::trace::Replayer;
-use crate::verdict::Verdict;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
 
 /// A longer line of a trace or a state has a large value. A failure shows only both of its ends.
 const LINE_CHARACTERS_MAX: usize = 20_000;
 const END_CHARACTERS: usize = 1000;
+
+impl Report {
+    /// Fails a test unless the report [holds](Self::holds).
+    ///
+    /// # Panics
+    /// With the verdict. For a violation, also with its trace in words and the state at its end.
+    #[track_caller]
+    pub fn assert_holds(&self) {
+        assert_holds(self, None);
+    }
+}
 
 impl dyn Check + '_ {
     /// Runs this check at its quick bounds, and fails a test unless its report [holds](Report::holds).
@@ -86,7 +98,7 @@ fn cause(property: &str) -> Option<String> {
         return Some(format!("its check panicked: {panic}"));
     }
     #[cfg(feature = "state-machine")]
-    if let Some(remedy) = crate::state_machine::remedy(property) {
+    if let Some(remedy) = crate::encoding_properties::remedy(property) {
         return Some(remedy.to_owned());
     }
     None

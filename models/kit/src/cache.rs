@@ -7,14 +7,17 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
-use crate::erased::wrong_type;
-
 /// A cached value of any type. With it, the hash tables of a cache are compiled once for all protocols.
 pub(crate) type Shared = Arc<dyn Any + Send + Sync>;
 
 /// A value under the type with which it was cached.
 pub(crate) fn typed<T: Any + Send + Sync>(value: Shared) -> Arc<T> {
     value.downcast().unwrap_or_else(|_| wrong_type())
+}
+
+#[cold]
+pub(crate) fn wrong_type() -> ! {
+    unreachable!("a value was passed to the rules of another spec")
 }
 
 /// Two generations of entries. Used entries move to the young generation; when that is full, the old one is

@@ -3,9 +3,11 @@
 //! The check succeeds if its one expected property is violated, and shows the trace. It fails if another
 //! property is violated, or none: then the world no longer shows what it was made for.
 
-use crate::check::{Bounds, Check, Level, Progress, Report, RunOptions};
+use crate::basics::{Bounds, Level};
+use crate::engine::{Check, Progress, RunOptions};
+use crate::replay::Replayer;
+use crate::report::Report;
 use crate::spec::Waiver;
-use crate::trace::Replayer;
 use crate::world::Limits;
 
 /// A check in which one property must be violated.

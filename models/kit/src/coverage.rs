@@ -14,7 +14,6 @@ use foldhash::fast::FixedState;
 use serde::Serialize;
 use smallvec::SmallVec;
 
-use crate::gaps::StepFacts;
 use crate::spec::{Event, Spec};
 use quorate::ledger::{Output, OutputOf};
 
@@ -302,6 +301,29 @@ pub(crate) type CounterIds = SmallVec<[u32; 2]>;
 enum Countable {
     Transition(PhaseTransition),
     Outcome(&'static str),
+}
+
+/// What any of some steps did.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StepFacts {
+    /// It changed its machine, or had an effect other than on timers. The first start does not count.
+    pub(crate) has_progress: bool,
+    pub(crate) has_read_clock: bool,
+    /// The clock of its node had moved before.
+    pub(crate) has_moved_clock: bool,
+    pub(crate) has_unknown_receiver: bool,
+    /// It was withheld, and would not fit even into an empty network.
+    pub(crate) is_oversized: bool,
+}
+
+impl StepFacts {
+    pub(crate) const fn add(&mut self, other: Self) {
+        self.has_progress |= other.has_progress;
+        self.has_read_clock |= other.has_read_clock;
+        self.has_moved_clock |= other.has_moved_clock;
+        self.has_unknown_receiver |= other.has_unknown_receiver;
+        self.is_oversized |= other.is_oversized;
+    }
 }
 
 /// The counts of one worker.

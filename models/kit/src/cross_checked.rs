@@ -1,8 +1,10 @@
 //! Marks a world that both engines explore by default.
 
-use crate::check::{Bounds, Check, Level, Progress, Report, RunOptions};
+use crate::basics::{Bounds, Level};
+use crate::engine::{Check, Progress, RunOptions};
+use crate::replay::Replayer;
+use crate::report::Report;
 use crate::spec::Waiver;
-use crate::trace::Replayer;
 use crate::world::Limits;
 
 /// A check that differs from the inner one only in [`Check::is_cross_checked`].

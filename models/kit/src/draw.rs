@@ -8,13 +8,11 @@
 
 // | file | concern |
 // |---|---|
-// | `builder.rs` | builds a `Drawing` from a replay |
 // | `layout.rs` | positions, such that no labels overlap |
 // | `svg.rs` | a self-contained picture, for light and dark pages |
 // | `html.rs` | a page with the picture and a list of events |
 // | `mermaid.rs` | a Mermaid diagram |
 
-pub(crate) mod builder;
 mod html;
 pub mod layout;
 mod mermaid;

@@ -13,15 +13,12 @@ mod world;
 
 use std::any::Any;
 
+use crate::cache::wrong_type;
+
 pub(crate) use rules::{AnyClaim, AnyRules, Move, Step};
 pub(crate) use value::{AnyAction, AnyEnvelope, AnyTrace, AnyValue};
 pub(crate) use world::AnyWorld;
 
 fn downcast<T: Any>(value: &dyn Any) -> &T {
     value.downcast_ref().unwrap_or_else(|| wrong_type())
-}
-
-#[cold]
-pub(crate) fn wrong_type() -> ! {
-    unreachable!("a value was passed to the rules of another spec")
 }

@@ -53,14 +53,16 @@ use std::time::{Duration, Instant};
 
 use stateright::Model as _;
 
-use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
+use crate::basics::{Bounds, Kind, Level};
 use crate::coverage::Coverage;
+use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::AnyRules;
-use crate::gaps::{add_gaps, failed, judged_alone};
+use crate::gaps::{add_gaps, judged_alone};
+use crate::replay::{Header, Replayer, WorldRef};
+use crate::report::{PropertyReport, Report, failed};
 use crate::spec::{Spec, Waiver};
-use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
-use crate::world::{Limits, Rules};
+use crate::world::{Limits, Rules, bounds};
 
 use counts::Count;
 pub use model::StaterightModel;
@@ -199,18 +201,6 @@ impl<S: Spec> Check for WorldCheck<S> {
 /// Serves stateright's web explorer on a loopback port until the process ends. It offers every message loss.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
     let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
-}
-
-/// The bounds of a world, the protocol's own included.
-pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
-    let mut bounds = limits.to_bounds();
-    bounds.insert("nodes", Some(spec.nodes() as u64));
-    bounds.extend(spec.extensions().environment.bounds());
-    if spec.extensions().environment.ticks().is_empty() {
-        bounds.remove("ticks");
-        bounds.remove("drift");
-    }
-    bounds
 }
 
 /// Explores everything within the rules, depth first. The names in the report and in the header of its trace

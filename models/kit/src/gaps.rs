@@ -2,10 +2,10 @@
 //!
 //! A gap has no trace. It appears in a report as a further property that does not hold, so that each output shows it.
 
-use crate::check::{Kind, PropertyReport, Report};
+use crate::basics::Kind;
 use crate::erased::AnyRules;
+use crate::report::{Report, Verdict, failed};
 use crate::spec::Waiver;
-use crate::verdict::Verdict;
 use crate::world::{CHOICES_DECLARED, COMMON_PROPERTIES};
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
@@ -15,29 +15,6 @@ const STEPS_FIT: &str = "the messages of each step fit in flight";
 const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`";
 /// A property of liveness worlds.
 pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
-
-/// What any of some steps did.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StepFacts {
-    /// It changed its machine, or had an effect other than on timers. The first start does not count.
-    pub(crate) has_progress: bool,
-    pub(crate) has_read_clock: bool,
-    /// The clock of its node had moved before.
-    pub(crate) has_moved_clock: bool,
-    pub(crate) has_unknown_receiver: bool,
-    /// It was withheld, and would not fit even into an empty network.
-    pub(crate) is_oversized: bool,
-}
-
-impl StepFacts {
-    pub(crate) const fn add(&mut self, other: Self) {
-        self.has_progress |= other.has_progress;
-        self.has_read_clock |= other.has_read_clock;
-        self.has_moved_clock |= other.has_moved_clock;
-        self.has_unknown_receiver |= other.has_unknown_receiver;
-        self.is_oversized |= other.is_oversized;
-    }
-}
 
 /// Adds the gaps of a finished search to its report. A violation needs no further reason to fail.
 pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
@@ -62,11 +39,6 @@ pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
     ];
     let found = gaps.into_iter().filter(|(.., is_found)| *is_found);
     report.properties.extend(found.map(|(name, kind, _)| failed(name, kind)));
-}
-
-/// The report of a property that does not hold, and has no premise.
-pub(crate) const fn failed(name: &'static str, kind: Kind) -> PropertyReport {
-    PropertyReport { name, kind, holds: false, premise_met: None }
 }
 
 /// Fails each `always` property of a spec whose premise none of these reports has met. They must be all of its worlds.

@@ -27,6 +27,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod assertion;
+mod basics;
 mod cache;
 pub mod check;
 #[cfg(feature = "cli")]
@@ -41,8 +42,12 @@ pub mod coverage;
 pub mod crdt;
 mod cross_checked;
 pub mod draw;
+#[cfg(feature = "state-machine")]
+mod encoding_properties;
+mod engine;
 mod erased;
 pub mod explore;
+mod fairness;
 pub mod fuzz;
 mod gaps;
 mod ghost_state;
@@ -55,8 +60,9 @@ mod panics;
 mod per_thread;
 pub mod planted;
 pub mod prelude;
-mod progress;
 mod registry;
+mod replay;
+mod report;
 pub mod simulate;
 pub mod spec;
 #[cfg(feature = "state-machine")]
@@ -64,7 +70,6 @@ pub mod state_machine;
 pub mod symmetry;
 pub mod trace;
 mod usage;
-mod verdict;
 pub mod walk;
 pub mod world;
 

@@ -34,69 +34,30 @@
 mod fair;
 mod graph;
 mod lasso;
-mod verify;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions, Violation};
+use crate::basics::{Bounds, Kind, Level};
 use crate::draw::cycle_label;
+use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::{AnyClaim, AnyRules};
-use crate::explore::{Setup, StaterightModel, bounds, impurity_unless_waived, premises_met, serve};
-use crate::gaps::{HAS_CLAIMS, add_gaps, failed, judged_alone};
+use crate::explore::{Setup, StaterightModel, impurity_unless_waived, premises_met, serve};
+use crate::gaps::{HAS_CLAIMS, add_gaps, judged_alone};
+use crate::replay::{Header, RecordedTrace, Replayer, WorldRef};
+use crate::report::{PropertyReport, Report, Violation, failed};
 use crate::spec::{Spec, Waiver};
-use crate::trace::{Header, RecordedTrace, Replayer, WorldRef};
 use crate::usage::Usage;
-use crate::world::{Action, ActionOf, Limits, Rules, World};
+use crate::world::{Limits, Rules, bounds};
 
-pub use verify::LassoError;
+pub use crate::fairness::{Fairness, LeadsTo};
+pub use crate::replay::LassoError;
 
 use graph::Graph;
-pub(crate) use graph::fairness_class;
 
 /// The name of this search in reports and traces.
 const EXPLORER: &str = "lasso";
 /// The largest number of liveness claims for one world.
 pub const CLAIMS_MAX: usize = 8;
-
-/// How often a possible action must happen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fairness {
-    /// The action need not ever happen.
-    Unfair,
-    /// The action happens again and again if it is possible all the time from some moment on.
-    Weak,
-    /// The action happens again and again if it is possible again and again.
-    Strong,
-}
-
-impl Fairness {
-    /// The fairness that drivers and networks provide: records are written, inputs from the node's own driver
-    /// are delivered, timers expire, and of messages that are sent again and again one arrives. Requests,
-    /// crashes and losses need not happen.
-    #[must_use]
-    pub const fn default_for<M, T, R>(action: &Action<M, T, R>) -> Self {
-        match action {
-            Action::Deliver(..) | Action::Duplicate(..) => Self::Strong,
-            Action::Flush(_) | Action::Inbox(..) | Action::Fire(..) | Action::Tick(..) => Self::Weak,
-            Action::Drop(_) | Action::Request(..) | Action::Crash(..) | Action::WrongStart(..) => {
-                Self::Unfair
-            }
-        }
-    }
-}
-
-/// A liveness claim: whenever `from` holds, `to` holds then or later, provided that eventually only actions
-/// that `allowed_forever` permits happen.
-pub struct LeadsTo<S: Spec> {
-    /// Its name.
-    pub name: &'static str,
-    /// The premise.
-    pub from: fn(&World<S>) -> bool,
-    /// What must hold then or later.
-    pub to: fn(&World<S>) -> bool,
-    /// The actions that may repeat for ever.
-    pub allowed_forever: fn(&ActionOf<S>) -> bool,
-}
 
 /// A check of the liveness claims ([`Liveness::leads_to`](crate::spec::Liveness::leads_to)) of a small world.
 pub struct LivenessCheck<S: Spec> {
@@ -233,7 +194,7 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         unique: graph.len() as u64,
         depth: u64::from(graph.depth),
         by_depth: graph.by_depth.clone(),
-        seconds: seconds(began.elapsed()),
+        seconds: began.elapsed().as_secs_f64(),
         cpu_seconds,
         memory_bytes,
         properties: property_reports(rules, &met, &graph, &claims, violation.as_ref()),
@@ -244,10 +205,6 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
     report.properties.extend(claims.is_empty().then(|| failed(HAS_CLAIMS, Kind::Always)));
     add_gaps(rules, &mut report);
     report
-}
-
-fn seconds(elapsed: Duration) -> f64 {
-    elapsed.as_secs_f64()
 }
 
 /// Reports each claim. A claim whose premise never occurred does not hold, because it would be vacuous.

@@ -69,6 +69,7 @@ use quorate::time::Delay;
 use crate::spec::{Data, MessageOf, NoticeOf, RequestOf, Spec, TimerOf};
 use crate::world::{ActionOf, Limits, Rules, World};
 
+pub use crate::replay::NOTHING_WITHHELD;
 pub use campaign::{
     Campaign, EXPLAINED_MAX, Reached, Report, UNREACHED_EVENTS_MIN, UNREACHED_SEEDS_MIN, campaign,
 };
@@ -84,8 +85,6 @@ pub use timeline::Timeline;
 pub const HEALS: &str = "the protocol heals once the faults end";
 /// Property: no request is answered twice, and no answer lacks a request.
 pub const ANSWERED_ONCE: &str = "a request is answered at most once";
-/// Property: a simulation only attempts possible actions, and no bound of the protocol withholds one.
-pub const NOTHING_WITHHELD: &str = "nothing is withheld in a simulation";
 /// A property that is violated on purpose in one seed of a hundred, to test that violations are noticed.
 pub const CANARY: &str = "canary: this never happens";
 

@@ -31,7 +31,7 @@ use quorate::time::Delay;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::check::Kind;
+use crate::basics::Kind;
 use crate::coverage::{CRASHED, FLUSHED, LOADED, START};
 use crate::node::{Frozen, ImageOf};
 use crate::world::{Mistake, World};

@@ -54,6 +54,7 @@ use crate::fuzz::Outcome;
 use crate::simulate::Rng;
 use crate::world::Rules;
 
+pub use crate::encoding_properties::{SNAPSHOTS_PRESERVE_BEHAVIOUR, VALUES_READ_BACK};
 use commands::Commands;
 pub use erased::Value;
 pub use model::{Client, Entry, Model, Property, Reply, View};
@@ -61,36 +62,13 @@ pub use scope::Scope;
 use spec::{LIMITS, ModelSpec};
 use typed::{Definition, define, sample};
 
-/// Property: a state that is restored from its snapshot gives the same responses, answers, pages, deadlines and digests.
-pub const SNAPSHOTS_PRESERVE_BEHAVIOUR: &str = "a restored snapshot behaves like the original";
 /// Property of simulations: all replicas compute the same responses, pages, deadlines and digests.
 pub const REPLICAS_AGREE: &str = "replicas agree, and none halts";
 /// Property: equal states and inputs give equal states and responses. A clock, a random number or the order of a `HashMap`
 /// violates it, and would make replicas diverge.
 pub const DETERMINISTIC: &str = "the state machine is deterministic";
-/// Property of [`check_commands`]: each command and response can be encoded, and decodes to an equal value.
-pub const VALUES_READ_BACK: &str = "commands and responses read back as written";
 /// Property of [`check`]: the search is not vacuous.
 const SERVED: &str = "a call reaches the service";
-
-/// What a user should look at first, if `property` is violated.
-pub(crate) fn remedy(property: &str) -> Option<&'static str> {
-    match property {
-        SNAPSHOTS_PRESERVE_BEHAVIOUR => Some(
-            "`snapshot` and `restore` must cover each field. A part with a `serde_json::Value`, or with fields that serde may skip, \
-             needs `const ENCODING: Encoding = Encoding::SelfDescribing`",
-        ),
-        VALUES_READ_BACK => Some(
-            "serde must cover each field. A `serde_json::Value`, or a field that serde may skip, needs \
-             `const ENCODING: Encoding = Encoding::SelfDescribing`",
-        ),
-        queries::ANSWERS_AGREE => Some(
-            "`restore` must rebuild each cache or index that `query` reads, and `apply` and `advance` must update it. An answer must \
-             not depend on a clock, or on the order of a `HashMap`",
-        ),
-        _ => None,
-    }
-}
 
 /// Explores every state of `model` within `scope`.
 ///

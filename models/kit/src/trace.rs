@@ -4,119 +4,67 @@
 //! it stops where the machine behaves differently, and [`check_regression`] passes. A request in a trace need not be
 //! one that the world offers, because machines accept every request.
 
-// | file | concern |
-// |---|---|
-// | `file.rs` | the file format: JSON lines with everything that a replay needs |
-// | `error.rs` | errors in trace files, with their remedies |
-// | `minimise.rs` | removes actions that a violation does not need |
-// | `event_grouping.rs` | groups actions into events |
-// | `replay.rs` | replays trace files, independent of the machine's type |
-// | `render.rs` | actions and worlds as text |
+use crate::check::Protocol;
 
-mod error;
-mod event_grouping;
-mod file;
-mod minimise;
-mod render;
-mod replay;
-
-use quorate::id::Permutation;
-
-pub(crate) use event_grouping::{count_events, is_same_event, merge_position, move_item};
-pub(crate) use render::crash_effects;
-
-pub use error::{TraceError, TraceErrorKind};
-pub use file::{
-    Header, LINE_BYTES_MAX, LINES_MAX, RecordedTrace, RecordedTraceOf, SeenBy, SimulatedViolation, VERSION,
+pub use crate::replay::{
+    Cycle, Header, LINE_BYTES_MAX, LINES_MAX, Minimised, PropertyViolation, RecordedTrace, RecordedTraceOf,
+    Replayed, Replayer, SeenBy, SimulatedViolation, Trace, TraceError, TraceErrorKind, TraceOf, VERSION,
     WorldRef, read,
 };
-pub use replay::{Cycle, Minimised, PropertyViolation, Replayed, Replayer, check_regression, load_rules};
 
-use crate::erased::{AnyRules, AnyTrace, AnyWorld, Move};
-use crate::spec::Spec;
-use crate::symmetry::{Renaming, compose, inverse};
-use crate::world::{Action, ActionOf, Refused, Rules, Successor, World};
-
-/// A sequence of actions from an initial world. Every node keeps its name throughout.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "read, written and edited by whoever has a trace")]
-pub struct Trace<A> {
-    /// The index of the initial world.
-    pub origin: usize,
-    /// The actions.
-    pub actions: Vec<A>,
+/// The header of a trace file, and the rules of its world in `protocols`.
+///
+/// # Errors
+/// The header is invalid, or there is no such protocol or world.
+pub fn load_rules<'a>(
+    protocols: impl IntoIterator<Item = &'a Protocol> + Clone,
+    text: &str,
+) -> Result<(Header, Box<dyn Replayer>), TraceError> {
+    let header = Header::read(text)?;
+    let found = protocols.clone().into_iter().find(|protocol| protocol.name == header.protocol);
+    let Some(protocol) = found else {
+        let known = protocols.into_iter().map(|protocol| protocol.name.to_owned()).collect();
+        return Err(TraceErrorKind::UnknownProtocol { name: header.protocol, known }.at_line(1));
+    };
+    let rules = find_rules(protocol, &header.world).map_err(|fault| fault.at_line(1))?;
+    Ok((header, rules))
 }
 
-/// The traces of a protocol.
-pub type TraceOf<S> = Trace<ActionOf<S>>;
-
-impl<S: Spec> Rules<S> {
-    /// Converts a path of an exhaustive search into a trace. The worlds of the path are representatives under symmetry,
-    /// and each move uses the node names of the world before it. In the trace, nodes keep the names of the first world.
-    ///
-    /// # Errors
-    /// [`Refused`], if an action of the path is not possible.
-    pub fn path_to_trace(&self, origin: usize, path: &[Successor<S>]) -> Result<TraceOf<S>, Refused> {
-        let path: Vec<_> = path.iter().map(Move::of).collect();
-        Ok(self.erased().path_to_trace(origin, &path)?.typed::<S>())
-    }
-
-    /// Replays a trace. Calls `visit` with the world before each action, the action, and the world after it. Returns
-    /// the last world.
-    ///
-    /// # Errors
-    /// The index of the first action that is refused, and why.
-    pub fn replay(
-        &self,
-        trace: &TraceOf<S>,
-        mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
-    ) -> Result<World<S>, (usize, Refused)> {
-        let mut world = self.initial_world(trace.origin).ok_or((0, Refused::Impossible))?;
-        for (at, action) in trace.actions.iter().enumerate() {
-            let next = self.apply_keeping_names(&world, action).map_err(|refused| (at, refused))?;
-            visit(&world, action, &next);
-            world = next;
+fn find_rules(protocol: &Protocol, world: &WorldRef) -> Result<Box<dyn Replayer>, TraceErrorKind> {
+    let name = world.name().to_owned();
+    let (bounds, limits) = match world {
+        WorldRef::Check { bounds, limits, .. } => (bounds, limits),
+        WorldRef::Simulation { parameters, seed, .. } => {
+            let simulation = protocol.simulation.as_ref().ok_or(TraceErrorKind::NotReplayable(name))?;
+            return simulation.replayer(parameters.clone()).map_err(|error| {
+                let (protocol, message) = (protocol.name.to_owned(), error.to_string());
+                TraceErrorKind::UnreadableParameters { protocol, seed: *seed, message }
+            });
         }
-        Ok(world)
-    }
-
-    /// Whether `world` violates the property with this name.
-    #[must_use]
-    pub fn violates_named(&self, name: &str, world: &World<S>) -> bool {
-        world.violated_property() == Some(name)
-            || self
-                .properties()
-                .iter()
-                .any(|property| property.name == name && self.violates(property, world))
-    }
+    };
+    let Some(check) = protocol.checks.iter().find(|check| check.name() == name) else {
+        let known = protocol.checks.iter().map(|check| check.name().to_owned()).collect();
+        return Err(TraceErrorKind::UnknownWorld { name, known });
+    };
+    check.replayer(*bounds, limits).ok_or(TraceErrorKind::NotReplayable(name))
 }
 
-impl dyn AnyRules {
-    /// See [`Rules::path_to_trace`].
-    pub(crate) fn path_to_trace(&self, origin: usize, path: &[Move]) -> Result<AnyTrace, Refused> {
-        let mut world = self.initial_world(origin).ok_or(Refused::Impossible)?;
-        // `names[i]` is the name in `world` of the node that is called `i` in the first world.
-        let mut names: Renaming = (0..=u8::MAX).take(world.node_count()).collect();
-        let mut actions = Vec::with_capacity(path.len());
-        for Move { lost, action, times } in path {
-            let back = inverse(&names);
-            let repeated = std::iter::repeat_n(action, *times).cloned();
-            for action in lost.iter().cloned().map(Action::Drop).chain(repeated) {
-                world = self.apply_keeping_names(&world, &action)?;
-                actions.push(self.renamed_action(&action, &Permutation::new(&back)));
-            }
-            let (next, renaming) = self.canonicalize_with_renaming(&world);
-            if let Some(renaming) = renaming {
-                names = compose(&names, &renaming);
-            }
-            world = next;
-        }
-        Ok(Trace { origin, actions })
-    }
-
-    /// The world at the end of a trace; `None` if an action is refused.
-    pub(crate) fn last_world(&self, trace: &AnyTrace) -> Option<AnyWorld> {
-        let origin = self.initial_world(trace.origin)?;
-        trace.actions.iter().try_fold(origin, |world, action| self.apply_keeping_names(&world, action).ok())
+/// For regression tests: checks that a trace no longer violates any property. Returns the number of applied actions.
+/// This is less than all if an action is no longer possible, because the fixed machine behaves differently.
+///
+/// # Errors
+/// The file is invalid, or a property is violated.
+pub fn check_regression(protocol: &Protocol, text: &str) -> Result<usize, String> {
+    let (_, rules) = load_rules([protocol], text).map_err(|bad| bad.to_string())?;
+    let replayed = rules.replay_file(text).map_err(|bad| bad.to_string())?;
+    match replayed.violations.first() {
+        Some(fall) => Err(format!(
+            "\"{}\" is violated after {} actions:\n  {}\n{}",
+            fall.property,
+            fall.after,
+            replayed.steps.join("\n  "),
+            replayed.state
+        )),
+        None => Ok(replayed.steps.len()),
     }
 }

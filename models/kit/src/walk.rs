@@ -3,8 +3,8 @@
 //!
 //! A walk goes far beyond the bounds of an exhaustive search. It checks every property after every action.
 
+use crate::replay::{Trace, TraceOf};
 use crate::spec::Spec;
-use crate::trace::{Trace, TraceOf};
 use crate::world::{Action, ActionOf, Rules, Withheld, World};
 
 /// How often each kind of action is picked, out of [`WEIGHTS_TOTAL`]. Actions that make progress are frequent,

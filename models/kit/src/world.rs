@@ -15,9 +15,8 @@ use std::sync::Arc;
 use quorate::id::{NodeId, Permute};
 use smallvec::SmallVec;
 
-use crate::check::{Kind, Reductions};
-use crate::coverage::Coverage;
-use crate::gaps::StepFacts;
+use crate::basics::{Kind, Reductions};
+use crate::coverage::{Coverage, StepFacts};
 use crate::ghost_state::GhostState;
 use crate::hash::fingerprint;
 use crate::network::{Envelope, Network};
@@ -29,6 +28,7 @@ use crate::symmetry::RenameCache;
 
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
+pub(crate) use limits::bounds;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};
 pub use successors::{Lost, Successor};

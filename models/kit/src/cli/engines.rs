@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::check::{Check, Kind, Reductions, Report, RunOptions, Violation};
-use crate::gaps::failed;
+use crate::report::failed;
 
 use super::table::{count, count_noun};
 use super::verdict::Verdict;

@@ -1,7 +1,7 @@
 //! What the command line makes of a verdict, and the status of one property in a check.
 
 use crate::check::{Kind, PropertyReport, Report};
-pub(crate) use crate::verdict::Verdict;
+pub(crate) use crate::report::Verdict;
 
 use super::{HOLDS, UNDECIDED, VIOLATED};
 

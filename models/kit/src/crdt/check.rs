@@ -6,8 +6,10 @@ use std::time::Instant;
 
 use super::search::{Bounds, explore};
 use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Replicated, VIEW, Violation};
-use crate::check::{self, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
+use crate::basics::{self, Kind, Level};
 use crate::coverage::Coverage;
+use crate::engine::{Check, Progress, RunOptions};
+use crate::report::{self, PropertyReport, Report};
 use crate::usage::Usage;
 
 /// Explores all histories of a replicated type, as a check on the command line.
@@ -53,9 +55,9 @@ impl<R: Replicated> Check for HistoryCheck<R> {
         self.varies
     }
 
-    fn bounds(&self, level: Level) -> check::Bounds {
+    fn bounds(&self, level: Level) -> basics::Bounds {
         let Bounds { replicas, changes } = (self.bounds)(level);
-        check::Bounds::from([("replicas", Some(replicas)), ("changes", Some(changes as u64))])
+        basics::Bounds::from([("replicas", Some(replicas)), ("changes", Some(changes as u64))])
     }
 
     fn min_level(&self) -> Level {
@@ -107,7 +109,7 @@ impl<R: Replicated> Check for HistoryCheck<R> {
             memory_bytes,
             properties,
             coverage: Coverage::default(),
-            violation: found.err().map(|Violation { rule, history, difference, .. }| check::Violation {
+            violation: found.err().map(|Violation { rule, history, difference, .. }| report::Violation {
                 property: rule,
                 steps: history,
                 shortest: false,

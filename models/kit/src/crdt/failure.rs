@@ -3,8 +3,9 @@
 use super::search::{CHANGES_MAX, deepen, model};
 use super::{Bounds, EFFECT, Replicated, Violation};
 use crate::assertion::trace_text;
-use crate::check::{self, Progress};
 use crate::draw::{Delivery, Drawing, Lane, LocalKind, Row, RowKind};
+use crate::engine::Progress;
+use crate::report;
 
 /// Explores all histories within `bounds`, and fails a test unless all rules hold.
 ///
@@ -41,7 +42,7 @@ fn failure(Violation { rule, difference, scene, .. }: Violation) -> String {
         return format!("NEVER REACHED: {rule}\n{difference}");
     }
     let steps = scene.changes.iter().map(SceneChange::text).collect();
-    let trace = check::Violation { property: rule, steps, shortest: true, state: difference, file: None };
+    let trace = report::Violation { property: rule, steps, shortest: true, state: difference, file: None };
     format!("VIOLATED: {rule}{}", trace_text(&trace, Some(Ok(scene.drawing(rule)))))
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::failure::{Scene, SceneChange};
 use super::history::{Set, Visible};
 use super::{DUPLICATES, EFFECT, LOCAL, MERGE, ORDER, Origin, Replicated, VIEW};
-use crate::check::Progress;
+use crate::engine::Progress;
 use crate::simulate::Rng;
 
 /// The size of histories.

@@ -3,15 +3,13 @@
 use quorate::id::{NodeId, Permutation, Permute as _};
 
 use super::{AnyAction, AnyEnvelope, AnyValue, AnyWorld};
-use crate::check::{Bounds, Kind};
-use crate::coverage::Coverage;
-use crate::explore::bounds;
-use crate::gaps::StepFacts;
-use crate::liveness::{Fairness, LeadsTo, fairness_class};
+use crate::basics::{Bounds, Kind};
+use crate::coverage::{Coverage, StepFacts};
+use crate::fairness::{Fairness, LeadsTo, fairness_class};
+use crate::replay::crash_effects;
 use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
-use crate::trace::crash_effects;
-use crate::world::{Limits, Refused, Rules, Successor, Withheld, count_withheld};
+use crate::world::{Limits, Refused, Rules, Successor, Withheld, bounds, count_withheld};
 
 /// The rules of any protocol. A method without a comment is that of [`Rules`]. Properties are named by their index.
 pub(crate) trait AnyRules: Send + Sync + 'static {

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 
 use super::downcast;
 use crate::network::Envelope;
+use crate::replay::{RecordedTrace, RecordedTraceOf, Trace, TraceOf};
 use crate::spec::Spec;
-use crate::trace::{RecordedTrace, RecordedTraceOf, Trace, TraceOf};
 use crate::world::{Action, ActionOf, Script};
 
 /// An action of any protocol.

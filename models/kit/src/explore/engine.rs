@@ -10,7 +10,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 use super::counts::Count;
 use super::model::{AnySuccessor, FoundWorld, SAFE, StaterightModel, Watch};
 use super::{Explored, poll};
-use crate::check::{Progress, RunOptions};
+use crate::engine::{Progress, RunOptions};
 use crate::erased::AnyRules;
 
 /// The breadth-first search stops at this number of states. Then the trace found first is minimised instead.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use stateright::{Model, Property};
 
 use super::counts::Counts;
-use crate::check::Kind;
+use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyWorld, Move};
 use crate::spec::Spec;
 use crate::world::{Rules, Withheld};

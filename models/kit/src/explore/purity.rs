@@ -8,9 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::search::follow;
 use super::shortest::{untraced, violation_at_end};
-use crate::check::Violation;
 use crate::erased::{AnyRules, AnyWorld};
-use crate::trace::Header;
+use crate::replay::Header;
+use crate::report::Violation;
 use crate::world::Withheld;
 
 /// A property. A clock, a random number or the order of a `HashMap` violates it.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::check::Kind;
+use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyWorld};
 
 /// The index of each `sometimes` property among all properties of some rules, and whether it has held.

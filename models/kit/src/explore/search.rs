@@ -16,7 +16,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use super::counts::Counts;
 use super::reached::ReachedProperties;
 use super::visited::{BudgetCombinations, Visit, Visited};
-use crate::check::Progress;
+use crate::engine::Progress;
 use crate::erased::{AnyRules, AnyWorld, Move};
 use crate::world::{Spent, Withheld};
 

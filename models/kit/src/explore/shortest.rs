@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::engine::shortest_path;
 use super::purity::REPEATABLE;
 use super::search::follow;
-use crate::check::{Progress, RunOptions, Violation};
+use crate::engine::{Progress, RunOptions};
 use crate::erased::{AnyRules, AnyTrace};
-use crate::trace::{Header, RecordedTrace};
+use crate::replay::{Header, RecordedTrace};
+use crate::report::Violation;
 
 /// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
 /// search for the shortest was stopped.

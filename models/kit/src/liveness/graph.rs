@@ -1,18 +1,16 @@
 //! Builds the complete state graph of a small world.
 
 use std::collections::HashMap;
-use std::hash::Hash;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use foldhash::fast::FixedState;
 
 use super::Fairness;
-use crate::check::{Progress, RunOptions};
+use crate::engine::{Progress, RunOptions};
 use crate::erased::{AnyAction, AnyClaim, AnyRules, AnyTrace, AnyWorld, Step};
-use crate::hash::fingerprint;
-use crate::trace::Trace;
-use crate::world::{Action, Script, Withheld};
+use crate::replay::Trace;
+use crate::world::Withheld;
 
 /// Stands for "no state" or "no class".
 pub(super) const NONE: u32 = u32::MAX;
@@ -247,24 +245,6 @@ impl Builder<'_> {
         progress.expanded.store(expanded as u64, Ordering::Relaxed);
         progress.depth.store(u64::from(self.graph.depth), Ordering::Relaxed);
     }
-}
-
-/// The fingerprint of an action's class. Fairness ignores the choices of a step, whether a message is a
-/// duplicate, and the distance by which a clock moves.
-pub(crate) fn fairness_class<M: Hash, T: Hash, R: Hash>(action: &Action<M, T, R>) -> u64 {
-    let any = Script::new();
-    let representative = match action {
-        Action::Deliver(sent, _) | Action::Duplicate(sent, _) => Action::Deliver(sent.by_ref(), any),
-        Action::Drop(sent) => Action::Drop(sent.by_ref()),
-        Action::Fire(node, timer, _) => Action::Fire(*node, timer, any),
-        Action::Request(node, request, _) => Action::Request(*node, request, any),
-        Action::Flush(node) => Action::Flush(*node),
-        Action::Inbox(node, _) => Action::Inbox(*node, any),
-        Action::Crash(node, ..) => Action::Crash(*node, 0, any),
-        Action::WrongStart(node, mistake, _) => Action::WrongStart(*node, *mistake, any),
-        Action::Tick(node, _) => Action::Tick(*node, 0),
-    };
-    fingerprint(&representative)
 }
 
 #[cfg(test)]

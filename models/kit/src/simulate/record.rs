@@ -10,7 +10,7 @@ use super::erased::{AnySimulated, Effects};
 use super::features::FeaturePairs;
 use super::timeline::Timeline;
 use super::{ANSWERED_ONCE, CANARY};
-use crate::check::Kind;
+use crate::basics::Kind;
 use crate::erased::{AnyAction, AnyWorld};
 use crate::world::Action;
 

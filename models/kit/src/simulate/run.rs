@@ -17,7 +17,7 @@ use super::targeted::TargetedFaults;
 use super::{ANSWERED_ONCE, CANARY, HEALS, NOTHING_WITHHELD, Simulated, nanos, rules};
 use crate::coverage::Coverage;
 use crate::erased::{AnyTrace, AnyWorld};
-use crate::trace::{Header, RecordedTrace, Replayer, SeenBy, SimulatedViolation, Trace, WorldRef};
+use crate::replay::{Header, RecordedTrace, Replayer, SeenBy, SimulatedViolation, Trace, WorldRef};
 use crate::world::Rules;
 
 /// A run checks whether it should stop each time that this many events have passed.

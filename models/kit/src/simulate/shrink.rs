@@ -15,7 +15,7 @@ use super::run::{Run, SeedFailure};
 use super::timeline::Timeline;
 use super::{ANSWERED_ONCE, CANARY, NOTHING_WITHHELD};
 use crate::erased::{AnyAction, AnyEnvelope, AnyWorld};
-use crate::trace::{count_events, merge_position, move_item};
+use crate::replay::{count_events, merge_position, move_item};
 use crate::world::{Action, node_index};
 
 /// The most actions that may be tried in total.

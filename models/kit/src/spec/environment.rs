@@ -4,7 +4,7 @@ use quorate::id::NodeId;
 use quorate::machine::Codec;
 
 use super::{MessageOf, Spec, TimerOf};
-use crate::check::Bounds;
+use crate::basics::Bounds;
 use crate::node::ImageOf;
 use crate::world::{ActionOf, FoundState, Mistake, World};
 

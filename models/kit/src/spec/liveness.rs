@@ -1,7 +1,7 @@
 //! Liveness: what must happen eventually, and the fairness that it relies on.
 
 use super::Spec;
-use crate::liveness::{Fairness, LeadsTo};
+use crate::fairness::{Fairness, LeadsTo};
 use crate::world::ActionOf;
 
 /// Liveness properties ("eventually") of a protocol, which a [`LivenessCheck`](crate::liveness::LivenessCheck) verifies.

@@ -9,9 +9,10 @@ use serde::de::DeserializeOwned;
 
 use super::determinism::{FOLLOWED_DEADLINES, REPETITIONS};
 use super::erased::Erased;
-use super::queries::{ANSWER_CHANGES, ANSWERS_AGREE, Queries};
+use super::queries::{ANSWER_CHANGES, Queries};
 use super::typed::{Definition, define};
 use super::{Client, DETERMINISTIC, Entry, Model, Property, Reply, Scope, VALUES_READ_BACK, Value};
+use crate::encoding_properties::ANSWERS_AGREE;
 use crate::hash::fingerprint;
 use crate::simulate::Rng;
 use crate::spec::ensure;

@@ -13,8 +13,6 @@ use super::erased::Ignored;
 use super::{Entry, Value};
 use crate::hash::fingerprint;
 
-/// A property. Its trace ends with the entry around which the answers differ.
-pub(super) const ANSWERS_AGREE: &str = "a restored snapshot answers like the original";
 /// A property. Queries whose answers are constant check nothing.
 pub(super) const ANSWER_CHANGES: &str = "a command changes the answer to a query";
 

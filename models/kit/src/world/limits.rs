@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::Bounds;
+use crate::basics::Bounds;
+use crate::spec::Spec;
 
 /// The largest number of faults of each kind. `None` means unlimited, except for
 /// [`wrong_starts`](Self::wrong_starts).
@@ -118,4 +119,16 @@ pub struct Spent {
     pub ticks: u64,
     /// Starts by an operator's mistake.
     pub wrong_starts: u64,
+}
+
+/// The bounds of a world, the protocol's own included.
+pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
+    let mut bounds = limits.to_bounds();
+    bounds.insert("nodes", Some(spec.nodes() as u64));
+    bounds.extend(spec.extensions().environment.bounds());
+    if spec.extensions().environment.ticks().is_empty() {
+        bounds.remove("ticks");
+        bounds.remove("drift");
+    }
+    bounds
 }

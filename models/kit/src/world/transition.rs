@@ -22,8 +22,7 @@ use super::{
     STEPS_NEVER_PANIC, Script, node_index,
 };
 use crate::cache::{Cache, Shared, typed};
-use crate::coverage::{CounterIds, CoverageCounter};
-use crate::gaps::StepFacts;
+use crate::coverage::{CounterIds, CoverageCounter, StepFacts};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::network::{Envelope, InFlight};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use stateright::{Checker, Model, Property};
 
 use super::{Bounds, Choice, Explored, History, Replicated, Violation, unless_vacuous};
-use crate::check::Progress;
+use crate::engine::Progress;
 use crate::explore::poll;
 
 const RULES: &str = "the rules of a replicated type";

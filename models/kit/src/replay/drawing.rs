@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use quorate::id::NodeId;
 
-use super::{Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage};
+use super::{RecordedTrace, TraceError, TraceErrorKind, is_same_event};
+use crate::draw::{
+    Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage,
+};
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyWorld};
-use crate::trace::{RecordedTrace, TraceError, TraceErrorKind, is_same_event};
 use crate::world::{Action, Script};
 
 /// Replays a trace and builds its drawing.
-pub(crate) fn drawing(
+pub(super) fn drawing(
     rules: &dyn AnyRules,
     recorded: &RecordedTrace<AnyAction>,
 ) -> Result<Drawing, TraceError> {

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{Trace, TraceError, TraceErrorKind};
-use crate::check::Level;
+use crate::basics::Level;
 use crate::erased::{AnyAction, AnyRules, AnyValue};
 use crate::network::Envelope;
 use crate::spec::Spec;

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use quorate::time::Time;
 
-use super::{Header, RecordedTrace, SeenBy, TraceError, TraceErrorKind, WorldRef};
-use crate::check::{Kind, Protocol};
-use crate::draw::{Drawing, builder};
+use super::{LassoError, RecordedTrace, SeenBy, TraceError, TraceErrorKind, drawing};
+use crate::basics::Kind;
+use crate::draw::Drawing;
 use crate::erased::{AnyAction, AnyRules, AnyWorld};
-use crate::liveness::LassoError;
-use crate::simulate::NOTHING_WITHHELD;
 use crate::spec::Spec;
 use crate::world::{Refused, Rules};
+
+/// Property: a simulation only attempts possible actions, and no bound of the protocol withholds one.
+pub const NOTHING_WITHHELD: &str = "nothing is withheld in a simulation";
 
 /// A property that is violated in a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,7 +199,7 @@ impl dyn AnyRules {
     fn drawing(&self, text: &str) -> Result<Drawing, TraceError> {
         let recorded = self.parse_trace(text)?;
         self.origin_world(&recorded)?;
-        builder::drawing(self, &recorded)
+        drawing::drawing(self, &recorded)
     }
 
     /// Parses a trace file, and checks that the property in its header exists.
@@ -273,62 +274,5 @@ impl FirstViolations {
                 self.found.push(PropertyViolation { property: name.to_owned(), after });
             }
         }
-    }
-}
-
-/// The header of a trace file, and the rules of its world in `protocols`.
-///
-/// # Errors
-/// The header is invalid, or there is no such protocol or world.
-pub fn load_rules<'a>(
-    protocols: impl IntoIterator<Item = &'a Protocol> + Clone,
-    text: &str,
-) -> Result<(Header, Box<dyn Replayer>), TraceError> {
-    let header = Header::read(text)?;
-    let found = protocols.clone().into_iter().find(|protocol| protocol.name == header.protocol);
-    let Some(protocol) = found else {
-        let known = protocols.into_iter().map(|protocol| protocol.name.to_owned()).collect();
-        return Err(TraceErrorKind::UnknownProtocol { name: header.protocol, known }.at_line(1));
-    };
-    let rules = find_rules(protocol, &header.world).map_err(|fault| fault.at_line(1))?;
-    Ok((header, rules))
-}
-
-fn find_rules(protocol: &Protocol, world: &WorldRef) -> Result<Box<dyn Replayer>, TraceErrorKind> {
-    let name = world.name().to_owned();
-    let (bounds, limits) = match world {
-        WorldRef::Check { bounds, limits, .. } => (bounds, limits),
-        WorldRef::Simulation { parameters, seed, .. } => {
-            let simulation = protocol.simulation.as_ref().ok_or(TraceErrorKind::NotReplayable(name))?;
-            return simulation.replayer(parameters.clone()).map_err(|error| {
-                let (protocol, message) = (protocol.name.to_owned(), error.to_string());
-                TraceErrorKind::UnreadableParameters { protocol, seed: *seed, message }
-            });
-        }
-    };
-    let Some(check) = protocol.checks.iter().find(|check| check.name() == name) else {
-        let known = protocol.checks.iter().map(|check| check.name().to_owned()).collect();
-        return Err(TraceErrorKind::UnknownWorld { name, known });
-    };
-    check.replayer(*bounds, limits).ok_or(TraceErrorKind::NotReplayable(name))
-}
-
-/// For regression tests: checks that a trace no longer violates any property. Returns the number of applied actions.
-/// This is less than all if an action is no longer possible, because the fixed machine behaves differently.
-///
-/// # Errors
-/// The file is invalid, or a property is violated.
-pub fn check_regression(protocol: &Protocol, text: &str) -> Result<usize, String> {
-    let (_, rules) = load_rules([protocol], text).map_err(|bad| bad.to_string())?;
-    let replayed = rules.replay_file(text).map_err(|bad| bad.to_string())?;
-    match replayed.violations.first() {
-        Some(fall) => Err(format!(
-            "\"{}\" is violated after {} actions:\n  {}\n{}",
-            fall.property,
-            fall.after,
-            replayed.steps.join("\n  "),
-            replayed.state
-        )),
-        None => Ok(replayed.steps.len()),
     }
 }

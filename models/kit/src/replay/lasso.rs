@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::Fairness;
+use super::TraceOf;
 use crate::erased::{AnyClaim, AnyRules, AnyTrace, AnyWorld, Step};
+use crate::fairness::Fairness;
 use crate::spec::Spec;
-use crate::trace::TraceOf;
 use crate::world::{Rules, Withheld};
 
 /// Why a trace is not a fair run that violates its claim.

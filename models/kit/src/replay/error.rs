@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use super::{LINE_BYTES_MAX, LINES_MAX, VERSION};
+use super::{LINE_BYTES_MAX, LINES_MAX, LassoError, VERSION};
 use crate::draw::ROWS_MAX;
-use crate::liveness::LassoError;
 
 /// A trace file that cannot be read or replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]

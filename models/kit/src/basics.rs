@@ -1,0 +1,83 @@
+//! Levels, bounds, kinds of properties and reductions: the plain types that both worlds and reports name.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// How large the bounds of a check are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// All checks together take minutes. For every change.
+    #[default]
+    Quick,
+    /// The large worlds as well. For a nightly run.
+    Standard,
+    /// As large as the memory of a workstation allows.
+    Deep,
+}
+
+/// Selects a bound by level.
+pub const fn by_level<T: Copy>(level: Level, quick: T, standard: T, deep: T) -> T {
+    match level {
+        Level::Quick => quick,
+        Level::Standard => standard,
+        Level::Deep => deep,
+    }
+}
+
+/// Bounds by name (`nodes`, `terms`, `requests`, `crashes`, `duplicates`, `in_flight`, ..). `None` means
+/// unlimited.
+pub type Bounds = BTreeMap<&'static str, Option<u64>>;
+
+/// The kind of a property.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// Holds in every reachable state.
+    Always,
+    /// Holds in at least one reachable state: the check is not vacuous.
+    Sometimes,
+    /// Holds at some state of every path.
+    Eventually,
+}
+
+/// State-space reductions, which lose no violations. All are on by default. They can be switched off to measure
+/// what each one saves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reductions {
+    /// Symmetry: worlds that differ only by the names of their nodes count as one
+    /// ([`symmetry`](crate::symmetry)).
+    pub symmetry: bool,
+    /// Messages without effect are removed from the network
+    /// ([`ReductionClaims::is_without_effect`](crate::spec::ReductionClaims::is_without_effect)).
+    pub messages_without_effect: bool,
+    /// Messages are lost only when their place is needed. If places are unlimited, delivered messages stay in
+    /// flight ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    pub late_losses: bool,
+    /// A node whose last step sent nothing writes the records of that step at once
+    /// ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
+    pub atomic_flushes: bool,
+    /// Worlds are visited in the order of faults spent, and skipped if they were visited with less spent
+    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    pub layers: bool,
+}
+
+impl Reductions {
+    /// All reductions.
+    pub const ALL: Self = Self {
+        symmetry: true,
+        messages_without_effect: true,
+        late_losses: true,
+        atomic_flushes: true,
+        layers: true,
+    };
+    /// No reductions.
+    pub const NONE: Self = Self {
+        symmetry: false,
+        messages_without_effect: false,
+        late_losses: false,
+        atomic_flushes: false,
+        layers: false,
+    };
+}

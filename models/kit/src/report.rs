@@ -1,0 +1,221 @@
+//! The report of a check, and its verdict.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::basics::{Bounds, Kind};
+use crate::coverage::Coverage;
+
+/// The result for one property.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PropertyReport {
+    /// Its name.
+    pub name: &'static str,
+    /// Its kind.
+    pub kind: Kind,
+    /// Whether the property held in the explored states. In an incomplete run, a `sometimes` property that was
+    /// not reached does not hold *yet*.
+    pub holds: bool,
+    /// For an `always` property with a premise: whether the premise was ever met. If not, the property holds
+    /// only vacuously.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub premise_met: Option<bool>,
+}
+
+/// A violated property with a trace that leads to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Violation {
+    /// The violated property.
+    pub property: &'static str,
+    /// The trace, one readable line for each action.
+    pub steps: Vec<String>,
+    /// Whether no trace has fewer actions. Losses are not counted, because they only happen when room is
+    /// needed.
+    #[serde(skip)]
+    pub shortest: bool,
+    /// The state that violates the property, readable.
+    #[serde(skip)]
+    pub state: String,
+    /// The trace as a file that can be replayed ([`trace`](crate::trace)); `None` if it could not be written.
+    #[serde(skip)]
+    pub file: Option<String>,
+}
+
+/// The result of one check. All values were measured in this run.
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// The protocol, as in `cargo verify check PROTOCOL`.
+    pub protocol: &'static str,
+    /// The world's name within the protocol.
+    pub name: &'static str,
+    /// The kind of search (`dfs`, `stateright`, `lasso`, `histories`).
+    pub explorer: &'static str,
+    /// The bounds.
+    pub bounds: Bounds,
+    /// How many actions each bound withheld.
+    pub withheld: BTreeMap<&'static str, u64>,
+    /// Whether every state found was expanded. Only then is the check exhaustive within its bounds.
+    pub complete: bool,
+    /// States generated, repetitions included.
+    pub states: u64,
+    /// Distinct states, up to symmetry.
+    pub unique: u64,
+    /// The length of the longest path.
+    pub depth: u64,
+    /// How many distinct states were first found by a path of each length, from length 0 on.
+    pub by_depth: Vec<u64>,
+    /// Wall-clock seconds.
+    pub seconds: f64,
+    /// CPU seconds of the process over this check; 0 where unknown.
+    pub cpu_seconds: f64,
+    /// Growth of resident memory over this check, in bytes; 0 where unknown.
+    pub memory_bytes: u64,
+    /// The properties.
+    pub properties: Vec<PropertyReport>,
+    /// What the exploration covered, and what it did not.
+    #[serde(skip_serializing_if = "Coverage::has_no_vocabulary")]
+    pub coverage: Coverage,
+    /// The first violation found.
+    pub violation: Option<Violation>,
+    /// The property that this check must violate, if it is a [counterexample](crate::counterexample).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_violation: Option<&'static str>,
+}
+
+impl Report {
+    /// The report of a check that found `violation` without a search. Its names are empty.
+    pub(crate) fn of_violation(
+        violation: Violation,
+        explorer: &'static str,
+        bounds: Bounds,
+        spent: Duration,
+    ) -> Self {
+        Self {
+            protocol: "",
+            name: "",
+            explorer,
+            bounds,
+            withheld: BTreeMap::new(),
+            complete: false,
+            states: 0,
+            unique: 0,
+            depth: 0,
+            by_depth: Vec::new(),
+            seconds: spent.as_secs_f64(),
+            cpu_seconds: 0.0,
+            memory_bytes: 0,
+            properties: vec![failed(violation.property, Kind::Always)],
+            coverage: Coverage::default(),
+            violation: Some(violation),
+            expected_violation: None,
+        }
+    }
+
+    /// Whether the search was complete, no property was violated, and every `sometimes` property was reached. A search that
+    /// stopped early does not hold, and neither does a check without properties or without steps. For a
+    /// [counterexample](crate::counterexample): whether exactly the expected property was violated.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        matches!(Verdict::of(self), Verdict::Holds | Verdict::ExpectedViolation(..))
+    }
+
+    /// Whether no step leads from one state to another. A search of histories counts no states by depth.
+    pub(crate) fn is_motionless(&self) -> bool {
+        self.unique == 0 || self.by_depth.len() == 1 && (self.unique == 1 || self.states <= self.unique)
+    }
+
+    /// The expected number of pairs of states that share a 64-bit fingerprint: n^2 / 2^65.
+    #[must_use]
+    pub fn expected_collisions(&self) -> f64 {
+        let n = self.unique as f64;
+        n * n / 2f64.powi(65)
+    }
+}
+
+/// The report of a property that does not hold, and has no premise.
+pub(crate) const fn failed(name: &'static str, kind: Kind) -> PropertyReport {
+    PropertyReport { name, kind, holds: false, premise_met: None }
+}
+
+/// The verdict of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Every property held in every state within the bounds.
+    Holds,
+    /// This property was violated.
+    Violated(&'static str),
+    /// This `sometimes` property was never reached, although every state was expanded.
+    NeverReached(&'static str),
+    /// No violation, but not every state was expanded.
+    Incomplete,
+    /// The check has no properties, or no step leads out of its initial state.
+    Vacuous,
+    /// No state meets the premise of this property.
+    UnmetPremise(&'static str),
+    /// A counterexample violated this property after this many steps, as it must.
+    ExpectedViolation(&'static str, usize),
+    /// A counterexample did not violate this property, but must.
+    NotViolated(&'static str),
+}
+
+impl Verdict {
+    /// The verdict of `report`.
+    pub(crate) fn of(report: &Report) -> Self {
+        if let Some(violation) = &report.violation {
+            return match report.expected_violation {
+                Some(wanted) if wanted == violation.property => {
+                    Self::ExpectedViolation(wanted, violation.steps.len())
+                }
+                _ => Self::Violated(violation.property),
+            };
+        }
+        let mut fallen = report.properties.iter().filter(|property| !property.holds);
+        match fallen.clone().find(|property| property.kind != Kind::Sometimes) {
+            Some(property) if property.premise_met == Some(false) => {
+                return Self::UnmetPremise(property.name);
+            }
+            Some(property) => return Self::Violated(property.name),
+            None => {}
+        }
+        match fallen.next() {
+            _ if report.expected_violation.is_some() && report.complete => {
+                Self::NotViolated(report.expected_violation.unwrap_or_default())
+            }
+            _ if report.properties.is_empty() => Self::Vacuous,
+            _ if !report.complete => Self::Incomplete,
+            Some(property) => Self::NeverReached(property.name),
+            None if report.is_motionless() => Self::Vacuous,
+            None => Self::Holds,
+        }
+    }
+
+    /// The property that makes the check fail: violated, never reached, vacuous, or not violated by a counterexample.
+    pub(crate) const fn failed_property(self) -> Option<&'static str> {
+        match self {
+            Self::Violated(property)
+            | Self::NeverReached(property)
+            | Self::UnmetPremise(property)
+            | Self::NotViolated(property) => Some(property),
+            Self::Holds | Self::Incomplete | Self::Vacuous | Self::ExpectedViolation(..) => None,
+        }
+    }
+
+    /// The verdict in a few words, for people.
+    pub(crate) fn text(self) -> String {
+        match self {
+            Self::Holds => "holds".to_owned(),
+            Self::Violated(property) => format!("VIOLATED: {property}"),
+            Self::NeverReached(property) => format!("NEVER REACHED: {property}"),
+            Self::Incomplete => "holds so far".to_owned(),
+            Self::Vacuous => "VACUOUS: it has no properties, or no steps".to_owned(),
+            Self::UnmetPremise(property) => format!("VACUOUS: no state meets the premise of \"{property}\""),
+            Self::ExpectedViolation(property, steps) => {
+                let unit = if steps == 1 { "step" } else { "steps" };
+                format!("violated, as expected: {property}, in {steps} {unit}")
+            }
+            Self::NotViolated(property) => format!("NOT VIOLATED, though it must be: {property}"),
+        }
+    }
+}
