@@ -364,25 +364,25 @@ pub(crate) fn premises_met(rules: &dyn AnyRules) -> Vec<Option<bool>> {
     (0..rules.properties().count()).map(|place| rules.is_premise_met(place)).collect()
 }
 
-/// Reports each property, with whether its premise was `met`. `fallen` is the violated property.
+/// Reports each property, with whether its premise was `met`. `violated` is the violated property.
 fn property_reports(
     rules: &dyn AnyRules,
     reached: &[bool],
     met: &[Option<bool>],
-    fallen: Option<&'static str>,
+    violated: Option<&'static str>,
 ) -> Vec<PropertyReport> {
     let report = |(at, (name, kind)): (usize, (&'static str, Kind))| PropertyReport {
         name,
         kind,
         holds: match kind {
-            Kind::Always | Kind::Eventually => fallen != Some(name),
+            Kind::Always | Kind::Eventually => violated != Some(name),
             Kind::Sometimes => reached[at],
         },
         premise_met: met.get(at).copied().flatten(),
     };
     let mut reports: Vec<_> = rules.properties().enumerate().map(report).collect();
     // An observer may report a property that the spec does not list. It is violated all the same.
-    if let Some(name) = fallen.filter(|name| reports.iter().all(|report| report.name != *name)) {
+    if let Some(name) = violated.filter(|name| reports.iter().all(|report| report.name != *name)) {
         reports.push(failed(name, Kind::Always));
     }
     reports

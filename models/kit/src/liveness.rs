@@ -215,11 +215,11 @@ fn property_reports(
     claims: &[Box<dyn AnyClaim>],
     violation: Option<&Violation>,
 ) -> Vec<PropertyReport> {
-    let fell = violation.map(|violation| violation.property);
+    let violated = violation.map(|violation| violation.property);
     let claimed = claims.iter().enumerate().map(|(claim, leads_to)| PropertyReport {
         name: leads_to.name(),
         kind: Kind::Eventually,
-        holds: fell != Some(leads_to.name()) && (!graph.complete || graph.is_premise_met(claim)),
+        holds: violated != Some(leads_to.name()) && (!graph.complete || graph.is_premise_met(claim)),
         premise_met: Some(graph.is_premise_met(claim)),
     });
     let all = rules.properties().zip(met);
@@ -227,7 +227,7 @@ fn property_reports(
     let safe = safe.map(|((name, kind), met)| PropertyReport {
         name,
         kind,
-        holds: fell != Some(name),
+        holds: violated != Some(name),
         premise_met: *met,
     });
     claimed.chain(safe).collect()

@@ -171,15 +171,15 @@ impl Verdict {
                 _ => Self::Violated(violation.property),
             };
         }
-        let mut fallen = report.properties.iter().filter(|property| !property.holds);
-        match fallen.clone().find(|property| property.kind != Kind::Sometimes) {
+        let mut failing = report.properties.iter().filter(|property| !property.holds);
+        match failing.clone().find(|property| property.kind != Kind::Sometimes) {
             Some(property) if property.premise_met == Some(false) => {
                 return Self::UnmetPremise(property.name);
             }
             Some(property) => return Self::Violated(property.name),
             None => {}
         }
-        match fallen.next() {
+        match failing.next() {
             _ if report.expected_violation.is_some() && report.complete => {
                 Self::NotViolated(report.expected_violation.unwrap_or_default())
             }

@@ -165,7 +165,7 @@ pub trait Simulated: Spec + Data {
         &self,
         world: &World<Self>,
         serial: u64,
-        dice: &mut Rng,
+        rng: &mut Rng,
     ) -> Option<(NodeId, RequestOf<Self>)>;
 
     /// `request`, or a similar one if `request` refers to something that does not exist in `world`. Traces shrink

@@ -58,10 +58,10 @@ pub fn check_regression(protocol: &Protocol, text: &str) -> Result<usize, String
     let (_, rules) = load_rules([protocol], text).map_err(|bad| bad.to_string())?;
     let replayed = rules.replay_file(text).map_err(|bad| bad.to_string())?;
     match replayed.violations.first() {
-        Some(fall) => Err(format!(
+        Some(violation) => Err(format!(
             "\"{}\" is violated after {} actions:\n  {}\n{}",
-            fall.property,
-            fall.after,
+            violation.property,
+            violation.after,
             replayed.steps.join("\n  "),
             replayed.state
         )),

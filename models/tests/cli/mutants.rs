@@ -38,8 +38,8 @@ fn main() {
         return simulate(&args, file, even, small);
     }
     let right = even && small;
-    let fell = if even { "small" } else { "even" };
-    let violation = if right { "null".to_owned() } else { format!(r#"{{"property":"{fell}","steps":["double"]}}"#) };
+    let violated = if even { "small" } else { "even" };
+    let violation = if right { "null".to_owned() } else { format!(r#"{{"property":"{violated}","steps":["double"]}}"#) };
     let reached = planted::reached().map_or("null".to_owned(), |reached| reached.to_string());
     std::fs::write(file, format!(
         r#"{{"checks":[{{"name":"good","explorer":"dfs","complete":{right},"unique":3,"seconds":0.25,
@@ -52,12 +52,12 @@ fn simulate(args: &[String], file: &str, even: bool, small: bool) {
     let seeds = args.iter().find_map(|arg| arg.strip_prefix("--seeds=0..")).unwrap();
     let seeds: u64 = seeds.parse().unwrap();
     let seed = if !even || !small { Some(0) } else { (seeds > 3 && toy::double(7) != 14).then_some(3) };
-    let fell = if !small { "small" } else { "even" };
+    let violated = if !small { "small" } else { "even" };
     let reached = planted::reached().map_or("null".to_owned(), |reached| reached.to_string());
-    let fall = seed.map_or(String::new(), |seed| format!(r#"{{"seed":{seed},"property":"{fell}","event":9,"healing":false"#));
+    let failure = seed.map_or(String::new(), |seed| format!(r#"{{"seed":{seed},"property":"{violated}","event":9,"healing":false"#));
     let (violation, explained) = match seed {
-        Some(_) if args.iter().any(|arg| arg == "--no-traces") => (format!("{fall}}}"), String::new()),
-        Some(_) => (format!("{fall}}}"), format!(r#"{fall},"steps":["double","double"]}}"#)),
+        Some(_) if args.iter().any(|arg| arg == "--no-traces") => (format!("{failure}}}"), String::new()),
+        Some(_) => (format!("{failure}}}"), format!(r#"{failure},"steps":["double","double"]}}"#)),
         None => (String::new(), String::new()),
     };
     std::fs::write(file, format!(
@@ -166,7 +166,7 @@ fn mutants_are_built_with_the_profile_for_checks() {
 fn every_outcome_of_a_mutant_is_distinguished() {
     let toy = Toy::new();
     toy.mutant("killed", "world = [\"good\"]", "two = 2;", "two = 3; @reached;");
-    toy.mutant("other-fell", "", "two * x", "@reached; two * x * 100");
+    toy.mutant("other-violated", "", "two * x", "@reached; two * x * 100");
     toy.mutant("survived", "", "let two", "@reached; let two");
     toy.mutant("unmarked", "", "let two", "let  two");
     toy.mutant("not-reached", "", "return 14;", "@reached; return 15;");
@@ -187,7 +187,7 @@ fn every_outcome_of_a_mutant_is_distinguished() {
     let (grades, said) = toy.grades(VIOLATED, &[]);
     for (name, outcome, reached) in [
         ("killed", "killed", json!(true)),
-        ("other-fell", "survived", json!(true)),
+        ("other-violated", "survived", json!(true)),
         ("survived", "survived", json!(true)),
         ("unmarked", "survived", Value::Null),
         ("not-reached", "not_reached", json!(false)),
@@ -214,7 +214,7 @@ fn every_outcome_of_a_mutant_is_distinguished() {
         },
     });
     assert_eq!(grades["killed"], expected);
-    assert_eq!(grades["other-fell"]["detail"], "the search: violated: small, expected: even");
+    assert_eq!(grades["other-violated"]["detail"], "the search: violated: small, expected: even");
     assert_eq!(grades["not-same"]["passed"], false);
     assert!(grades["panics"]["detail"].as_str().is_some_and(|detail| detail.contains("without results")));
     assert!(

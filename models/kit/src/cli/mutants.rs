@@ -183,12 +183,12 @@ pub(super) fn mutants(
         }
     }
     let names = protocols.iter().map(|protocol| protocol.name).collect();
-    let planter = WorkspaceCopy::new(&workspace_root(registry)?, &registry.mutants, names)?;
+    let copy = WorkspaceCopy::new(&workspace_root(registry)?, &registry.mutants, names)?;
     let line = ProgressLine::new("building".to_owned(), screen.live);
-    let shared = SharedBuild::new(&planter, &chosen);
+    let shared = SharedBuild::new(&copy, &chosen);
     drop(line);
-    let hunt = MutationRun { planter, shared, protocols, args };
-    let known = match hunt.baseline(&chosen, screen) {
+    let run = MutationRun { copy, shared, protocols, args };
+    let known = match run.baseline(&chosen, screen) {
         Ok(known) => known,
         Err(why) => {
             screen.print_error(format_args!(
@@ -197,7 +197,7 @@ pub(super) fn mutants(
             return Ok(VIOLATED);
         }
     };
-    let grades = hunt.grade_all(&chosen, &known, screen);
+    let grades = run.grade_all(&chosen, &known, screen);
     screen.print(summary::summary(&grades, screen.width));
     let document = Document::new(args, &grades);
     if let Some(file) = &args.json {
@@ -246,7 +246,7 @@ fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<
 
 /// A run over several mutants.
 struct MutationRun<'a> {
-    planter: WorkspaceCopy,
+    copy: WorkspaceCopy,
     shared: Option<SharedBuild>,
     protocols: Vec<&'a Protocol>,
     args: &'a MutantsArgs,
@@ -296,7 +296,7 @@ impl MutationRun<'_> {
         worlds: &[String],
         screen: &mut Screen<'_>,
     ) -> Result<BTreeSet<String>, String> {
-        let run = search::run(&self.planter, self.args, binary, protocol, worlds, &[], None);
+        let run = search::run(&self.copy, self.args, binary, protocol, worlds, &[], None);
         let (status, run) = run.map_err(|lost| lost.to_string())?;
         if !status.success() {
             let call = format!("check {}", protocol.name);
@@ -318,7 +318,7 @@ impl MutationRun<'_> {
         screen: &mut Screen<'_>,
     ) -> Result<(), String> {
         let (seeds, events) = (&self.args.seeds, self.args.events);
-        let run = simulator::run(&self.planter, self.args, binary, protocol);
+        let run = simulator::run(&self.copy, self.args, binary, protocol);
         let (status, _) = run.map_err(|lost| lost.to_string())?;
         if !status.success() {
             let call = format!("simulate {} --seeds {}..{}", protocol.name, seeds.start, seeds.end);
@@ -340,7 +340,7 @@ impl MutationRun<'_> {
 
     /// Builds the copy as it is, for all protocols or `only` for one.
     fn build(&self, only: Option<&str>) -> Result<Binary, String> {
-        Ok(Binary { path: self.planter.build(only).map_err(|error| error.output)?, mutant: None })
+        Ok(Binary { path: self.copy.build(only).map_err(|error| error.output)?, mutant: None })
     }
 
     /// The grades of `chosen`, in their order. `known` has the properties of each protocol.
@@ -385,7 +385,7 @@ impl MutationRun<'_> {
         if let Some(unknown) = unknown_name(mutant, protocol, known) {
             return ungraded(Outcome::Stale, unknown);
         }
-        let apply = || self.planter.apply(self.planter.changes(&spec.edit)?);
+        let apply = || self.copy.apply(self.copy.changes(&spec.edit)?);
         let _applied = match shared.is_none().then(apply).transpose() {
             Ok(applied) => applied,
             Err(why) => return ungraded(Outcome::Stale, why),
@@ -394,9 +394,9 @@ impl MutationRun<'_> {
             Ok(binary) => binary,
             Err(why) => return ungraded(Outcome::BuildFailed, why),
         };
-        let (planter, marked) = (&self.planter, spec.is_marked());
-        let search = || search::evaluate(planter, self.args, &binary, protocol, mutant, marked);
-        let simulate = || simulator::evaluate(planter, self.args, &binary, protocol, mutant, marked);
+        let (copy, marked) = (&self.copy, spec.is_marked());
+        let search = || search::evaluate(copy, self.args, &binary, protocol, mutant, marked);
+        let simulate = || simulator::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let search = self.args.explorers.includes_search().then(search);
         Grade::of(mutant, search, self.uses_simulator(protocol).then(simulate))
     }

@@ -99,10 +99,10 @@ impl Comparison<'_> {
 
 /// The part of a result that no reduction may change: the violated property, or which properties hold.
 fn outcome(report: &Report) -> (Option<&'static str>, Vec<(&'static str, bool)>) {
-    let fell = report.violation.as_ref().map(|violation| violation.property);
+    let violated = report.violation.as_ref().map(|violation| violation.property);
     let held = report.properties.iter().map(|property| (property.name, property.holds));
     // A violation ends the run, so the properties reached before it depend on the search order.
-    (fell, if fell.is_some() { Vec::new() } else { held.collect() })
+    (violated, if violated.is_some() { Vec::new() } else { held.collect() })
 }
 
 const fn at_least(report: &Report) -> &'static str {

@@ -88,9 +88,9 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
         {
             print_violation(*check, &report, &mut keeper, screen);
         }
-        let enough = Verdict::of(&report)
-            .failed_property()
-            .is_some_and(|fell| args.fail_fast.iter().any(|wanted| wanted.is_empty() || wanted == fell));
+        let enough = Verdict::of(&report).failed_property().is_some_and(|violated| {
+            args.fail_fast.iter().any(|wanted| wanted.is_empty() || wanted == violated)
+        });
         reports.push(report);
         if enough || keeper.has_drawn_file() || interrupt::stop_flag().load(Ordering::Relaxed) {
             break;

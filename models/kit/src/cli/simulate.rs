@@ -227,12 +227,13 @@ fn violation_text(explained: &ExplainedFailure, command: &str, width: u16) -> St
 
 /// The failing seeds without a trace, each with the command that reproduces it.
 fn unexplained_violations(report: &Report, command: impl Fn(u64) -> String) -> Option<String> {
-    let explained = |fall: &&SeedFailure| report.explained.iter().any(|one| one.failure.seed == fall.seed);
-    let others: Vec<&SeedFailure> = report.failures.iter().filter(|fall| !explained(fall)).collect();
+    let explained =
+        |failure: &&SeedFailure| report.explained.iter().any(|one| one.failure.seed == failure.seed);
+    let others: Vec<&SeedFailure> = report.failures.iter().filter(|failure| !explained(failure)).collect();
     let more = if report.explained.is_empty() { "" } else { " more" };
     let mut text = format!("\n{}{more} failed:", count_noun(others.len(), "seed"));
-    for fall in others.iter().take(SEEDS_NAMED_MAX) {
-        let _ = write!(text, "\n  {} ({})", command(fall.seed), fall.property);
+    for failure in others.iter().take(SEEDS_NAMED_MAX) {
+        let _ = write!(text, "\n  {} ({})", command(failure.seed), failure.property);
     }
     if others.len() > SEEDS_NAMED_MAX {
         let _ = write!(text, "\n  and {} more", count((others.len() - SEEDS_NAMED_MAX) as u64));

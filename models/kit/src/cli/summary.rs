@@ -97,7 +97,7 @@ fn worlds(checks: &[&dyn Check], reports: &[Report], width: u16) -> String {
         Column::Text("properties"),
     ];
     let row = |(check, report): (&&dyn Check, &Report)| {
-        let fell = match Verdict::of(report) {
+        let failure = match Verdict::of(report) {
             Verdict::ExpectedViolation(property, _) => Some(format!("violated, as expected: {property}")),
             Verdict::NotViolated(property) => Some(format!("not violated, though it must be: {property}")),
             vacuous @ Verdict::UnmetPremise(_) => Some(vacuous.text()),
@@ -117,7 +117,7 @@ fn worlds(checks: &[&dyn Check], reports: &[Report], width: u16) -> String {
             explored(report).to_owned(),
             verdict_text(report),
         ];
-        Row { cells, notes: fell.into_iter().chain(notes).collect() }
+        Row { cells, notes: failure.into_iter().chain(notes).collect() }
     };
     let rows: Vec<Row> = checks.iter().zip(reports).map(row).collect();
     table(width, &columns, &rows)

@@ -154,12 +154,12 @@ fn replay_text(registry: &Registry, opened: &OpenedTrace<'_>, replayed: &Replaye
     for line in state.lines() {
         let _ = writeln!(text, "  {line}");
     }
-    for fall in violations {
+    for violation in violations {
         let _ = match turn {
-            Some(_) if opened.header.property.as_ref() == Some(&fall.property) => {
-                writeln!(text, "VIOLATED: {} (on an endless fair cycle)", fall.property)
+            Some(_) if opened.header.property.as_ref() == Some(&violation.property) => {
+                writeln!(text, "VIOLATED: {} (on an endless fair cycle)", violation.property)
             }
-            _ => writeln!(text, "VIOLATED: {} (after step {})", fall.property, fall.after),
+            _ => writeln!(text, "VIOLATED: {} (after step {})", violation.property, violation.after),
         };
     }
     if let Some(why) = cycle.as_ref().and_then(|cycle| cycle.rejection.as_ref()) {
@@ -179,7 +179,7 @@ fn replay_text(registry: &Registry, opened: &OpenedTrace<'_>, replayed: &Replaye
         text.push_str("no property is violated\n");
     }
     let named = opened.header.property.as_ref();
-    if let Some(name) = named.filter(|name| violations.iter().all(|fall| fall.property != **name)) {
+    if let Some(name) = named.filter(|name| violations.iter().all(|violation| violation.property != **name)) {
         let _ = writeln!(
             text,
             "the trace was written for the violation of this property, which now holds: {name}"

@@ -69,17 +69,18 @@ pub(super) enum PropertyStatus {
 impl PropertyStatus {
     /// The status of `property` after `report`.
     pub(super) fn of(property: &PropertyReport, report: &Report) -> Self {
-        let fell = report.violation.as_ref().is_some_and(|violation| violation.property == property.name);
-        if fell && report.expected_violation == Some(property.name) {
+        let is_violated =
+            report.violation.as_ref().is_some_and(|violation| violation.property == property.name);
+        if is_violated && report.expected_violation == Some(property.name) {
             return Self::ExpectedViolation;
         }
-        match (property.holds && !fell, property.kind) {
+        match (property.holds && !is_violated, property.kind) {
             (true, Kind::Sometimes) => Self::Holds,
             (true, Kind::Always | Kind::Eventually) if report.complete => Self::Holds,
             (true, Kind::Always | Kind::Eventually) => Self::HoldsSoFar,
-            (false, _) if !fell && property.premise_met == Some(false) => Self::UnmetPremise,
+            (false, _) if !is_violated && property.premise_met == Some(false) => Self::UnmetPremise,
             (false, Kind::Always | Kind::Eventually) => Self::Violated,
-            (false, Kind::Sometimes) if fell => Self::NeverReached,
+            (false, Kind::Sometimes) if is_violated => Self::NeverReached,
             (false, Kind::Sometimes) if report.complete => Self::NeverReached,
             (false, Kind::Sometimes) => Self::NotReachedYet,
         }

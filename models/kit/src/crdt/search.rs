@@ -104,7 +104,7 @@ pub fn random<R: Replicated>(
     seed: u64,
     histories: u64,
 ) -> Result<Explored, Violation> {
-    let (ops, mut dice) = (subject.ops(), Rng::new(seed, "histories"));
+    let (ops, mut rng) = (subject.ops(), Rng::new(seed, "histories"));
     let mut explored = Explored::default();
     for _ in 0..histories {
         let mut history = History::new(subject);
@@ -114,9 +114,9 @@ pub fn random<R: Replicated>(
             if history.changes.len() == changes {
                 break;
             }
-            let replica = dice.below(bounds.replicas);
-            let past = Set::try_from(dice.below(1 << history.changes.len())).unwrap_or(0);
-            if let Some(op) = dice.pick(&ops) {
+            let replica = rng.below(bounds.replicas);
+            let past = Set::try_from(rng.below(1 << history.changes.len())).unwrap_or(0);
+            if let Some(op) = rng.pick(&ops) {
                 history.push(replica, history.closure(past | history.own(replica)), op)?;
             }
         }

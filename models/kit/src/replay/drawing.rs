@@ -47,11 +47,11 @@ pub(super) fn drawing(
     if header.cycle_from == Some(rows) {
         scene.cycle = Some(scene.rows.len());
     }
-    let falls = |property: &&str| match header.cycle_from {
+    let is_violated = |property: &&str| match header.cycle_from {
         Some(from) => rules.check_lasso(recorded, from).is_ok(),
         None => rules.violates_named(property, &world),
     };
-    let property = header.property.as_deref().filter(falls);
+    let property = header.property.as_deref().filter(is_violated);
     Ok(Drawing {
         title: format!("{}/{}", header.protocol, header.world.name()),
         violated: property.or_else(|| rules.violated(&world)).map(str::to_owned),

@@ -95,9 +95,9 @@ impl dyn AnyRules {
             if let (Some((time, _)), Some(before)) = (gathered.get_mut(to), before) {
                 *time = before;
             }
-            let falls =
+            let is_violated =
                 self.last_world(&trace(&gathered)).is_some_and(|world| self.violates_named(name, &world));
-            if falls
+            if is_violated
                 && event_grouping::count_events(&trace(&gathered).actions)
                     < event_grouping::count_events(&trace(&best).actions)
             {
@@ -140,13 +140,13 @@ impl dyn AnyRules {
 
     /// See [`Rules::is_minimal`].
     pub(crate) fn is_minimal(&self, trace: &AnyTrace, name: &str) -> bool {
-        let falls = |left_out: Option<usize>| {
+        let is_violated = |left_out: Option<usize>| {
             let kept = (0..trace.actions.len()).filter(|at| Some(*at) != left_out);
             let actions = kept.filter_map(|at| trace.actions.get(at).cloned()).collect();
             self.last_world(&Trace { origin: trace.origin, actions })
                 .is_some_and(|world| self.violates_named(name, &world))
         };
-        falls(None) && (0..trace.actions.len()).all(|at| !falls(Some(at)))
+        is_violated(None) && (0..trace.actions.len()).all(|at| !is_violated(Some(at)))
     }
 
     /// The indices of the actions that the violation needs; all of them if the property is not violated.

@@ -116,9 +116,9 @@ impl dyn AnyRules {
         let mut world = self.origin_world(&recorded)?;
         let actions = &recorded.trace.actions;
         let mut steps = Vec::with_capacity(actions.len());
-        let mut falls = FirstViolations::default();
+        let mut violations = FirstViolations::default();
         let (mut refused, mut not_replayed) = (None, 0);
-        falls.record(self, &world, 0);
+        violations.record(self, &world, 0);
         for (at, action) in actions.iter().enumerate() {
             if world.violated_property().is_some() {
                 not_replayed = actions.len() - at;
@@ -127,7 +127,7 @@ impl dyn AnyRules {
             match self.apply_keeping_names(&world, action) {
                 Ok(next) => {
                     steps.push(self.describe(&world, action, &next));
-                    falls.record(self, &next, at + 1);
+                    violations.record(self, &next, at + 1);
                     world = next;
                 }
                 Err(why) => {
@@ -141,11 +141,13 @@ impl dyn AnyRules {
         let cycle = cycle.map(|from| Cycle { from, rejection: self.check_lasso(&recorded, from).err() });
         let named = recorded.header.property.as_ref();
         if let (Some(Cycle { rejection: None, .. }), Some(name)) = (&cycle, named) {
-            falls.found.push(PropertyViolation { property: name.clone(), after: actions.len() });
+            violations.found.push(PropertyViolation { property: name.clone(), after: actions.len() });
         }
-        let simulated = recorded.header.simulated.as_ref().map(|fall| fall.seen_by);
+        let simulated = recorded.header.simulated.as_ref().map(|violation| violation.seen_by);
         if simulated == Some(SeenBy::Refusal) && refused.is_some() && steps.len() + 1 == actions.len() {
-            falls.found.push(PropertyViolation { property: NOTHING_WITHHELD.to_owned(), after: steps.len() });
+            violations
+                .found
+                .push(PropertyViolation { property: NOTHING_WITHHELD.to_owned(), after: steps.len() });
         }
         let events = super::count_events(actions.get(..steps.len()).unwrap_or(actions));
         let times = recorded.times.iter().take(steps.len()).copied().collect();
@@ -153,7 +155,7 @@ impl dyn AnyRules {
             steps,
             events,
             times,
-            violations: falls.found,
+            violations: violations.found,
             refused,
             not_replayed,
             cycle,
@@ -168,12 +170,12 @@ impl dyn AnyRules {
         if let Some(why) = replayed.cycle.as_ref().and_then(|cycle| cycle.rejection.clone()) {
             return Err(TraceErrorKind::NoLasso(why).at_line(1));
         }
-        let named = |fall: &&PropertyViolation| {
-            recorded.header.property.as_ref().is_none_or(|name| *name == fall.property)
+        let named = |violation: &&PropertyViolation| {
+            recorded.header.property.as_ref().is_none_or(|name| *name == violation.property)
         };
         // A refused last action is a violation, but not one of a world, so it cannot be minimised.
-        let in_a_world = |fall: &&PropertyViolation| fall.property != NOTHING_WITHHELD;
-        let Some(fall) = replayed.violations.iter().filter(in_a_world).find(named) else {
+        let in_a_world = |violation: &&PropertyViolation| violation.property != NOTHING_WITHHELD;
+        let Some(violation) = replayed.violations.iter().filter(in_a_world).find(named) else {
             return Err(replayed
                 .refused
                 .unwrap_or_else(|| TraceErrorKind::NoViolation.at_line(recorded.trace.actions.len() + 1)));
@@ -181,15 +183,15 @@ impl dyn AnyRules {
         let (short, is_minimal) = match recorded.header.cycle_from {
             Some(from) => self.minimise_lasso(&recorded, from),
             None => {
-                let short = self.minimise_recorded(&recorded, &fall.property);
-                let is_minimal = self.is_minimal(&short.trace, &fall.property);
+                let short = self.minimise_recorded(&recorded, &violation.property);
+                let is_minimal = self.is_minimal(&short.trace, &violation.property);
                 (short, is_minimal)
             }
         };
         let text = self.write(&short).map_err(|error| TraceErrorKind::from(error).at_line(1))?;
         Ok(Minimised {
             text,
-            property: fall.property.clone(),
+            property: violation.property.clone(),
             lengths: (recorded.trace.actions.len(), short.trace.actions.len()),
             events: short.trace.event_count(),
             is_minimal,
@@ -267,9 +269,9 @@ struct FirstViolations {
 
 impl FirstViolations {
     fn record(&mut self, rules: &dyn AnyRules, world: &AnyWorld, after: usize) {
-        let falling = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
+        let violated = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
         // An observer may name a property that is not listed.
-        for name in falling.map(|(_, (name, _))| name).chain(world.violated_property()) {
+        for name in violated.map(|(_, (name, _))| name).chain(world.violated_property()) {
             if self.known.insert(name) {
                 self.found.push(PropertyViolation { property: name.to_owned(), after });
             }

@@ -184,12 +184,12 @@ pub fn campaign(
     stop: &AtomicBool,
 ) -> Report {
     let began = Instant::now();
-    let (next, first_fall) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+    let (next, first_failure) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
     let work = || {
         let mut report = Report::default();
         loop {
             let at = next.fetch_add(1, Ordering::Relaxed);
-            let past = campaign.fail_fast && at > first_fall.load(Ordering::Relaxed);
+            let past = campaign.fail_fast && at > first_failure.load(Ordering::Relaxed);
             if at >= campaign.len() || past || stop.load(Ordering::Relaxed) {
                 return report;
             }
@@ -197,7 +197,7 @@ pub fn campaign(
                 return report;
             };
             if seed.failure.is_some() {
-                first_fall.fetch_min(at, Ordering::Relaxed);
+                first_failure.fetch_min(at, Ordering::Relaxed);
             }
             report.add(seed);
             done.fetch_add(1, Ordering::Relaxed);
@@ -205,7 +205,7 @@ pub fn campaign(
     };
     let mut report = Report::default();
     on_threads(campaign.threads, work).into_iter().for_each(|part| report.merge(part));
-    report.failures.sort_unstable_by_key(|fall| fall.seed);
+    report.failures.sort_unstable_by_key(|failure| failure.seed);
     if campaign.fail_fast {
         report.failures.truncate(1);
     }
@@ -219,17 +219,17 @@ pub fn campaign(
 fn explain(
     simulation: &dyn Simulation,
     campaign: &Campaign,
-    falls: &[SeedFailure],
+    failures: &[SeedFailure],
     stop: &AtomicBool,
 ) -> Vec<ExplainedFailure> {
-    let falls = falls.get(..campaign.explained_max.min(falls.len())).unwrap_or(falls);
+    let failures = failures.get(..campaign.explained_max.min(failures.len())).unwrap_or(failures);
     let (next, explained) = (AtomicU64::new(0), Mutex::new(BTreeMap::new()));
-    on_threads(campaign.threads.min(falls.len()), || {
+    on_threads(campaign.threads.min(failures.len()), || {
         while !stop.load(Ordering::Relaxed) {
             let at = usize::try_from(next.fetch_add(1, Ordering::Relaxed)).unwrap_or(usize::MAX);
-            let Some(fall) = falls.get(at) else { return };
-            if let Some(one) = simulation.explain(fall.seed, &campaign.options) {
-                explained.lock().unwrap_or_else(PoisonError::into_inner).insert(fall.seed, one);
+            let Some(failure) = failures.get(at) else { return };
+            if let Some(one) = simulation.explain(failure.seed, &campaign.options) {
+                explained.lock().unwrap_or_else(PoisonError::into_inner).insert(failure.seed, one);
             }
         }
     });

@@ -44,7 +44,7 @@ pub(super) trait AnySimulated: AnyRules {
     fn fault_target(&self, world: &AnyWorld) -> Option<(NodeId, u64)>;
     fn is_settled_without(&self, world: &AnyWorld, lost: &[NodeId]) -> bool;
 
-    fn next_request(&self, world: &AnyWorld, serial: u64, dice: &mut Rng) -> Option<(NodeId, AnyValue)>;
+    fn next_request(&self, world: &AnyWorld, serial: u64, rng: &mut Rng) -> Option<(NodeId, AnyValue)>;
     fn probe(&self, world: &AnyWorld, serial: u64) -> Option<(NodeId, AnyValue)>;
     fn request_like(&self, world: &AnyWorld, request: &AnyValue) -> AnyValue;
     fn is_still_valid(&self, world: &AnyWorld, node: NodeId, request: &AnyValue) -> bool;
@@ -211,8 +211,8 @@ impl<S: Simulated> AnySimulated for Rules<S> {
         self.spec().is_settled_without(world.typed(), lost)
     }
 
-    fn next_request(&self, world: &AnyWorld, serial: u64, dice: &mut Rng) -> Option<(NodeId, AnyValue)> {
-        self.spec().next_request(world.typed(), serial, dice).map(erased_request::<S>)
+    fn next_request(&self, world: &AnyWorld, serial: u64, rng: &mut Rng) -> Option<(NodeId, AnyValue)> {
+        self.spec().next_request(world.typed(), serial, rng).map(erased_request::<S>)
     }
 
     fn probe(&self, world: &AnyWorld, serial: u64) -> Option<(NodeId, AnyValue)> {

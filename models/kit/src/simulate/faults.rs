@@ -89,19 +89,19 @@ pub(super) struct Episodes {
 }
 
 impl Episodes {
-    fn sampled(dice: &mut Rng, every: RangeInclusive<u64>, lasts: RangeInclusive<u64>) -> Self {
-        let longest = dice.log_uniform(*lasts.start(), *lasts.end());
-        Self { interval: dice.log_uniform(*every.start(), *every.end()), duration: *lasts.start()..=longest }
+    fn sampled(rng: &mut Rng, every: RangeInclusive<u64>, lasts: RangeInclusive<u64>) -> Self {
+        let longest = rng.log_uniform(*lasts.start(), *lasts.end());
+        Self { interval: rng.log_uniform(*every.start(), *every.end()), duration: *lasts.start()..=longest }
     }
 
     /// Draws the time until the next occurrence.
-    pub(super) fn draw_interval(&self, dice: &mut Rng) -> u64 {
-        dice.between(1, self.interval.saturating_mul(2))
+    pub(super) fn draw_interval(&self, rng: &mut Rng) -> u64 {
+        rng.between(1, self.interval.saturating_mul(2))
     }
 
     /// Draws the duration of one occurrence.
-    pub(super) fn draw_duration(&self, dice: &mut Rng) -> u64 {
-        dice.between(*self.duration.start(), *self.duration.end())
+    pub(super) fn draw_duration(&self, rng: &mut Rng) -> u64 {
+        rng.between(*self.duration.start(), *self.duration.end())
     }
 }
 
@@ -120,10 +120,10 @@ impl Latency {
         Self { usual, slow_per_mille: 0, slowest: 0 }
     }
 
-    pub(super) fn draw(&self, dice: &mut Rng) -> u64 {
-        let usual = dice.between(*self.usual.start(), *self.usual.end());
-        if dice.per_mille(self.slow_per_mille) {
-            dice.log_uniform(usual, self.slowest.max(usual))
+    pub(super) fn draw(&self, rng: &mut Rng) -> u64 {
+        let usual = rng.between(*self.usual.start(), *self.usual.end());
+        if rng.per_mille(self.slow_per_mille) {
+            rng.log_uniform(usual, self.slowest.max(usual))
         } else {
             usual
         }
@@ -197,49 +197,49 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Samples the faults of one run of `nodes` nodes, without targeted faults.
-    pub(super) fn sampled(dice: &mut Rng, nodes: usize, atlas: &FaultModel, pace: u64) -> Self {
+    pub(super) fn sampled(rng: &mut Rng, nodes: usize, model: &FaultModel, pace: u64) -> Self {
         let pace = pace.clamp(1, DETECTION_TIME_MAX);
-        let mut on = |share: u32| dice.per_mille(share);
-        let network = atlas.network && nodes > 1;
+        let mut on = |share: u32| rng.per_mille(share);
+        let network = model.network && nodes > 1;
         let (loses, duplicates) = (network && on(600), network && on(600));
         let (reorders, tail, parts) = (network && on(600), network && on(500), network && on(600));
-        let (crashes, loses_pending_writes) = (atlas.down_max > 0 && on(650), on(800));
-        let (pauses, slow_disks) = (atlas.paused_max > 0 && on(450), on(600));
+        let (crashes, loses_pending_writes) = (model.down_max > 0 && on(650), on(800));
+        let (pauses, slow_disks) = (model.paused_max > 0 && on(450), on(600));
         let (drifts, steps) = (on(600), on(500));
-        let usual = 1..=dice.log_uniform(pace / 1000, pace / 5).max(1);
+        let usual = 1..=rng.log_uniform(pace / 1000, pace / 5).max(1);
         let delay = Latency {
             usual,
-            slow_per_mille: if tail { u32::try_from(dice.between(5, 150)).unwrap_or(0) } else { 0 },
-            slowest: dice.log_uniform(pace / 4, pace.saturating_mul(20)),
+            slow_per_mille: if tail { u32::try_from(rng.between(5, 150)).unwrap_or(0) } else { 0 },
+            slowest: rng.log_uniform(pace / 4, pace.saturating_mul(20)),
         };
         Self {
-            loss_per_mille: if loses { rate(dice, 300) } else { 0 },
-            duplicates_per_mille: if duplicates { rate(dice, 500) } else { 0 },
+            loss_per_mille: if loses { rate(rng, 300) } else { 0 },
+            duplicates_per_mille: if duplicates { rate(rng, 500) } else { 0 },
             delay,
             byte_time: 0,
             reorders,
-            partitions: parts.then(|| Partitions::sampled(dice, pace)),
+            partitions: parts.then(|| Partitions::sampled(rng, pace)),
             crashes: crashes.then(|| Crashes {
-                episodes: Episodes::sampled(dice, pace..=pace * 40, pace / 100..=pace * 20),
+                episodes: Episodes::sampled(rng, pace..=pace * 40, pace / 100..=pace * 20),
                 loses_pending_writes,
                 during_write_per_mille: if loses_pending_writes {
-                    u32::try_from(dice.between(0, 900)).unwrap_or(0)
+                    u32::try_from(rng.between(0, 900)).unwrap_or(0)
                 } else {
                     0
                 },
             }),
             wrong_starts: None,
-            pauses: pauses.then(|| Episodes::sampled(dice, pace..=pace * 40, pace / 100..=pace * 10)),
-            disks: (0..nodes).map(|_| disk(dice, slow_disks, pace)).collect(),
+            pauses: pauses.then(|| Episodes::sampled(rng, pace..=pace * 40, pace / 100..=pace * 10)),
+            disks: (0..nodes).map(|_| disk(rng, slow_disks, pace)).collect(),
             reads: None,
-            batch_max: usize::try_from(dice.log_uniform(1, 64)).unwrap_or(1),
+            batch_max: usize::try_from(rng.log_uniform(1, 64)).unwrap_or(1),
             clocks: Clocks {
-                drift_ppm: if drifts { dice.log_uniform(1, DRIFT_PPM_MAX) } else { 0 },
-                steps: steps.then(|| Episodes::sampled(dice, pace..=pace * 50, pace / 1000..=pace * 10)),
+                drift_ppm: if drifts { rng.log_uniform(1, DRIFT_PPM_MAX) } else { 0 },
+                steps: steps.then(|| Episodes::sampled(rng, pace..=pace * 50, pace / 1000..=pace * 10)),
             },
-            request_every: dice.log_uniform(pace / 8, pace * 32),
-            inbox_delay_max: if dice.per_mille(300) {
-                dice.log_uniform(pace / INBOX_DELAY_DIVISOR, pace * 2)
+            request_every: rng.log_uniform(pace / 8, pace * 32),
+            inbox_delay_max: if rng.per_mille(300) {
+                rng.log_uniform(pace / INBOX_DELAY_DIVISOR, pace * 2)
             } else {
                 pace / INBOX_DELAY_DIVISOR
             },
@@ -273,17 +273,17 @@ impl Faults {
 
 /// The operators' mistakes in the run of `seed`: `None` in most seeds, and always if the protocol survives none. They
 /// have their own random stream, so that everything else in the run is the same with and without them.
-pub(super) fn wrong_starts(seed: u64, atlas: &FaultModel, pace: u64) -> Option<Episodes> {
-    let (mut dice, pace) = (Rng::new(seed, "wrong starts"), pace.clamp(1, DETECTION_TIME_MAX));
-    let some = atlas.wrong_starts && atlas.down_max > 0 && dice.per_mille(WRONG_STARTS_PER_MILLE);
-    some.then(|| Episodes::sampled(&mut dice, pace * 2..=pace * 80, pace / 100..=pace * 20))
+pub(super) fn wrong_starts(seed: u64, model: &FaultModel, pace: u64) -> Option<Episodes> {
+    let (mut rng, pace) = (Rng::new(seed, "wrong starts"), pace.clamp(1, DETECTION_TIME_MAX));
+    let some = model.wrong_starts && model.down_max > 0 && rng.per_mille(WRONG_STARTS_PER_MILLE);
+    some.then(|| Episodes::sampled(&mut rng, pace * 2..=pace * 80, pace / 100..=pace * 20))
 }
 
 /// The latency of reads from disk in the run of `seed`: `None` in most seeds.
 pub(super) fn slow_reads(seed: u64, slowest: Duration) -> Option<Latency> {
-    let (mut dice, slowest) = (Rng::new(seed, "slow reads"), nanos(slowest).min(DETECTION_TIME_MAX));
+    let (mut rng, slowest) = (Rng::new(seed, "slow reads"), nanos(slowest).min(DETECTION_TIME_MAX));
     let usual = slowest / 64..=slowest / 32;
-    dice.per_mille(SLOW_READS_PER_MILLE).then_some(Latency { usual, slow_per_mille: 500, slowest })
+    rng.per_mille(SLOW_READS_PER_MILLE).then_some(Latency { usual, slow_per_mille: 500, slowest })
 }
 
 /// Disks that stay slow: the latency of a write on each, in nanoseconds.
@@ -296,15 +296,15 @@ pub(super) struct SlowDisks {
 impl SlowDisks {
     /// The slow disks in the run of `seed`: `None` in most seeds, and always if the protocol does not declare how slow
     /// a disk may be.
-    pub(super) fn sampled(seed: u64, nodes: usize, atlas: &FaultModel, pace: u64) -> Option<Self> {
-        let (mut dice, pace) = (Rng::new(seed, "slow disks"), pace.clamp(1, DETECTION_TIME_MAX));
-        let slowest = nanos(atlas.slowest_write?).min(DETECTION_TIME_MAX);
-        if !dice.per_mille(SLOW_DISKS_PER_MILLE) {
+    pub(super) fn sampled(seed: u64, nodes: usize, model: &FaultModel, pace: u64) -> Option<Self> {
+        let (mut rng, pace) = (Rng::new(seed, "slow disks"), pace.clamp(1, DETECTION_TIME_MAX));
+        let slowest = nanos(model.slowest_write?).min(DETECTION_TIME_MAX);
+        if !rng.per_mille(SLOW_DISKS_PER_MILLE) {
             return None;
         }
-        let write = dice.log_uniform((pace / 10).min(slowest), slowest);
-        let share = if dice.per_mille(500) { 1000 } else { 500 };
-        let writes = (0..nodes).map(|_| if dice.per_mille(share) { write } else { 0 }).collect();
+        let write = rng.log_uniform((pace / 10).min(slowest), slowest);
+        let share = if rng.per_mille(500) { 1000 } else { 500 };
+        let writes = (0..nodes).map(|_| if rng.per_mille(share) { write } else { 0 }).collect();
         Some(Self { writes })
     }
 
@@ -323,18 +323,18 @@ impl SlowDisks {
 
 /// The latency of every message in the run of `seed` if its links stay slow, in nanoseconds: `None` in most seeds, and
 /// always if the protocol does not declare how slow a link may be.
-pub(super) fn slow_links(seed: u64, atlas: &FaultModel, pace: u64) -> Option<u64> {
-    let (mut dice, pace) = (Rng::new(seed, "slow links"), pace.clamp(1, DETECTION_TIME_MAX));
-    let slowest = nanos(atlas.slowest_message?).min(DETECTION_TIME_MAX);
-    dice.per_mille(SLOW_LINKS_PER_MILLE).then(|| dice.log_uniform((pace / 50).min(slowest), slowest))
+pub(super) fn slow_links(seed: u64, model: &FaultModel, pace: u64) -> Option<u64> {
+    let (mut rng, pace) = (Rng::new(seed, "slow links"), pace.clamp(1, DETECTION_TIME_MAX));
+    let slowest = nanos(model.slowest_message?).min(DETECTION_TIME_MAX);
+    rng.per_mille(SLOW_LINKS_PER_MILLE).then(|| rng.log_uniform((pace / 50).min(slowest), slowest))
 }
 
 /// The time that every link takes for each byte in the run of `seed`, in nanoseconds: `None` in most seeds, and always if the
 /// protocol does not declare how small a bandwidth may be.
-pub(super) fn narrow_links(seed: u64, atlas: &FaultModel) -> Option<u64> {
-    let mut dice = Rng::new(seed, "narrow links");
-    let slowest = nanos(atlas.slowest_byte?).clamp(1, DETECTION_TIME_MAX);
-    dice.per_mille(NARROW_LINKS_PER_MILLE).then(|| dice.log_uniform(slowest.div_ceil(100), slowest))
+pub(super) fn narrow_links(seed: u64, model: &FaultModel) -> Option<u64> {
+    let mut rng = Rng::new(seed, "narrow links");
+    let slowest = nanos(model.slowest_byte?).clamp(1, DETECTION_TIME_MAX);
+    rng.per_mille(NARROW_LINKS_PER_MILLE).then(|| rng.log_uniform(slowest.div_ceil(100), slowest))
 }
 
 /// The nodes that do not recover when the faults end.
@@ -350,21 +350,21 @@ pub(super) struct LostNodes {
 
 impl LostNodes {
     /// The lost nodes in the run of `seed`: none in most seeds.
-    pub(super) fn sampled(seed: u64, nodes: usize, atlas: &FaultModel) -> Self {
-        let mut dice = Rng::new(seed, "lost nodes");
+    pub(super) fn sampled(seed: u64, nodes: usize, model: &FaultModel) -> Self {
+        let mut rng = Rng::new(seed, "lost nodes");
         let mut lost = Self::default();
-        if atlas.lost_max == 0 || !dice.per_mille(LOST_NODES_PER_MILLE) {
+        if model.lost_max == 0 || !rng.per_mille(LOST_NODES_PER_MILLE) {
             return lost;
         }
         let mut all: Vec<NodeId> = (0..nodes as u64).map(NodeId).collect();
-        for _ in 0..dice.between(1, atlas.lost_max as u64) {
-            let at = usize::try_from(dice.below(all.len() as u64)).unwrap_or(0);
+        for _ in 0..rng.between(1, model.lost_max as u64) {
+            let at = usize::try_from(rng.below(all.len() as u64)).unwrap_or(0);
             if at < all.len() {
-                let kind = if dice.per_mille(500) { &mut lost.down } else { &mut lost.hung };
+                let kind = if rng.per_mille(500) { &mut lost.down } else { &mut lost.hung };
                 kind.push(all.swap_remove(at));
             }
         }
-        lost.after_percent = dice.below(150);
+        lost.after_percent = rng.below(150);
         lost
     }
 
@@ -384,28 +384,28 @@ impl LostNodes {
 }
 
 impl Partitions {
-    fn sampled(dice: &mut Rng, pace: u64) -> Self {
-        let mut shapes: Vec<Shape> = SHAPES.into_iter().filter(|_| dice.per_mille(500)).collect();
+    fn sampled(rng: &mut Rng, pace: u64) -> Self {
+        let mut shapes: Vec<Shape> = SHAPES.into_iter().filter(|_| rng.per_mille(500)).collect();
         if shapes.is_empty() {
-            shapes.extend(dice.pick(&SHAPES));
+            shapes.extend(rng.pick(&SHAPES));
         }
         Self {
-            episodes: Episodes::sampled(dice, pace * 2..=pace * 40, pace / 4..=pace * 20),
+            episodes: Episodes::sampled(rng, pace * 2..=pace * 40, pace / 4..=pace * 20),
             shapes,
-            flapping_per_mille: if dice.per_mille(400) { rate(dice, 800) } else { 0 },
-            delays_messages: dice.per_mille(400),
+            flapping_per_mille: if rng.per_mille(400) { rate(rng, 800) } else { 0 },
+            delays_messages: rng.per_mille(400),
         }
     }
 }
 
 /// The disk of one node.
-fn disk(dice: &mut Rng, slow: bool, pace: u64) -> Latency {
-    let usual = 1..=dice.log_uniform(pace / 10_000, pace / 20).max(1);
-    let slow_per_mille = if slow { rate(dice, 200) } else { 0 };
+fn disk(rng: &mut Rng, slow: bool, pace: u64) -> Latency {
+    let usual = 1..=rng.log_uniform(pace / 10_000, pace / 20).max(1);
+    let slow_per_mille = if slow { rate(rng, 200) } else { 0 };
     Latency { usual, slow_per_mille, slowest: pace.saturating_mul(10) }
 }
 
 /// A rate of up to `most` of a thousand, each order of magnitude as likely as the next.
-fn rate(dice: &mut Rng, most: u64) -> u32 {
-    u32::try_from(dice.log_uniform(1, most)).unwrap_or(0)
+fn rate(rng: &mut Rng, most: u64) -> u32 {
+    u32::try_from(rng.log_uniform(1, most)).unwrap_or(0)
 }

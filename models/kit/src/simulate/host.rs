@@ -45,8 +45,8 @@ pub(super) struct Host<T> {
 
 impl<T: PartialEq> Host<T> {
     /// A running host whose clock reads `read` at `now`.
-    pub(super) fn new(read: Time, now: u64, clocks: &Clocks, dice: &mut Rng) -> Self {
-        let off = dice.below(clocks.drift_ppm.saturating_mul(2).saturating_add(1));
+    pub(super) fn new(read: Time, now: u64, clocks: &Clocks, rng: &mut Rng) -> Self {
+        let off = rng.below(clocks.drift_ppm.saturating_mul(2).saturating_add(1));
         let rate = MILLION.saturating_sub(clocks.drift_ppm).saturating_add(off);
         Self {
             state: State::Up,

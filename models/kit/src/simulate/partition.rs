@@ -29,19 +29,19 @@ pub(super) const SHAPES: [Shape; 6] =
 impl Shape {
     /// The links that this shape cuts among `nodes` nodes. `who` is the node with the special role, if the shape has
     /// one; `None` picks any.
-    pub(super) fn cut(self, nodes: usize, who: Option<usize>, dice: &mut Rng) -> Cut {
+    pub(super) fn cut(self, nodes: usize, who: Option<usize>, rng: &mut Rng) -> Cut {
         let all = (0..nodes).fold(0_u64, |all, node| all | bit(node));
-        let some = |dice: &mut Rng| bit(who.unwrap_or_else(|| one(nodes, dice)));
+        let some = |rng: &mut Rng| bit(who.unwrap_or_else(|| one(nodes, rng)));
         match self {
             Self::Isolated => {
-                let alone = some(dice);
+                let alone = some(rng);
                 between(nodes, |from, to| (from & alone != 0) != (to & alone != 0))
             }
             Self::Halves | Self::OneWay | Self::Bridge => {
-                let side = dice.below(all.saturating_add(1)) & all;
+                let side = rng.below(all.saturating_add(1)) & all;
                 // Neither half is empty.
-                let side = if side == 0 || side == all { some(dice) } else { side };
-                let bridge = if self == Self::Bridge { some(dice) } else { 0 };
+                let side = if side == 0 || side == all { some(rng) } else { side };
+                let bridge = if self == Self::Bridge { some(rng) } else { 0 };
                 between(nodes, |from, to| {
                     let across = (from & side != 0) != (to & side != 0);
                     let one_way = self == Self::OneWay && from & side != 0;
@@ -56,7 +56,7 @@ impl Shape {
                 })
             }
             Self::Scattered => {
-                let links: Vec<u64> = (0..nodes).map(|_| dice.below(u64::MAX)).collect();
+                let links: Vec<u64> = (0..nodes).map(|_| rng.below(u64::MAX)).collect();
                 between(nodes, |from, to| links.get(place(from)).is_some_and(|cut| cut & to != 0))
             }
         }
@@ -76,8 +76,8 @@ fn between(nodes: usize, cut: impl Fn(u64, u64) -> bool) -> Cut {
     (0..nodes).map(to).collect()
 }
 
-fn one(nodes: usize, dice: &mut Rng) -> usize {
-    usize::try_from(dice.below(nodes as u64)).unwrap_or(0)
+fn one(nodes: usize, rng: &mut Rng) -> usize {
+    usize::try_from(rng.below(nodes as u64)).unwrap_or(0)
 }
 
 /// The bit of a node; 0 for nodes from the 65th on.

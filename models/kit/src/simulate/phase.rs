@@ -49,6 +49,16 @@ enum Scheduled {
     EndPartition,
 }
 
+/// One of the two phases of a run.
+#[derive(Clone, Copy)]
+pub(super) enum PhaseKind {
+    Faults,
+    /// It begins at the virtual time `from`, when the faults have ended.
+    Healing {
+        from: u64,
+    },
+}
+
 /// A world under faults, with its scheduled events.
 pub(super) struct Phase<'a> {
     rules: &'a dyn AnySimulated,
@@ -76,24 +86,27 @@ pub(super) struct Phase<'a> {
 }
 
 impl<'a> Phase<'a> {
-    /// Continues `world` from `now` under `faults`. Schedules its messages in flight, pending effects and timers.
+    /// Continues `world` under `faults`. Schedules its messages in flight, pending effects and timers.
     pub(super) fn new(
         rules: &'a dyn AnySimulated,
         faults: &'a Faults,
-        healing: bool,
+        kind: PhaseKind,
         world: AnyWorld,
-        now: u64,
-        rng: Rng,
+        seed: u64,
         record: RunRecord,
     ) -> Self {
+        let (now, stream) = match kind {
+            PhaseKind::Faults => (0, "events"),
+            PhaseKind::Healing { from } => (from, "healing"),
+        };
         let nodes = world.node_count();
         let target_tracker = TargetTracker::new(faults.targeted.as_ref(), rules.fault_target(&world));
         let mut phase = Self {
             rules,
             faults,
-            healing,
+            healing: matches!(kind, PhaseKind::Healing { .. }),
             fault_model: rules.fault_model(),
-            rng,
+            rng: Rng::new(seed, stream),
             now,
             queue: Queue::new(),
             hosts: Vec::with_capacity(nodes),
@@ -122,7 +135,7 @@ impl<'a> Phase<'a> {
         }
         let soon = self.rng.below(self.faults.request_every.saturating_add(1));
         self.queue.push(self.now.saturating_add(soon), Scheduled::NextRequest);
-        let spells = [
+        let episodes = [
             (self.faults.crashes.as_ref().map(|crashes| &crashes.episodes), Scheduled::Crash),
             (self.faults.pauses.as_ref(), Scheduled::Pause),
             (
@@ -132,9 +145,9 @@ impl<'a> Phase<'a> {
             (self.faults.clocks.steps.as_ref(), Scheduled::ClockStep),
             (self.faults.wrong_starts.as_ref(), Scheduled::WrongStart),
         ];
-        for (spells, due) in spells {
-            if let Some(spells) = spells {
-                let first = spells.draw_interval(&mut self.rng);
+        for (episodes, due) in episodes {
+            if let Some(episodes) = episodes {
+                let first = episodes.draw_interval(&mut self.rng);
                 self.queue.push(self.now.saturating_add(first), due);
             }
         }
@@ -272,9 +285,9 @@ impl<'a> Phase<'a> {
     /// Applies `action` to a node, after setting its clock and drawing the choices that the action needs.
     fn apply_to_node(&mut self, id: NodeId, mut action: AnyAction) -> Result<(), &'static str> {
         self.set_clock(id)?;
-        let dice = &mut self.rng;
+        let rng = &mut self.rng;
         self.rules.fill_in_choices(&self.world, &mut action, &mut |upto| {
-            u32::try_from(dice.below(u64::from(upto))).unwrap_or(0)
+            u32::try_from(rng.below(u64::from(upto))).unwrap_or(0)
         });
         self.apply(action)
     }

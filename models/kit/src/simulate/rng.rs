@@ -69,21 +69,21 @@ mod tests {
 
     #[test]
     fn a_stream_is_pinned() {
-        let mut dice = Rng::new(7, "test");
-        let drawn: Vec<u64> = (0..4).map(|_| dice.below(1_000_000)).collect();
+        let mut rng = Rng::new(7, "test");
+        let drawn: Vec<u64> = (0..4).map(|_| rng.below(1_000_000)).collect();
         assert_eq!(drawn, [868_595, 92_540, 744_045, 657_553]);
     }
 
     #[test]
     fn draws_stay_in_their_range_and_reach_both_ends() {
-        let mut dice = Rng::new(0, "test");
-        let drawn: Vec<u64> = (0..1000).map(|_| dice.between(3, 6)).collect();
+        let mut rng = Rng::new(0, "test");
+        let drawn: Vec<u64> = (0..1000).map(|_| rng.between(3, 6)).collect();
         assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&3), Some(&6)));
-        assert_eq!((dice.below(0), dice.below(1), dice.between(9, 2)), (0, 0, 9));
-        let drawn: Vec<u64> = (0..10_000).map(|_| dice.log_uniform(5, 80)).collect();
+        assert_eq!((rng.below(0), rng.below(1), rng.between(9, 2)), (0, 0, 9));
+        let drawn: Vec<u64> = (0..10_000).map(|_| rng.log_uniform(5, 80)).collect();
         assert_eq!((drawn.iter().min(), drawn.iter().max()), (Some(&5), Some(&80)));
-        assert!(!dice.per_mille(0) && dice.per_mille(1000));
-        assert_eq!(dice.pick::<u8>(&[]), None);
+        assert!(!rng.per_mille(0) && rng.per_mille(1000));
+        assert_eq!(rng.pick::<u8>(&[]), None);
     }
 
     #[test]

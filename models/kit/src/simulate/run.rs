@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::digest::TraceHash;
 use super::erased::AnySimulated;
 use super::faults::{self, Faults, LostNodes, SlowDisks};
-use super::phase::Phase;
+use super::phase::{Phase, PhaseKind};
 use super::record::{OpenRequests, RunRecord, Tally, Timed};
 use super::rng::Rng;
 use super::shrink::{Shrinking, busiest_first};
@@ -164,7 +164,7 @@ fn run_seed(rules: &dyn AnySimulated, seed: u64, options: &Options, stop: &Atomi
     let run = Run::new(rules, seed, options);
     let ended = run.run(rules, false, stop)?;
     let reached = ended.record.reached(rules);
-    let property = ended.failure.as_ref().map(|fall| fall.property);
+    let property = ended.failure.as_ref().map(|failure| failure.property);
     let mut coverage = rules.coverage();
     coverage.feature_pairs = ended.record.feature_pairs.counts();
     let RunRecord { tally, digest, .. } = ended.record;
@@ -206,37 +206,38 @@ fn explain_seed(
 /// The violation, if only the simulator can see it: a replay evaluates the properties of worlds, but not healing.
 fn simulated_failure(
     rules: &dyn AnySimulated,
-    fall: &SeedFailure,
+    failure: &SeedFailure,
     events: u64,
 ) -> Option<SimulatedViolation> {
-    let known = || rules.rules().properties().any(|(name, _)| name == fall.property);
-    let seen_by = match fall.property {
-        _ if fall.healing => SeenBy::Healing,
+    let known = || rules.rules().properties().any(|(name, _)| name == failure.property);
+    let seen_by = match failure.property {
+        _ if failure.healing => SeenBy::Healing,
         _ if known() => return None,
         NOTHING_WITHHELD => SeenBy::Refusal,
         CANARY => SeenBy::Canary,
         ANSWERED_ONCE => SeenBy::Answers,
         _ => SeenBy::Times,
     };
-    Some(SimulatedViolation { property: fall.property.to_owned(), seen_by, events })
+    Some(SimulatedViolation { property: failure.property.to_owned(), seen_by, events })
 }
 
-/// Shortens a trace that shows `fall`. Returns it with its rules, which are simpler ones if the failure also occurs
+/// Shortens a trace that shows `failure`. Returns it with its rules, which are simpler ones if the failure also occurs
 /// under them.
 fn shorten(
     mut rules: Box<dyn AnySimulated>,
     run: &Run,
-    fall: &SeedFailure,
+    failure: &SeedFailure,
     actions: Vec<Timed>,
 ) -> (Box<dyn AnySimulated>, Vec<Timed>) {
-    let short =
-        |rules: &dyn AnySimulated, tried: &[Timed]| Shrinking::new(rules, run, fall, tried).shortest(tried);
+    let short = |rules: &dyn AnySimulated, tried: &[Timed]| {
+        Shrinking::new(rules, run, failure, tried).shortest(tried)
+    };
     let mut best = match short(&*rules, &actions) {
         Some(best) => best,
         None => return (rules, actions),
     };
     // Whether the protocol heals in time depends on its parameters: keep them.
-    if fall.healing {
+    if failure.healing {
         return (rules, best);
     }
     loop {
@@ -299,14 +300,14 @@ pub(super) struct RunOutcome {
 
 impl Run {
     fn new(rules: &dyn AnySimulated, seed: u64, options: &Options) -> Self {
-        let mut dice = Rng::new(seed, "faults");
+        let mut rng = Rng::new(seed, "faults");
         let (nodes, pace) = (rules.nodes(), nanos(rules.detection_time()).max(1));
         let mut chance = Rng::new(seed, "canary");
         let canary = options.canary && chance.below(100) == 0;
-        let atlas = rules.fault_model();
-        let faults = Faults::sampled(&mut dice, nodes, &atlas, pace);
-        let targeted = TargetedFaults::sampled(seed, nodes, &atlas, pace);
-        let wrong_starts = faults::wrong_starts(seed, &atlas, pace);
+        let model = rules.fault_model();
+        let faults = Faults::sampled(&mut rng, nodes, &model, pace);
+        let targeted = TargetedFaults::sampled(seed, nodes, &model, pace);
+        let wrong_starts = faults::wrong_starts(seed, &model, pace);
         let reads = rules.slowest_read().and_then(|slowest| faults::slow_reads(seed, slowest));
         let mut faults = Faults { targeted, wrong_starts, reads, ..faults };
         faults.request_every = faults.request_every.min(nanos(rules.longest_request_interval()));
@@ -314,23 +315,23 @@ impl Run {
             faults.clocks.drift_ppm = 0;
         }
         let mut no_faults = Faults::none(nodes, pace);
-        let slow = SlowDisks::sampled(seed, nodes, &atlas, pace);
+        let slow = SlowDisks::sampled(seed, nodes, &model, pace);
         if let Some(slow) = &slow {
             slow.slow_down(&mut faults);
             slow.slow_down(&mut no_faults);
         }
-        let latency = faults::slow_links(seed, &atlas, pace);
+        let latency = faults::slow_links(seed, &model, pace);
         if let Some(latency) = latency {
             faults.delay.usual = latency / 10 * 9..=latency;
             no_faults.delay.usual = latency / 10 * 9..=latency;
         }
-        let byte_time = faults::narrow_links(seed, &atlas).unwrap_or(0);
+        let byte_time = faults::narrow_links(seed, &model).unwrap_or(0);
         (faults.byte_time, no_faults.byte_time) = (byte_time, byte_time);
         // A disk that was emptied by mistake may have cost a node already.
         let lost = if faults.wrong_starts.is_some() {
             LostNodes::default()
         } else {
-            LostNodes::sampled(seed, nodes, &atlas)
+            LostNodes::sampled(seed, nodes, &model)
         };
         lost.hang_disks(&mut no_faults);
         Self {
@@ -355,8 +356,7 @@ impl Run {
         record.tally.narrow_links = u64::from(self.faults.byte_time > 0);
         record.tally.lost_nodes = u64::from(!self.lost.all().is_empty());
         record.actions = keep.then(Vec::new);
-        let mut phase =
-            Phase::new(rules, &self.faults, false, world, 0, Rng::new(self.seed, "events"), record);
+        let mut phase = Phase::new(rules, &self.faults, PhaseKind::Faults, world, self.seed, record);
         // No action is possible after a violation in the first start.
         if let Some(property) = rules.violated(&phase.world) {
             return Some(self.outcome(phase, Some(property), None));
@@ -401,10 +401,10 @@ impl Run {
         record.requests_drawn = record.requests_drawn.max(FIRST_PROBE);
         let (faulty, deadline) = (record.tally.events, now.saturating_add(self.heals_within(rules)));
         let mut phase =
-            Phase::new(rules, &self.no_faults, true, world, now, Rng::new(self.seed, "healing"), record);
+            Phase::new(rules, &self.no_faults, PhaseKind::Healing { from: now }, world, self.seed, record);
         phase.lose(&self.lost.down);
         let lost = self.lost.all();
-        let fell = loop {
+        let violated = loop {
             let is_answered = phase.record.open_requests.open().iter().all(|(node, _)| lost.contains(node));
             if is_answered && rules.is_settled_without(&phase.world, &lost) {
                 break None;
@@ -419,7 +419,7 @@ impl Run {
             }
         };
         phase.record.tally.healing_ns = u128::from(phase.now.saturating_sub(now));
-        self.outcome(phase, fell, Some(faulty))
+        self.outcome(phase, violated, Some(faulty))
     }
 
     /// The virtual time that healing may take. Slow disks and links extend it: each detection time may take a write, a round

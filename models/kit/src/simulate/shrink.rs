@@ -56,12 +56,12 @@ impl<'a> Shrinking<'a> {
     pub(super) fn new(
         rules: &'a dyn AnySimulated,
         run: &'a Run,
-        fall: &SeedFailure,
+        failure: &SeedFailure,
         actions: &[Timed],
     ) -> Self {
-        let goal = match (fall.property, actions.last()) {
+        let goal = match (failure.property, actions.last()) {
             (CANARY, Some((_, last))) => Goal::Happens(last.clone()),
-            (property, _) if fall.healing => Goal::ViolatesAfterFaults(property),
+            (property, _) if failure.healing => Goal::ViolatesAfterFaults(property),
             (ANSWERED_ONCE, _) => Goal::AnsweredTwice,
             (property, _) => Goal::Violates(property),
         };
@@ -198,7 +198,7 @@ impl<'a> Shrinking<'a> {
         let record = RunRecord::new(self.rules).with_open_requests(place.awaiting);
         let healed = self.run.heal(self.rules, place.world, 0, record);
         self.budget = self.budget.saturating_sub(healed.record.tally.events);
-        healed.failure.filter(|fall| fall.property == property).map(|_| place.taken)
+        healed.failure.filter(|failure| failure.property == property).map(|_| place.taken)
     }
 
     /// Applies `action` or a similar one, if one is possible. Returns whether this reached the goal.

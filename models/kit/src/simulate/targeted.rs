@@ -53,12 +53,12 @@ const FAULTS: [Fault; 6] = [
 
 impl Fault {
     /// Whether the protocol tolerates this fault.
-    const fn is_tolerated(self, nodes: usize, atlas: &FaultModel) -> bool {
+    const fn is_tolerated(self, nodes: usize, model: &FaultModel) -> bool {
         match self {
-            Self::Crash => atlas.down_max > 0,
-            Self::CrashAndLoseMessages => atlas.down_max > 0 && atlas.network,
-            Self::Pause => atlas.paused_max > 0,
-            Self::CutOutgoing | Self::CutIncoming | Self::CutBoth => atlas.network && nodes > 1,
+            Self::Crash => model.down_max > 0,
+            Self::CrashAndLoseMessages => model.down_max > 0 && model.network,
+            Self::Pause => model.paused_max > 0,
+            Self::CutOutgoing | Self::CutIncoming | Self::CutBoth => model.network && nodes > 1,
         }
     }
 }
@@ -93,35 +93,35 @@ pub(super) struct TargetedFaults {
 
 impl TargetedFaults {
     /// The targeted faults in the run of `seed`; `None` if it has none.
-    pub(super) fn sampled(seed: u64, nodes: usize, atlas: &FaultModel, pace: u64) -> Option<Self> {
-        let (mut dice, pace) = (Rng::new(seed, "aim"), pace.clamp(1, DETECTION_TIME_MAX));
-        if !dice.per_mille(TARGETED_RUNS_PER_MILLE) {
+    pub(super) fn sampled(seed: u64, nodes: usize, model: &FaultModel, pace: u64) -> Option<Self> {
+        let (mut rng, pace) = (Rng::new(seed, "aim"), pace.clamp(1, DETECTION_TIME_MAX));
+        if !rng.per_mille(TARGETED_RUNS_PER_MILLE) {
             return None;
         }
         let small = |number: u64| u32::try_from(number).unwrap_or(0);
         let possible: Vec<Fault> =
-            FAULTS.into_iter().filter(|strike| strike.is_tolerated(nodes, atlas)).collect();
+            FAULTS.into_iter().filter(|strike| strike.is_tolerated(nodes, model)).collect();
         // In half of the runs, use only some kinds: the worst cases need the same fault several times in a row.
-        let mut faults = if dice.per_mille(500) { possible.clone() } else { Vec::new() };
-        faults.retain(|_| dice.per_mille(500));
+        let mut faults = if rng.per_mille(500) { possible.clone() } else { Vec::new() };
+        faults.retain(|_| rng.per_mille(500));
         if faults.is_empty() {
-            faults.extend(dice.pick(&possible));
+            faults.extend(rng.pick(&possible));
         }
-        let (biased, slow) = (dice.per_mille(500), dice.per_mille(300));
-        let least = dice.log_uniform((pace / 20).max(1), pace.saturating_mul(2));
-        let relentless = dice.per_mille(500);
+        let (biased, slow) = (rng.per_mille(500), rng.per_mille(300));
+        let least = rng.log_uniform((pace / 20).max(1), pace.saturating_mul(2));
+        let relentless = rng.per_mille(500);
         Some(Self {
             seed,
-            bias_per_mille: if biased { small(dice.between(100, 900)) } else { 0 },
-            slow_per_mille: if slow { small(dice.between(50, 800)) } else { 0 },
-            targeted_per_mille: if relentless { 1000 } else { small(dice.between(200, 1000)) },
-            immediate_per_mille: small(dice.between(0, 800)),
-            after_notify_per_mille: small(dice.between(0, 1000)),
-            steps_max: dice.log_uniform(2, STEPS_MAX),
-            rotates: dice.per_mille(500),
+            bias_per_mille: if biased { small(rng.between(100, 900)) } else { 0 },
+            slow_per_mille: if slow { small(rng.between(50, 800)) } else { 0 },
+            targeted_per_mille: if relentless { 1000 } else { small(rng.between(200, 1000)) },
+            immediate_per_mille: small(rng.between(0, 800)),
+            after_notify_per_mille: small(rng.between(0, 1000)),
+            steps_max: rng.log_uniform(2, STEPS_MAX),
+            rotates: rng.per_mille(500),
             faults,
-            loses_pending_writes: dice.per_mille(500),
-            duration: least..=dice.log_uniform(least, pace.saturating_mul(12)),
+            loses_pending_writes: rng.per_mille(500),
+            duration: least..=rng.log_uniform(least, pace.saturating_mul(12)),
         })
     }
 }
@@ -262,9 +262,9 @@ mod tests {
     #[test]
     fn targeted_faults_stay_within_the_fault_model() {
         let nothing = FaultModel { clock_back: true, ..FaultModel::default() };
-        let aims = |nodes, atlas: FaultModel| {
+        let aims = |nodes, model: FaultModel| {
             (0..200)
-                .filter_map(move |seed| TargetedFaults::sampled(seed, nodes, &atlas, 1_000))
+                .filter_map(move |seed| TargetedFaults::sampled(seed, nodes, &model, 1_000))
                 .collect::<Vec<_>>()
         };
         assert!(aims(3, nothing).iter().all(|aim| aim.faults.is_empty()));

@@ -166,14 +166,13 @@ impl Clients {
         self.violated = self.violated.or(turn.violated);
         let scope = &self.definition.scope;
         for (tag, stage) in turn.calls {
-            let (call, dice) = (self.calls, fingerprint(&self.calls));
+            let (call, rng) = (self.calls, fingerprint(&self.calls));
             self.calls += 2;
             self.waiting.insert(call, (client, tag, now.after(scope.tick * TIMEOUT_TICKS)));
-            if scope.faults.duplicates > 0 && matches!(stage, Stage::Write(_)) && dice % DUPLICATE_EVERY == 0
-            {
-                effects.push(send(NodeId(dice / REPLICAS % REPLICAS), call + 1, stage.clone()));
+            if scope.faults.duplicates > 0 && matches!(stage, Stage::Write(_)) && rng % DUPLICATE_EVERY == 0 {
+                effects.push(send(NodeId(rng / REPLICAS % REPLICAS), call + 1, stage.clone()));
             }
-            effects.push(send(NodeId(dice % REPLICAS), call, stage));
+            effects.push(send(NodeId(rng % REPLICAS), call, stage));
         }
     }
 }

@@ -75,7 +75,7 @@ impl Finding {
     /// Sets the verdict of a run that left results; only the properties in `expected` count.
     pub(crate) fn set_verdict(&mut self, expected: &[&String]) {
         self.verdict = match &self.property {
-            Some(fell) if expected.contains(&fell) => Verdict::Found,
+            Some(violated) if expected.contains(&violated) => Verdict::Found,
             None if self.reached == Some(false) => Verdict::NotReached,
             Some(_) | None => Verdict::Missed,
         };
@@ -104,10 +104,10 @@ impl Finding {
             (Verdict::Failed, ..) => {
                 Some(format!("{who} gave no results: {}", self.detail.as_deref().unwrap_or("")))
             }
-            (_, Some(fell), _) => {
+            (_, Some(violated), _) => {
                 let expected = role.expected(&mutant.spec);
                 let expected: Vec<&str> = expected.iter().map(|name| name.as_str()).collect();
-                Some(format!("{who}: violated: {fell}, expected: {}{detail}", expected.join(" or ")))
+                Some(format!("{who}: violated: {violated}, expected: {}{detail}", expected.join(" or ")))
             }
             (_, None, Some(_)) => None,
             (Verdict::NotReached, None, None) => {

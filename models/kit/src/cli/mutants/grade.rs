@@ -173,22 +173,22 @@ impl Grade {
         let failed = findings.iter().filter(|(_, finding)| finding.verdict == Verdict::Failed);
         let failed: Vec<String> =
             failed.map(|(_, finding)| finding.detail.clone().unwrap_or_default()).collect();
-        let fallen: Vec<&Finding> = findings
+        let violated: Vec<&Finding> = findings
             .iter()
             .map(|(_, finding)| *finding)
             .filter(|finding| finding.property.is_some())
             .collect();
-        if fallen.is_empty() {
+        if violated.is_empty() {
             self.outcome = if failed.is_empty() { argued } else { Outcome::Survived };
             return failed;
         }
         self.outcome = Outcome::Killed;
-        self.found_by = fallen.iter().map(|finding| finding.explorer.clone()).collect();
+        self.found_by = violated.iter().map(|finding| finding.explorer.clone()).collect();
         let said = |finding: &&Finding| {
-            let fell = finding.property.as_deref().unwrap_or_default();
-            format!("claimed to violate nothing, but violated ({}): {fell}", finding.explorer)
+            let property = finding.property.as_deref().unwrap_or_default();
+            format!("claimed to violate nothing, but violated ({}): {property}", finding.explorer)
         };
-        fallen.iter().map(said).chain(failed).collect()
+        violated.iter().map(said).chain(failed).collect()
     }
 }
 

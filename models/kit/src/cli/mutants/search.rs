@@ -71,7 +71,7 @@ impl RunCheck {
 
 /// Runs the checks of `protocol` in the copy, up to the first that violates a property in `until`.
 pub(super) fn run(
-    planter: &WorkspaceCopy,
+    copy: &WorkspaceCopy,
     args: &MutantsArgs,
     binary: &Binary,
     protocol: &Protocol,
@@ -94,13 +94,13 @@ pub(super) fn run(
     call.extend(until.iter().map(|property| format!("--fail-fast={property}")));
     let checks = if worlds.is_empty() { protocol.checks.len() } else { worlds.len() };
     let limit = Duration::from_secs(timeout.saturating_mul(checks as u64)).saturating_add(GRACE);
-    let (status, text) = planter.run(binary, &call, limit)?;
+    let (status, text) = copy.run(binary, &call, limit)?;
     Ok((status, parse_results(&text)?))
 }
 
 /// Runs the checks on a mutant. `marked` if its edited line records that it was executed.
 pub(super) fn evaluate(
-    planter: &WorkspaceCopy,
+    copy: &WorkspaceCopy,
     args: &MutantsArgs,
     binary: &Binary,
     protocol: &Protocol,
@@ -120,7 +120,7 @@ pub(super) fn evaluate(
             || checks.any(|check| check.name() == name && check.on_stateright().is_some())
     };
     let worlds: Vec<String> = spec.world.iter().filter(|name| is_supported(name)).cloned().collect();
-    match run(planter, args, binary, protocol, &worlds, until, Some(engine)) {
+    match run(copy, args, binary, protocol, &worlds, until, Some(engine)) {
         Ok((_, run)) => interpret(finding, mutant, &run, marked),
         Err(lost) => finding.failed(lost.to_string()),
     }
@@ -129,13 +129,13 @@ pub(super) fn evaluate(
 /// The finding that follows from `run`.
 fn interpret(mut finding: Finding, mutant: &Mutant, run: &Run, marked: bool) -> Finding {
     let expected = Role::Search.expected(&mutant.spec);
-    let fallen =
+    let violated =
         || run.checks.iter().flat_map(|check| check.violated_properties().map(move |name| (check, name)));
-    let killing = fallen().find(|(_, name)| expected.iter().any(|expected| expected == name));
+    let killing = violated().find(|(_, name)| expected.iter().any(|expected| expected == name));
     finding.reached = run.reached.filter(|_| marked);
     finding.seconds = run.checks.iter().map(|check| check.seconds).sum();
     finding.states = Some(run.checks.iter().map(|check| check.unique).sum());
-    if let Some((check, name)) = killing.or_else(|| fallen().next()) {
+    if let Some((check, name)) = killing.or_else(|| violated().next()) {
         let violation = check.violation.as_ref().filter(|violation| violation.property == name);
         finding.property = Some(name.to_owned());
         finding.world = Some(check.name.clone());

@@ -48,7 +48,7 @@ struct RunExplained {
 
 /// Simulates `protocol` in the copy, up to the first failing seed.
 pub(super) fn run(
-    planter: &WorkspaceCopy,
+    copy: &WorkspaceCopy,
     args: &MutantsArgs,
     binary: &Binary,
     protocol: &Protocol,
@@ -60,13 +60,13 @@ pub(super) fn run(
     // The first failing seed is the same for any number of threads.
     call.extend(args.limits.threads.map(|threads| format!("--threads={threads}")));
     let limit = Duration::from_secs(args.limits.timeout.unwrap_or(TIMEOUT_SECONDS)).saturating_add(GRACE);
-    let (status, text) = planter.run(binary, &call, limit)?;
+    let (status, text) = copy.run(binary, &call, limit)?;
     Ok((status, parse_results(&text)?))
 }
 
 /// Runs the simulator on a mutant. `marked` if its edited line records that it was executed.
 pub(super) fn evaluate(
-    planter: &WorkspaceCopy,
+    copy: &WorkspaceCopy,
     args: &MutantsArgs,
     binary: &Binary,
     protocol: &Protocol,
@@ -74,7 +74,7 @@ pub(super) fn evaluate(
     marked: bool,
 ) -> Finding {
     let finding = Finding::missed("simulator", mutant.spec.simulator_misses.as_ref(), false);
-    match run(planter, args, binary, protocol) {
+    match run(copy, args, binary, protocol) {
         Ok((_, run)) => interpret(finding, args, mutant, &run, marked),
         Err(lost) => interpret_failure(finding, mutant, marked, lost),
     }
@@ -87,12 +87,12 @@ fn interpret(mut finding: Finding, args: &MutantsArgs, mutant: &Mutant, run: &Ru
         return finding.failed("it simulated no protocol, or several".to_owned());
     };
     finding.seconds = simulation.seconds;
-    if let Some(fall) = simulation.violations.first() {
-        let explained = simulation.explained.iter().find(|explained| explained.seed == fall.seed);
-        finding.property = Some(fall.property.clone());
-        finding.seed = Some(fall.seed);
-        finding.seeds = Some(fall.seed.saturating_sub(args.seeds.start).saturating_add(1));
-        finding.event = Some(fall.event);
+    if let Some(failure) = simulation.violations.first() {
+        let explained = simulation.explained.iter().find(|explained| explained.seed == failure.seed);
+        finding.property = Some(failure.property.clone());
+        finding.seed = Some(failure.seed);
+        finding.seeds = Some(failure.seed.saturating_sub(args.seeds.start).saturating_add(1));
+        finding.event = Some(failure.event);
         finding.steps = explained.map(|explained| explained.steps.len());
     } else if simulation.complete {
         finding.seeds = Some(simulation.seeds);

@@ -119,9 +119,9 @@ impl WorkspaceCopy {
         fs::create_dir_all(&tree).map_err(failed)?;
         let lock = File::create(home.join("lock")).map_err(failed)?;
         lock.try_lock().map_err(|_| format!("another run is planting mutants in {}", home.display()))?;
-        let planter = Self { config: config.clone(), home, tree: tree.clone(), protocols, lock };
-        planter.sync(root, Path::new("")).map_err(failed)?;
-        Ok(planter)
+        let copy = Self { config: config.clone(), home, tree: tree.clone(), protocols, lock };
+        copy.sync(root, Path::new("")).map_err(failed)?;
+        Ok(copy)
     }
 
     /// Makes the folder `below` of the copy equal to that of `root`, except for the marker code.
@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     /// A workspace of two files, and its copy.
-    fn planter() -> (tempfile::TempDir, WorkspaceCopy) {
+    fn fixture() -> (tempfile::TempDir, WorkspaceCopy) {
         let root = tempfile::tempdir().expect("a temporary folder");
         for (file, text) in
             [("src/lib.rs", "fn a() { once(); twice(); twice(); }\n"), ("models/kit/src/planted.rs", "")]
@@ -397,64 +397,64 @@ mod tests {
             fs::create_dir_all(file.parent().expect("a folder")).expect("created");
             fs::write(file, text).expect("written");
         }
-        let planter = WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect("copied");
-        (root, planter)
+        let copy = WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect("copied");
+        (root, copy)
     }
 
     fn edit(file: &str, find: &str, replace: &str) -> Edit {
         Edit { file: file.into(), find: find.to_owned(), replace: replace.to_owned() }
     }
 
-    fn copied(planter: &WorkspaceCopy, file: &str) -> String {
-        fs::read_to_string(planter.tree.join(file)).expect("copied")
+    fn copied(copy: &WorkspaceCopy, file: &str) -> String {
+        fs::read_to_string(copy.tree.join(file)).expect("copied")
     }
 
     #[test]
     fn dropping_the_copy_unlocks_it() {
-        let (root, planter) = planter();
+        let (root, copy) = fixture();
         let another = || WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new());
         assert!(another().is_err());
         // Simulates a process that another thread is starting.
-        let _inherited = planter.lock.try_clone().expect("a copy");
-        drop(planter);
+        let _inherited = copy.lock.try_clone().expect("a copy");
+        drop(copy);
         assert!(another().is_ok());
     }
 
     #[test]
     fn the_copy_follows_the_sources_and_carries_the_mark() {
-        let (root, planter) = planter();
-        assert!(copied(&planter, "src/lib.rs").contains("pub static PLANTED"));
-        assert!(copied(&planter, "models/kit/src/planted.rs").contains("Some(quorate::PLANTED.load"));
+        let (root, copy) = fixture();
+        assert!(copied(&copy, "src/lib.rs").contains("pub static PLANTED"));
+        assert!(copied(&copy, "models/kit/src/planted.rs").contains("Some(quorate::PLANTED.load"));
         fs::write(root.path().join("src/new.rs"), "new").expect("written");
-        planter.sync(root.path(), Path::new("")).expect("synced");
-        assert_eq!(copied(&planter, "src/new.rs"), "new");
+        copy.sync(root.path(), Path::new("")).expect("synced");
+        assert_eq!(copied(&copy, "src/new.rs"), "new");
         fs::remove_file(root.path().join("src/new.rs")).expect("removed");
-        planter.sync(root.path(), Path::new("")).expect("synced");
-        assert!(!planter.tree.join("src/new.rs").exists());
-        assert!(!planter.tree.join("target").exists());
+        copy.sync(root.path(), Path::new("")).expect("synced");
+        assert!(!copy.tree.join("src/new.rs").exists());
+        assert!(!copy.tree.join("target").exists());
     }
 
     #[test]
     fn edits_are_applied_and_reverted_on_drop() {
-        let (_root, planter) = planter();
-        let before = copied(&planter, "src/lib.rs");
+        let (_root, copy) = fixture();
+        let before = copied(&copy, "src/lib.rs");
         let edits = [edit("src/lib.rs", "once();", "@reached; never();"), edit("src/lib.rs", "fn a", "fn b")];
-        let planted = planter.apply(planter.changes(&edits).expect("current")).expect("planted");
-        let during = copied(&planter, "src/lib.rs");
+        let planted = copy.apply(copy.changes(&edits).expect("current")).expect("planted");
+        let during = copied(&copy, "src/lib.rs");
         assert!(during.contains(
             "fn b() { crate::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed); never();"
         ));
         drop(planted);
-        assert_eq!(copied(&planter, "src/lib.rs"), before);
+        assert_eq!(copied(&copy, "src/lib.rs"), before);
         let outside = [edit("models/kit/src/planted.rs", "pub fn", "@reached; pub fn")];
-        let _planted = planter.apply(planter.changes(&outside).expect("current")).expect("planted");
-        assert!(copied(&planter, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
+        let _planted = copy.apply(copy.changes(&outside).expect("current")).expect("planted");
+        assert!(copied(&copy, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
     }
 
     #[test]
     fn an_edit_must_match_exactly_once() {
-        let (_root, planter) = planter();
-        let before = copied(&planter, "src/lib.rs");
+        let (_root, copy) = fixture();
+        let before = copied(&copy, "src/lib.rs");
         for (edits, why) in [
             (vec![edit("src/lib.rs", "thrice", "")], "does not occur"),
             (vec![edit("src/lib.rs", "", "x")], "does not occur"),
@@ -464,15 +464,15 @@ mod tests {
             (vec![edit("src/none.rs", "once", "")], "no file"),
             (vec![edit("../lock", "once", "")], "no file"),
         ] {
-            let error = planter.changes(&edits).expect_err(why);
+            let error = copy.changes(&edits).expect_err(why);
             assert!(error.contains(why), "{error}");
-            assert_eq!(copied(&planter, "src/lib.rs"), before);
+            assert_eq!(copied(&copy, "src/lib.rs"), before);
         }
     }
 
     #[test]
     fn the_copy_is_locked_by_one_run_at_a_time() {
-        let (root, _planter) = planter();
+        let (root, _copy) = fixture();
         let error =
             WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect_err("locked");
         assert!(error.contains("another run"), "{error}");

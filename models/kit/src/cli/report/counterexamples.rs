@@ -14,10 +14,10 @@ pub(super) fn is_empty(results: &Results<'_>) -> bool {
 
 /// The section on counterexamples; empty if there are none.
 pub(super) fn section(results: &Results<'_>) -> Markup {
-    let fallen = results.reports.iter().filter_map(|report| Some((report, report.violation.as_ref()?)));
+    let violated = results.reports.iter().filter_map(|report| Some((report, report.violation.as_ref()?)));
     html! {
         @if !is_empty(results) { h2 #counterexamples { "Counterexamples" } }
-        @for (report, violation) in fallen { (counterexample(results, report, violation)) }
+        @for (report, violation) in violated { (counterexample(results, report, violation)) }
     }
 }
 

@@ -66,10 +66,11 @@ pub(super) fn markdown(results: &Results<'_>) -> String {
     }
     if let Some(document) = &results.simulation {
         for entry in list(document, "simulations") {
-            let fell = list(entry, "violations").len();
+            let failures = list(entry, "violations").len();
             let seeds =
                 entry.get("seeds").and_then(serde_json::Value::as_u64).map_or_else(String::new, count);
-            let _ = writeln!(out, "- {}: {seeds} seeds simulated, {fell} failed", text(entry, "protocol"));
+            let _ =
+                writeln!(out, "- {}: {seeds} seeds simulated, {failures} failed", text(entry, "protocol"));
         }
     }
     out

@@ -55,8 +55,8 @@ pub(super) fn page(results: &Results<'_>) -> String {
 
 /// The overall result in one sentence.
 pub(super) fn headline(reports: &[Report]) -> String {
-    let fell = reports.iter().filter(|report| Verdict::of(report).exit_status() == VIOLATED).count();
-    match (fell, reports.iter().filter(|report| !has_ended(report)).count()) {
+    let violated = reports.iter().filter(|report| Verdict::of(report).exit_status() == VIOLATED).count();
+    match (violated, reports.iter().filter(|report| !has_ended(report)).count()) {
         (0, 0) => {
             format!("every property holds in {}, explored to the end", count_noun(reports.len(), "world"))
         }
@@ -64,14 +64,16 @@ pub(super) fn headline(reports: &[Report]) -> String {
             "no violation so far; {open} of {} were not explored to the end",
             count_noun(reports.len(), "world")
         ),
-        (fell, _) => format!("a property is violated in {fell} of {}", count_noun(reports.len(), "world")),
+        (violated, _) => {
+            format!("a property is violated in {violated} of {}", count_noun(reports.len(), "world"))
+        }
     }
 }
 
 fn badge(reports: &[Report]) -> Markup {
-    let fell = reports.iter().any(|report| Verdict::of(report).exit_status() == VIOLATED);
+    let violated = reports.iter().any(|report| Verdict::of(report).exit_status() == VIOLATED);
     let open = reports.iter().any(|report| Verdict::of(report) == Verdict::Incomplete);
-    match (fell, open) {
+    match (violated, open) {
         (true, _) => html! { span.badge.bad { "violated" } },
         (_, true) => html! { span.badge.warn { "incomplete" } },
         _ => html! { span.badge.good { "holds" } },
@@ -151,7 +153,7 @@ fn verdict(report: &Report) -> Markup {
         | Verdict::UnmetPremise(_)
         | Verdict::NotViolated(_) => "badge bad",
     };
-    html! { span class=(class) { (verdict.json_name().replace('_', " ")) } @if let Some(fell) = verdict.failed_property() { br; (fell) } }
+    html! { span class=(class) { (verdict.json_name().replace('_', " ")) } @if let Some(violated) = verdict.failed_property() { br; (violated) } }
 }
 
 /// The table of every property in every world.

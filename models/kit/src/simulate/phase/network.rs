@@ -116,13 +116,13 @@ impl Phase<'_> {
     pub(super) fn start_partition(&mut self) {
         let Some(partitions) = &self.faults.partitions else { return };
         let sought = self.target_by_chance().map(node_index);
-        let dice = &mut self.rng;
-        if let Some(shape) = dice.pick(&partitions.shapes) {
-            let lasts = partitions.episodes.draw_duration(dice);
-            let flaps = dice.per_mille(partitions.flapping_per_mille);
-            let flap_interval = flaps.then(|| dice.log_uniform((lasts / 20).max(1), (lasts / 2).max(1)));
+        let rng = &mut self.rng;
+        if let Some(shape) = rng.pick(&partitions.shapes) {
+            let lasts = partitions.episodes.draw_duration(rng);
+            let flaps = rng.per_mille(partitions.flapping_per_mille);
+            let flap_interval = flaps.then(|| rng.log_uniform((lasts / 20).max(1), (lasts / 2).max(1)));
             let until = self.now.saturating_add(lasts);
-            let cut = shape.cut(self.hosts.len(), sought, dice);
+            let cut = shape.cut(self.hosts.len(), sought, rng);
             self.cut.clone_from(&cut);
             self.partition = Some(ActivePartition { cut, until, flap_interval });
             self.record.tally.partitions += 1;
