@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `spec.rs` | the file of a mutant |
 //! | `workspace_copy.rs` | the copy of the workspace in which mutants are applied, built and run |
+//! | `sources.rs` | edits files, and restores them |
 //! | `schemata.rs`, `bodies.rs` | one build for many mutants |
 //! | `search.rs`, `simulator.rs` | runs an explorer and reads its results |
 //! | `finding.rs`, `grade.rs` | the result of one explorer, and of the mutant |
@@ -48,6 +49,7 @@ mod markdown;
 mod schemata;
 mod search;
 mod simulator;
+mod sources;
 mod spec;
 mod summary;
 mod workspace_copy;
@@ -55,7 +57,6 @@ mod workspace_copy;
 pub(super) use spec::Mutant;
 
 use grade::{Grade, Outcome};
-use schemata::SharedBuild;
 use spec::Claim;
 use workspace_copy::{Binary, RunError, WorkspaceCopy};
 
@@ -244,6 +245,34 @@ fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<
     Ok(())
 }
 
+/// A build that contains several mutants.
+struct SharedBuild {
+    path: PathBuf,
+    /// The mutants, by their index in the run.
+    mutants: BTreeSet<usize>,
+}
+
+impl SharedBuild {
+    /// Builds as many of `mutants` together as possible. The binary is valid until the next build of the copy.
+    fn new(copy: &WorkspaceCopy, mutants: &[Mutant]) -> Option<Self> {
+        let changes: Vec<_> =
+            mutants.iter().map(|it| copy.changes(&it.spec.edit).unwrap_or_default()).collect();
+        schemata::build_together(&copy.sources(), &changes, |mutants| {
+            Ok(Self { path: copy.build(None).map_err(|failure| failure.places)?, mutants })
+        })
+    }
+
+    /// The binary with no mutant selected.
+    fn unmodified(&self) -> Binary {
+        Binary { path: self.path.clone(), mutant: None }
+    }
+
+    /// The binary with the mutant at `index` selected, if this build contains it.
+    fn select(&self, index: usize) -> Option<Binary> {
+        self.mutants.contains(&index).then(|| Binary { path: self.path.clone(), mutant: Some(index) })
+    }
+}
+
 /// A run over several mutants.
 struct MutationRun<'a> {
     copy: WorkspaceCopy,
@@ -385,7 +414,7 @@ impl MutationRun<'_> {
         if let Some(unknown) = unknown_name(mutant, protocol, known) {
             return ungraded(Outcome::Stale, unknown);
         }
-        let apply = || self.copy.apply(self.copy.changes(&spec.edit)?);
+        let apply = || self.copy.sources().apply(self.copy.changes(&spec.edit)?);
         let _applied = match shared.is_none().then(apply).transpose() {
             Ok(applied) => applied,
             Err(why) => return ungraded(Outcome::Stale, why),

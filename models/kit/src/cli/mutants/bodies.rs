@@ -8,7 +8,8 @@ type Token<'a> = (usize, &'a str);
 /// The bodies of the outermost functions in `text`, with their braces.
 ///
 /// These are left out, because their text has effects beyond a call at run time: a `const fn`, a function that returns
-/// `impl Trait` or contains an `impl` block, and a function in the definition or the arguments of a macro.
+/// `impl Trait` or contains an `impl` block, and a function in the definition or the arguments of a macro. The inside of an
+/// `async` block does not change its type, so those blocks stand in for a function that returns `impl Trait`.
 pub(super) fn exchangeable(text: &str) -> Vec<Range<usize>> {
     let tokens = tokens(text);
     let word = |at: usize| tokens.get(at).map_or("", |token| token.1);
@@ -26,11 +27,18 @@ pub(super) fn exchangeable(text: &str) -> Vec<Range<usize>> {
                 at = group_end(&tokens, at) + 1;
             }
             let end = group_end(&tokens, at);
-            let has_impl = (arrow.unwrap_or(at)..end).any(|at| word(at) == "impl");
-            if word(end) == "}" && !is_const && !has_impl {
+            let has_impl = |mut range: Range<usize>| range.any(|at| word(at) == "impl");
+            if word(end) == "}" && !is_const && !has_impl(at..end) {
+                if has_impl(arrow.unwrap_or(at)..at) {
+                    continue;
+                }
                 bodies.push(tokens[at].0..tokens[end].0 + 1);
             }
             at = end;
+        } else if let ["async", "{", _] | ["async", "move", "{"] = [at, at + 1, at + 2].map(word) {
+            let start = at + 1 + usize::from(word(at + 1) == "move");
+            at = group_end(&tokens, start);
+            bodies.extend(tokens.get(at).map(|end| tokens[start].0..end.0 + 1));
         }
         at += 1;
     }
@@ -148,6 +156,12 @@ mod tests {
         ] {
             assert_eq!(bodies(&format!("{item} fn b() {{ 2 }}")), ["{ 2 }"], "{item}");
         }
+    }
+
+    #[test]
+    fn async_blocks_stand_in_for_an_opaque_function() {
+        let text = "fn a() -> impl Future { f(async { 1 }); async move { async { 2 } } } async fn b() { 3 }";
+        assert_eq!(bodies(text), ["{ 1 }", "{ async { 2 } }", "{ 3 }"]);
     }
 
     #[test]

@@ -1,24 +1,20 @@
 //! Mutant schemata: one build contains many mutants, and an environment variable selects one for each process.
 //!
-//! The body of each edited function becomes `match planted_mutant() { 7 => { edited } _ => { original } }`. A mutant
+//! The body of each edited function becomes `match SELECTED { Some(7) => { edited } _ => { original } }`. A mutant
 //! gets a build of its own if it changes anything but [exchangeable](bodies::exchangeable) bodies, or if the compiler
 //! rejects one of its arms.
+//!
+//! `examples/plant.rs` includes this file, `bodies.rs` and `sources.rs`, so they use only the standard library.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::bodies;
-use super::spec::Mutant;
-use super::workspace_copy::{Binary, Change, SELECTION, WorkspaceCopy};
+use super::sources::{Change, Sources};
 
-/// A build that contains several mutants.
-#[derive(Debug)]
-pub(super) struct SharedBuild {
-    path: PathBuf,
-    /// The mutants, by their index in the run.
-    mutants: BTreeSet<usize>,
-}
+/// The environment variable that selects a mutant of a shared build.
+pub(super) const SELECTION: &str = "QUORATE_MUTANT";
 
 /// The body of one function as one mutant has it.
 #[derive(Debug)]
@@ -39,39 +35,32 @@ struct Placed<'a> {
     body: Range<usize>,
 }
 
-impl SharedBuild {
-    /// Builds as many of `mutants` together as possible. The binary is valid until the next build of the copy.
-    pub(super) fn new(copy: &WorkspaceCopy, mutants: &[Mutant]) -> Option<Self> {
-        let mut arms = Vec::new();
-        for (index, mutant) in mutants.iter().enumerate() {
-            let changes = copy.changes(&mutant.spec.edit).unwrap_or_default();
-            let by_file: Option<Vec<_>> = changes.iter().map(|change| arms_of(index, change)).collect();
-            arms.extend(by_file.into_iter().flatten().flatten());
+/// Builds as many of `mutants` together as possible, and then restores the sources.
+///
+/// `build` receives the indices of the planted mutants. If it fails, it returns the files and byte offsets of the errors.
+pub(crate) fn build_together<T>(
+    sources: &Sources<'_>,
+    mutants: &[Vec<Change>],
+    mut build: impl FnMut(BTreeSet<usize>) -> Result<T, Vec<(PathBuf, usize)>>,
+) -> Option<T> {
+    let mut arms = Vec::new();
+    for (index, changes) in mutants.iter().enumerate() {
+        let by_file: Option<Vec<_>> = changes.iter().map(|change| arms_of(index, change)).collect();
+        arms.extend(by_file.into_iter().flatten().flatten());
+    }
+    while !arms.is_empty() {
+        let (changes, placed) = schemata(sources, &arms)?;
+        let _applied = sources.apply(changes).ok()?;
+        let rejected = match build(arms.iter().map(|arm| arm.mutant).collect()) {
+            Ok(built) => return Some(built),
+            Err(places) => blamed(&placed, &places),
+        };
+        if rejected.is_empty() {
+            break;
         }
-        while !arms.is_empty() {
-            let (changes, placed) = schemata(copy, &arms)?;
-            let _applied = copy.apply(changes).ok()?;
-            let rejected = match copy.build(None) {
-                Ok(path) => return Some(Self { path, mutants: arms.iter().map(|arm| arm.mutant).collect() }),
-                Err(failure) => blamed(&placed, &failure.places),
-            };
-            if rejected.is_empty() {
-                break;
-            }
-            arms.retain(|arm| !rejected.contains(&arm.mutant));
-        }
-        None
+        arms.retain(|arm| !rejected.contains(&arm.mutant));
     }
-
-    /// The binary with no mutant selected.
-    pub(super) fn unmodified(&self) -> Binary {
-        Binary { path: self.path.clone(), mutant: None }
-    }
-
-    /// The binary with the mutant at `index` selected, if this build contains it.
-    pub(super) fn select(&self, index: usize) -> Option<Binary> {
-        self.mutants.contains(&index).then(|| Binary { path: self.path.clone(), mutant: Some(index) })
-    }
+    None
 }
 
 /// The bodies that `change` edits; `None` if it edits anything else.
@@ -92,33 +81,30 @@ fn around<'a>(text: &'a str, bodies: &[Range<usize>]) -> Vec<&'a str> {
     starts.zip(ends).map(|(start, end)| &text[start..end]).collect()
 }
 
-/// The files with all `arms`, and the marked crate with the function that selects among them.
-fn schemata<'a>(copy: &WorkspaceCopy, arms: &'a [Arm]) -> Option<(Vec<Change>, Vec<Placed<'a>>)> {
-    let mut by_file: BTreeMap<&Path, Vec<&Arm>> = BTreeMap::from([(copy.marker_file(), Vec::new())]);
+/// The files with all `arms`.
+fn schemata<'a>(sources: &Sources<'_>, arms: &'a [Arm]) -> Option<(Vec<Change>, Vec<Placed<'a>>)> {
+    let mut by_file: BTreeMap<&Path, Vec<&Arm>> = BTreeMap::new();
     for arm in arms {
         by_file.entry(&arm.file).or_default().push(arm);
     }
     let (mut changes, mut placed) = (Vec::new(), Vec::new());
     for (file, arms) in by_file {
-        let before = copy.read(file).ok()?;
-        let mut after = with_arms(&before, arms, copy.marker_path(file), &mut placed);
-        if file == copy.marker_file() {
-            after.push_str(&selector());
-        }
+        let before = sources.read(file).ok()?;
+        let after = with_arms(&before, arms, &selector(), &mut placed);
         changes.push(Change { file: file.to_owned(), before, after });
     }
     Some((changes, placed))
 }
 
-/// `text` with a `match` in place of each body that has `arms`. `marker` is the path of the marked crate.
-fn with_arms<'a>(text: &str, mut arms: Vec<&'a Arm>, marker: &str, placed: &mut Vec<Placed<'a>>) -> String {
+/// `text` with a `match` on `selector` in place of each body that has `arms`.
+fn with_arms<'a>(text: &str, mut arms: Vec<&'a Arm>, selector: &str, placed: &mut Vec<Placed<'a>>) -> String {
     arms.sort_by_key(|arm| arm.original.start);
     let (mut out, mut copied) = (String::new(), 0);
     for arms in arms.chunk_by(|one, other| one.original == other.original) {
         let original = arms[0].original.clone();
         out.push_str(&text[copied..original.start]);
         let (start, mut places) = (out.len(), Vec::new());
-        out.push_str(&format!("{{ match {marker}::planted_mutant() {{\n"));
+        out.push_str(&format!("{{ match {selector} {{\n"));
         for arm in arms {
             let start = out.len();
             out.push_str(&format!("Some({}) => {},\n", arm.mutant, arm.text));
@@ -131,19 +117,15 @@ fn with_arms<'a>(text: &str, mut arms: Vec<&'a Arm>, marker: &str, placed: &mut 
     out + &text[copied..]
 }
 
-/// The function that reads the selection, at its first call: no code can run before the selection applies.
+/// The expression that reads the selection. It needs no item outside of the body, so it works in any crate, also with `no_std`.
 ///
 /// It panics without the variable. So a build script or a macro that calls an edited function fails the shared build;
 /// otherwise it would use the original body, whichever mutant is selected later.
 fn selector() -> String {
     format!(
-        "/// The mutant that this process runs.\n\
-         #[inline]\n\
-         pub fn planted_mutant() -> Option<usize> {{\n    \
-             extern crate std;\n    \
-             static SELECTED: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();\n    \
-             *SELECTED.get_or_init(|| std::env::var({SELECTION:?}).expect({SELECTION:?}).parse().ok())\n\
-         }}\n"
+        "{{ extern crate std; use std::{{env, option::Option, sync::LazyLock}}; \
+         static SELECTED: LazyLock<Option<usize>> = \
+         LazyLock::new(|| env::var({SELECTION:?}).expect({SELECTION:?}).parse().ok()); *SELECTED }}"
     )
 }
 
@@ -194,8 +176,8 @@ mod tests {
         assert_eq!(
             text.replace('\n', " "),
             "const C: u8 = 0; \
-             fn a() { match m::planted_mutant() { Some(4) => { uno }, Some(5) => { eins }, _ => { one }, } } \
-             fn b() { match m::planted_mutant() { Some(4) => { due }, _ => { two }, } }"
+             fn a() { match m { Some(4) => { uno }, Some(5) => { eins }, _ => { one }, } } \
+             fn b() { match m { Some(4) => { due }, _ => { two }, } }"
         );
         let blamed = |file: &str, word| {
             Vec::from_iter(blamed(&placed, &[(file.into(), text.find(word).expect("a word"))]))

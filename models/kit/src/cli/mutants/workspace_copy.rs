@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Formatter};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::super::MutantConfig;
+use super::schemata::SELECTION;
+use super::sources::{Change, Sources};
 use super::spec::{Edit, TOKEN};
 
 /// The flag that is appended to the marked crate in the copy.
 const MARK: &str = "\n/// Set once a planted line is executed.\n\
     pub static PLANTED: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);\n";
-/// The environment variable that selects a mutant of a shared build.
-pub(super) const SELECTION: &str = "QUORATE_MUTANT";
 /// Mutants are built with this profile, if the workspace defines it.
 const CHECKS_PROFILE: &str = "checks";
 /// Folders that no build needs, at any depth.
@@ -79,31 +79,6 @@ pub(crate) struct BuildError {
     pub(crate) output: String,
     /// The files and byte offsets of the errors.
     pub(crate) places: Vec<(PathBuf, usize)>,
-}
-
-/// A new text for one file.
-#[derive(Debug)]
-pub(crate) struct Change {
-    /// The file, relative to the workspace's root.
-    pub(crate) file: PathBuf,
-    pub(crate) before: String,
-    pub(crate) after: String,
-}
-
-/// Changes of the copy. They are reverted on drop.
-#[derive(Debug)]
-pub(crate) struct AppliedEdits {
-    /// The edited files of the copy, with their text before the edits.
-    before: Vec<(PathBuf, String)>,
-}
-
-impl Drop for AppliedEdits {
-    fn drop(&mut self) {
-        for (file, text) in &self.before {
-            // If this fails, the next run restores the file when it compares the copy with the sources.
-            let _restored = fs::write(file, text);
-        }
-    }
 }
 
 impl WorkspaceCopy {
@@ -175,63 +150,24 @@ impl WorkspaceCopy {
         bytes
     }
 
-    /// The text of `file` in the copy.
-    pub(crate) fn read(&self, file: &Path) -> Result<String, String> {
-        let inside = file.components().all(|part| matches!(part, Component::Normal(_)));
-        let path = self.tree.join(file);
-        if !inside || !path.is_file() {
-            return Err(format!("there is no file {}", file.display()));
-        }
-        fs::read_to_string(path).map_err(|error| format!("{}: {error}", file.display()))
+    /// The files of the copy.
+    pub(crate) fn sources(&self) -> Sources<'_> {
+        Sources { root: &self.tree, appendix: MARK }
     }
 
     /// The files as `edits` would leave them, or why the edits no longer match the sources.
     pub(crate) fn changes(&self, edits: &[Edit]) -> Result<Vec<Change>, String> {
-        let mut changes: Vec<Change> = Vec::new();
+        let mut changes = Vec::new();
         for edit in edits {
-            let shown = edit.file.display();
-            let place = changes.iter().position(|change| change.file == edit.file).unwrap_or(changes.len());
-            if place == changes.len() {
-                let before = self.read(&edit.file)?;
-                changes.push(Change { file: edit.file.clone(), after: before.clone(), before });
-            }
-            let text = &mut changes[place].after;
-            // Do not count the appended marker code.
-            let own = text.strip_suffix(MARK).unwrap_or(text);
-            match occurrences(own, &edit.find) {
-                1 => *text = text.replacen(&edit.find, &self.replacement(edit), 1),
-                0 => return Err(format!("its text does not occur in {shown}")),
-                many => return Err(format!("its text occurs {many} times in {shown}, not once")),
-            }
+            self.sources().edit(&mut changes, &edit.file, &edit.find, &self.replacement(edit))?;
         }
         Ok(changes)
     }
 
-    /// Writes `changes` to the copy.
-    pub(crate) fn apply(&self, changes: Vec<Change>) -> Result<AppliedEdits, String> {
-        let mut applied = AppliedEdits { before: Vec::new() };
-        for Change { file, before, after } in changes {
-            let file = self.tree.join(file);
-            applied.before.push((file.clone(), before));
-            fs::write(&file, after).map_err(|error| format!("{}: {error}", file.display()))?;
-        }
-        Ok(applied)
-    }
-
-    /// The root file of the marked crate.
-    pub(crate) fn marker_file(&self) -> &Path {
-        &self.config.marker_file
-    }
-
-    /// The path by which the code in `file` names the marked crate.
-    pub(crate) fn marker_path(&self, file: &Path) -> &str {
-        let in_marked_crate = self.marker_file().parent().is_some_and(|folder| file.starts_with(folder));
-        if in_marked_crate { "crate" } else { &self.config.marker_crate }
-    }
-
     /// The replacement of `edit`, with its marker expanded.
     fn replacement(&self, edit: &Edit) -> String {
-        let path = self.marker_path(&edit.file);
+        let is_marked = self.config.marker_file.parent().is_some_and(|folder| edit.file.starts_with(folder));
+        let path = if is_marked { "crate" } else { &self.config.marker_crate };
         let statement = format!("{path}::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed);");
         edit.replace.replace(TOKEN, &statement)
     }
@@ -368,14 +304,6 @@ fn write_if_changed(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     if fs::read(file).is_ok_and(|old| old == bytes) { Ok(()) } else { fs::write(file, bytes) }
 }
 
-/// The number of occurrences of `find` in `text`, including overlapping ones; 0 if `find` is empty.
-fn occurrences(text: &str, find: &str) -> usize {
-    if find.is_empty() {
-        return 0;
-    }
-    text.char_indices().filter(|(place, _)| text[*place..].starts_with(find)).count()
-}
-
 /// The last lines of a file.
 fn last_lines(file: &Path, lines: usize) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
@@ -439,7 +367,7 @@ mod tests {
         let (_root, copy) = fixture();
         let before = copied(&copy, "src/lib.rs");
         let edits = [edit("src/lib.rs", "once();", "@reached; never();"), edit("src/lib.rs", "fn a", "fn b")];
-        let planted = copy.apply(copy.changes(&edits).expect("current")).expect("planted");
+        let planted = copy.sources().apply(copy.changes(&edits).expect("current")).expect("planted");
         let during = copied(&copy, "src/lib.rs");
         assert!(during.contains(
             "fn b() { crate::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed); never();"
@@ -447,7 +375,7 @@ mod tests {
         drop(planted);
         assert_eq!(copied(&copy, "src/lib.rs"), before);
         let outside = [edit("models/kit/src/planted.rs", "pub fn", "@reached; pub fn")];
-        let _planted = copy.apply(copy.changes(&outside).expect("current")).expect("planted");
+        let _planted = copy.sources().apply(copy.changes(&outside).expect("current")).expect("planted");
         assert!(copied(&copy, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
     }
 
