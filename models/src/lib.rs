@@ -43,6 +43,8 @@ pub mod events;
 pub mod leaderless;
 #[cfg(feature = "paxos-commit")]
 pub mod paxos_commit;
+#[cfg(any(feature = "commit-on-raft", feature = "events"))]
+mod plain;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 pub mod plan;
 #[cfg(feature = "policy")]

@@ -5,7 +5,7 @@
 
 use std::marker::PhantomData;
 
-use quorate::id::{Permutation, Permute};
+use quorate::id::Permute;
 use quorate::internal::InnerContext;
 use quorate::machine::{Context, EffectOf, Input, InputOf, Machine};
 
@@ -16,17 +16,13 @@ pub(crate) trait Act<M: Machine> {
 }
 
 /// The machine `M`, with the acts `A` as its requests. Its worlds have one node, and no symmetry.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Staged<M, A>(pub(crate) M, PhantomData<A>);
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
+pub(crate) struct Staged<M, A>(#[permute(skip)] pub(crate) M, #[permute(skip)] PhantomData<A>);
 
 impl<M, A> Staged<M, A> {
     pub(crate) const fn new(machine: M) -> Self {
         Self(machine, PhantomData)
     }
-}
-
-impl<M, A> Permute for Staged<M, A> {
-    fn permute(&mut self, _: &Permutation<'_>) {}
 }
 
 impl<M: Machine, A: Act<M>> Machine for Staged<M, A> {

@@ -1,5 +1,5 @@
 //! What the specs of this package leave out on purpose.
-#![allow(dead_code, reason = "each family of protocols uses only some of the lists")]
+#![allow(dead_code, unused_imports, unused_macros, reason = "each family uses only some of these")]
 
 use quorate_check::spec::Waiver::{self, FirstStart, FrozenClock, OversizedSteps, Repetition, UnmetPremises};
 
@@ -20,3 +20,13 @@ pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, 
 
 /// For worlds that begin once the records of the first start are durable.
 pub(crate) const STARTED: &[Waiver] = &[Repetition, UnmetPremises, FirstStart];
+
+/// Implements `Permute` as no change, for types whose worlds claim no symmetry.
+macro_rules! without_symmetry {
+    ($($name:ty),+) => {$(
+        impl quorate::id::Permute for $name {
+            fn permute(&mut self, _: &quorate::id::Permutation<'_>) {}
+        }
+    )+};
+}
+pub(crate) use without_symmetry;

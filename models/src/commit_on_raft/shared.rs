@@ -9,18 +9,16 @@ mod group;
 pub(super) mod questions;
 mod site;
 
-use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute};
-use quorate::machine::{Context, InputOf, Machine, Never};
+use quorate::id::NodeId;
 use quorate_check::check::{Level, by_level};
-use quorate_check::node::ImageOf;
-use quorate_check::spec::{Event, Observation, Property, Spec, Waiver};
-use quorate_check::world::{Limits, World};
+use quorate_check::spec::Property;
+use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
 use group::Partition;
 use site::Site;
 
+use crate::plain::{Plain, PlainSpec};
 use crate::waivers;
 
 const ATOMIC: &str = "no leader aborts a branch that a leader commits";
@@ -46,7 +44,7 @@ pub(super) struct SharedSpec {
     is_narrow: bool,
 }
 
-pub(super) fn deposed(level: Level) -> (SharedSpec, Limits) {
+pub(super) fn deposed(level: Level) -> (Plain<SharedSpec>, Limits) {
     let spec = SharedSpec {
         widths: &[2],
         elections: 1,
@@ -54,10 +52,10 @@ pub(super) fn deposed(level: Level) -> (SharedSpec, Limits) {
         limit: None,
         is_narrow: false,
     };
-    (spec, Limits::faults(0, 0, 0))
+    spec.world()
 }
 
-pub(super) fn reelected(level: Level) -> (SharedSpec, Limits) {
+pub(super) fn reelected(level: Level) -> (Plain<SharedSpec>, Limits) {
     let spec = SharedSpec {
         widths: &[1],
         elections: 2,
@@ -65,14 +63,11 @@ pub(super) fn reelected(level: Level) -> (SharedSpec, Limits) {
         limit: None,
         is_narrow: by_level(level, true, true, false),
     };
-    (spec, Limits::faults(0, 0, 0))
+    spec.world()
 }
 
-pub(super) fn places(_: Level) -> (SharedSpec, Limits) {
-    (
-        SharedSpec { widths: &[2, 2, 1], elections: 0, ticks: 0, limit: Some(2), is_narrow: true },
-        Limits::faults(0, 0, 0),
-    )
+pub(super) fn places(_: Level) -> (Plain<SharedSpec>, Limits) {
+    SharedSpec { widths: &[2, 2, 1], elections: 0, ticks: 0, limit: Some(2), is_narrow: true }.world()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -89,54 +84,17 @@ pub(super) enum Act {
     Finish,
 }
 
-/// The only node of the world. It receives the acts, and the history has the replicas.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Stage;
+waivers::without_symmetry!(Act, Site);
 
-impl Machine for Stage {
-    type Config = ();
-    type Message = Never;
-    type Timer = Never;
-    type Request = Act;
-    type Cell = Never;
-    type Entry = Never;
-    type Notice = Never;
+impl PlainSpec for SharedSpec {
+    type State = Site;
+    type Act = Act;
 
-    fn step(&mut self, _: InputOf<Self>, _: &mut impl Context<Self>) {}
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct History(Site);
-
-/// The worlds have no symmetry.
-macro_rules! without_symmetry {
-    ($($name:ty),+) => {$(
-        impl Permute for $name {
-            fn permute(&mut self, _: &Permutation<'_>) {}
-        }
-    )+};
-}
-without_symmetry!(Act, Stage, History);
-
-impl Spec for SharedSpec {
-    type Machine = Stage;
-    type History = History;
-
-    fn nodes(&self) -> usize {
-        1
+    fn start(&self, site: &mut Site) -> Result<(), &'static str> {
+        site.start(self)
     }
 
-    fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Stage, RecoverError> {
-        Ok(Stage)
-    }
-
-    /// The stage stores nothing.
-    fn check_durable_state(&self, _: &Stage, _: &ImageOf<Self>) -> Result<(), &'static str> {
-        Ok(())
-    }
-
-    fn requests(&self, world: &World<Self>, _: NodeId, acts: &mut Vec<Act>) {
-        let History(site) = world.history();
+    fn acts(&self, site: &Site, acts: &mut Vec<Act>) {
         if !site.is_running {
             return;
         }
@@ -158,36 +116,28 @@ impl Spec for SharedSpec {
         acts.extend((has_run_all && site.pending.is_empty() && !is_deaf).then_some(Act::Finish));
     }
 
-    fn observe(&self, seen: &Observation<'_, Self>, History(site): &mut History) -> Result<(), &'static str> {
-        match seen.event {
-            Event::Started => site.start(self),
-            Event::Requested(act) => site.take(self, *act),
-            _ => Ok(()),
-        }
+    fn apply(&self, site: &mut Site, act: Act) -> Result<(), &'static str> {
+        site.take(self, act)
     }
 
-    fn properties(&self) -> Vec<Property<Self>> {
+    fn properties(&self) -> Vec<Property<Plain<Self>>> {
         let mut properties = Vec::from(
             [ATOMIC, BARRED, ORPHANS, ONCE, TRUE_ANSWER, FINISHES, RECEIPT].map(Property::observed),
         );
-        properties.push(Property::sometimes("a forwarded transaction commits", |world: &World<Self>| {
-            world.history().0.told.values().any(|is_commit| *is_commit)
+        properties.push(Property::<Plain<Self>>::sometimes("a forwarded transaction commits", |world| {
+            world.history().told.values().any(|is_commit| *is_commit)
         }));
         if self.limit.is_some() {
             properties.extend([BOUNDED, FAIR].map(Property::observed));
         }
         if self.elections > 0 {
-            properties.push(Property::sometimes("the scan aborts a late prepare", |world: &World<Self>| {
-                world.history().0.has_aborted_an_orphan
+            properties.push(Property::<Plain<Self>>::sometimes("the scan aborts a late prepare", |world| {
+                world.history().has_aborted_an_orphan
             }));
-            properties.push(Property::sometimes("a deposed leader lists a branch", |world: &World<Self>| {
-                world.history().0.deposed_has_listed
+            properties.push(Property::<Plain<Self>>::sometimes("a deposed leader lists a branch", |world| {
+                world.history().deposed_has_listed
             }));
         }
         properties
-    }
-
-    fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
     }
 }

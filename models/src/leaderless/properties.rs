@@ -1,7 +1,7 @@
 //! The history of calls, and the properties of registers.
 
 use quorate::durable::JOURNAL;
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::leaderless::{Consistency, Error, Notice, Request, Status};
 use quorate::ledger::Output;
 
@@ -33,10 +33,8 @@ pub struct History {
     now: u64,
 }
 
-/// No check uses symmetry.
-impl Permute for History {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+// No check uses symmetry.
+crate::waivers::without_symmetry!(History);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Call {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::durable::{Image, RecoverError};
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::ledger::Output;
 use quorate::machine::Never;
 use quorate::resilience::Backoff;
@@ -152,6 +152,4 @@ impl Environment<Self> for CallSpec {
     }
 }
 
-impl Permute for Attempts {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Attempts);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::id::{Permutation, Permute, RequestId};
+use quorate::id::RequestId;
 use quorate::ledger::Output;
 use quorate::machine::{Input, Machine, Recorder};
 use quorate::resilience::breaker::{self, Breaker, Change, Mode};
@@ -390,6 +390,4 @@ impl History {
     }
 }
 
-impl Permute for History {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+crate::waivers::without_symmetry!(History);

@@ -3,7 +3,6 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use quorate::id::{Permutation, Permute};
 use quorate::machine::{Context, Input, InputOf, Machine, Never, Recorder};
 use quorate::resilience::Outcome;
 use quorate::resilience::policy::{Config, Notice, Policy, Request};
@@ -54,6 +53,4 @@ impl Deref for Shedding {
     }
 }
 
-impl Permute for Shedding {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+crate::waivers::without_symmetry!(Shedding);

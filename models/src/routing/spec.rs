@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::config::ConfigError;
 use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::internal::routing::TriedEndpoints;
 use quorate::ledger::Output;
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Never};
@@ -87,10 +87,7 @@ pub struct History {
     pub(super) tried: tried::History,
 }
 
-macro_rules! never_renamed {
-    ($($type:ty),*) => { $(impl Permute for $type { fn permute(&mut self, _: &Permutation<'_>) {} })* };
-}
-never_renamed!(Node, Request, Notice, History);
+waivers::without_symmetry!(Node, Request, Notice, History);
 
 /// The context of the inner machine, which has at most one timer.
 struct Inner<'a, Cx, N>(&'a mut Cx, fn(N) -> Notice);

@@ -48,7 +48,7 @@ pub(super) enum Pending {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Site {
+pub(in crate::commit_on_raft) struct Site {
     pub(super) group: Group,
     branches: BTreeMap<BranchId, Branch>,
     /// Ascending, so that the order of the calls makes no other state.

@@ -1,16 +1,13 @@
 //! The handles of one producer around their [`Tally`]. Any publish may fail, and its caller may receive that at any time, or never.
 
-use quorate::durable::RecoverError;
 use quorate::events::broker::BrokerError;
-use quorate::id::{NodeId, Permutation, Permute};
 use quorate::internal::events::{FlushMark, ItemNumber, Tally};
-use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate_check::check::{Level, by_level};
-use quorate_check::node::ImageOf;
-use quorate_check::spec::{Property, Spec, Waiver};
-use quorate_check::world::{Limits, World};
+use quorate_check::spec::{Property, ensure};
+use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
+use crate::plain::{Plain, PlainSpec};
 use crate::waivers;
 
 const CONFIRMS: &str = "a flush confirms no pending publish, and hides no failure";
@@ -44,7 +41,6 @@ pub(super) struct Handles {
     queued: u64,
     publishes: Vec<Publish>,
     handles: Vec<Handle>,
-    violated: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -73,12 +69,12 @@ struct Handle {
     has_inherited: bool,
 }
 
-pub(super) fn world(level: Level) -> (FlushSpec, Limits) {
-    (FlushSpec { max_publishes: by_level(level, 3, 4, 5) }, Limits::faults(0, 0, 0))
+pub(super) fn world(level: Level) -> (Plain<FlushSpec>, Limits) {
+    FlushSpec { max_publishes: by_level(level, 3, 4, 5) }.world()
 }
 
 impl Handles {
-    fn act(&mut self, act: Act) {
+    fn act(&mut self, act: Act) -> Result<(), &'static str> {
         match act {
             Act::Queue => {
                 self.queued += 1;
@@ -98,8 +94,9 @@ impl Handles {
             Act::BeginFlush(at) => {
                 self.handles[at].flush = Some((self.tally.mark(self.queued), self.publishes.len()));
             }
-            Act::EndFlush(at) => self.end_flush(at),
+            Act::EndFlush(at) => self.end_flush(at)?,
         }
+        Ok(())
     }
 
     fn add_handle(&mut self) {
@@ -114,10 +111,10 @@ impl Handles {
         self.tally.end((fate == Fate::Failed).then_some(ERROR));
     }
 
-    fn end_flush(&mut self, at: usize) {
+    fn end_flush(&mut self, at: usize) -> Result<(), &'static str> {
         let handle = &self.handles[at];
-        let Some((end, count)) = handle.flush else { return };
-        let Some(result) = self.tally.flush(handle.flushed, end) else { return };
+        let Some((end, count)) = handle.flush else { return Ok(()) };
+        let Some(result) = self.tally.flush(handle.flushed, end) else { return Ok(()) };
 
         let is_owed = |at: &usize| !handle.excused.contains(at);
         let mut failures = self.with_fate(Fate::Failed).chain(self.with_fate(Fate::Received));
@@ -125,16 +122,14 @@ impl Handles {
         let is_confirmed = (0..count).filter(is_owed).all(is_stored);
         let has_cause = handle.has_inherited || failures.any(|at| at < count && is_owed(&at));
         drop(failures);
-        if result.is_ok() && !is_confirmed {
-            self.violated = Some(CONFIRMS);
-        } else if result.is_err() && !has_cause {
-            self.violated = Some(PRECISE);
-        }
+        ensure(result.is_err() || is_confirmed, CONFIRMS)?;
+        ensure(result.is_ok() || has_cause, PRECISE)?;
 
         for publish in self.publishes.iter_mut().take(count).filter(|it| it.fate == Fate::Failed) {
             publish.fate = Fate::Received;
         }
         self.handles[at] = Handle { flushed: end, excused: (0..count).collect(), ..Handle::default() };
+        Ok(())
     }
 
     fn with_fate(&self, fate: Fate) -> impl Iterator<Item = usize> {
@@ -142,48 +137,18 @@ impl Handles {
     }
 }
 
-impl Machine for Handles {
-    type Config = ();
-    type Message = Never;
-    type Timer = ();
-    type Request = Act;
-    type Cell = Never;
-    type Entry = Never;
-    type Notice = Never;
+waivers::without_symmetry!(Act, Handles);
 
-    fn step(&mut self, input: InputOf<Self>, _: &mut impl Context<Self>) {
-        if let Input::Request(act) = input {
-            self.act(act);
-        }
-    }
-}
+impl PlainSpec for FlushSpec {
+    type State = Handles;
+    type Act = Act;
 
-impl Permute for Handles {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
-
-impl Permute for Act {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
-
-impl Spec for FlushSpec {
-    type Machine = Handles;
-    type History = ();
-
-    fn nodes(&self) -> usize {
-        1
-    }
-
-    fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Handles, RecoverError> {
-        Ok(Handles { handles: vec![Handle::default()], ..Handles::default() })
-    }
-
-    fn check_durable_state(&self, _: &Handles, _: &ImageOf<Self>) -> Result<(), &'static str> {
+    fn start(&self, producer: &mut Handles) -> Result<(), &'static str> {
+        producer.handles.push(Handle::default());
         Ok(())
     }
 
-    fn requests(&self, world: &World<Self>, _: NodeId, acts: &mut Vec<Act>) {
-        let Some(producer) = world.machines().next() else { return };
+    fn acts(&self, producer: &Handles, acts: &mut Vec<Act>) {
         if producer.publishes.len() < self.max_publishes {
             acts.extend([Act::Queue, Act::Refuse]);
         }
@@ -202,21 +167,17 @@ impl Spec for FlushSpec {
         }
     }
 
-    fn properties(&self) -> Vec<Property<Self>> {
-        vec![
-            Property::always(CONFIRMS, |world| {
-                world.machines().all(|it: &Handles| it.violated != Some(CONFIRMS))
-            }),
-            Property::always(PRECISE, |world| {
-                world.machines().all(|it: &Handles| it.violated != Some(PRECISE))
-            }),
-            Property::sometimes("a new handle inherits a failure", |world: &World<Self>| {
-                world.machines().flat_map(|it| &it.handles).any(|handle| handle.has_inherited)
-            }),
-        ]
+    fn apply(&self, producer: &mut Handles, act: Act) -> Result<(), &'static str> {
+        producer.act(act)
     }
 
-    fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+    fn properties(&self) -> Vec<Property<Plain<Self>>> {
+        vec![
+            Property::observed(CONFIRMS),
+            Property::observed(PRECISE),
+            Property::<Plain<Self>>::sometimes("a new handle inherits a failure", |world| {
+                world.history().handles.iter().any(|handle| handle.has_inherited)
+            }),
+        ]
     }
 }

@@ -4,17 +4,14 @@
 
 use std::time::Duration;
 
-use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute};
 use quorate::internal::events::{Line, LineRound, PlaceId};
-use quorate::machine::{Context, Input, InputOf, Machine, Never};
 use quorate::time::Time;
 use quorate_check::check::{Level, by_level};
-use quorate_check::node::ImageOf;
-use quorate_check::spec::{Property, Spec, Waiver};
-use quorate_check::world::{Limits, World};
+use quorate_check::spec::Property;
+use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
+use crate::plain::{Plain, PlainSpec};
 use crate::waivers;
 
 const SERVED: &str = "no message waits beside an idle consumer";
@@ -78,9 +75,9 @@ enum Job {
     Answered(LineRound, u32),
 }
 
-pub(super) fn world(level: Level) -> (LineSpec, Limits) {
+pub(super) fn world(level: Level) -> (Plain<LineSpec>, Limits) {
     let spec = LineSpec { consumers: by_level(level, 3, 4, 5), messages: by_level(level, 2, 3, 4) };
-    (spec, Limits::faults(0, 0, 0))
+    spec.world()
 }
 
 impl Lobby {
@@ -163,48 +160,13 @@ impl Lobby {
     }
 }
 
-impl Machine for Lobby {
-    type Config = ();
-    type Message = Never;
-    type Timer = ();
-    type Request = Act;
-    type Cell = Never;
-    type Entry = Never;
-    type Notice = Never;
+waivers::without_symmetry!(Act, Lobby);
 
-    fn step(&mut self, input: InputOf<Self>, _: &mut impl Context<Self>) {
-        if let Input::Request(act) = input {
-            self.act(act);
-        }
-    }
-}
+impl PlainSpec for LineSpec {
+    type State = Lobby;
+    type Act = Act;
 
-impl Permute for Lobby {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
-
-impl Permute for Act {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
-
-impl Spec for LineSpec {
-    type Machine = Lobby;
-    type History = ();
-
-    fn nodes(&self) -> usize {
-        1
-    }
-
-    fn recover(&self, _: NodeId, _: &ImageOf<Self>, _: u64) -> Result<Lobby, RecoverError> {
-        Ok(Lobby::default())
-    }
-
-    fn check_durable_state(&self, _: &Lobby, _: &ImageOf<Self>) -> Result<(), &'static str> {
-        Ok(())
-    }
-
-    fn requests(&self, world: &World<Self>, _: NodeId, acts: &mut Vec<Act>) {
-        let Some(lobby) = world.machines().next() else { return };
+    fn acts(&self, lobby: &Lobby, acts: &mut Vec<Act>) {
         acts.extend((lobby.published < self.messages).then_some(Act::Publish));
         acts.extend((lobby.consumers.len() < self.consumers).then_some(Act::Join));
         acts.extend(lobby.job_acts());
@@ -221,20 +183,19 @@ impl Spec for LineSpec {
         }
     }
 
-    fn properties(&self) -> Vec<Property<Self>> {
-        vec![
-            Property::always(SERVED, |world| !world.machines().any(Lobby::is_starved)),
-            Property::always(FRUGAL, |world| world.machines().all(|it: &Lobby| it.spare_calls >= 0)),
-            Property::sometimes(
-                "a consumer fetches after another's call has lapsed",
-                |world: &World<Self>| {
-                    world.machines().any(|it| it.has(Stage::Lapsed) && it.has(Stage::Fetched))
-                },
-            ),
-        ]
+    fn apply(&self, lobby: &mut Lobby, act: Act) -> Result<(), &'static str> {
+        lobby.act(act);
+        Ok(())
     }
 
-    fn waivers(&self) -> &[Waiver] {
-        waivers::COMMON
+    fn properties(&self) -> Vec<Property<Plain<Self>>> {
+        vec![
+            Property::<Plain<Self>>::always(SERVED, |world| !world.history().is_starved()),
+            Property::<Plain<Self>>::always(FRUGAL, |world| world.history().spare_calls >= 0),
+            Property::<Plain<Self>>::sometimes(
+                "a consumer fetches after another's call has lapsed",
+                |world| world.history().has(Stage::Lapsed) && world.history().has(Stage::Fetched),
+            ),
+        ]
     }
 }
