@@ -53,14 +53,16 @@ use std::time::{Duration, Instant};
 
 use stateright::Model as _;
 
-use crate::check::{Bounds, Check, Kind, Level, Progress, PropertyReport, Report, RunOptions};
+use crate::basics::{Bounds, Kind, Level};
 use crate::coverage::Coverage;
+use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::AnyRules;
-use crate::gaps::{add_gaps, failed, judged_alone};
+use crate::gaps::{add_gaps, judged_alone};
+use crate::replay::{Header, Replayer, WorldRef};
+use crate::report::{PropertyReport, Report, failed};
 use crate::spec::{Spec, Waiver};
-use crate::trace::{Header, Replayer, WorldRef};
 use crate::usage::Usage;
-use crate::world::{Limits, Rules};
+use crate::world::{Limits, Rules, bounds};
 
 use counts::Count;
 pub use model::StaterightModel;
@@ -199,18 +201,6 @@ impl<S: Spec> Check for WorldCheck<S> {
 /// Serves stateright's web explorer on a loopback port until the process ends. It offers every message loss.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
     let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
-}
-
-/// The bounds of a world, the protocol's own included.
-pub(crate) fn bounds<S: Spec>(spec: &S, limits: &Limits) -> Bounds {
-    let mut bounds = limits.to_bounds();
-    bounds.insert("nodes", Some(spec.nodes() as u64));
-    bounds.extend(spec.extensions().environment.bounds());
-    if spec.extensions().environment.ticks().is_empty() {
-        bounds.remove("ticks");
-        bounds.remove("drift");
-    }
-    bounds
 }
 
 /// Explores everything within the rules, depth first. The names in the report and in the header of its trace
@@ -374,25 +364,25 @@ pub(crate) fn premises_met(rules: &dyn AnyRules) -> Vec<Option<bool>> {
     (0..rules.properties().count()).map(|place| rules.is_premise_met(place)).collect()
 }
 
-/// Reports each property, with whether its premise was `met`. `fallen` is the violated property.
+/// Reports each property, with whether its premise was `met`. `violated` is the violated property.
 fn property_reports(
     rules: &dyn AnyRules,
     reached: &[bool],
     met: &[Option<bool>],
-    fallen: Option<&'static str>,
+    violated: Option<&'static str>,
 ) -> Vec<PropertyReport> {
     let report = |(at, (name, kind)): (usize, (&'static str, Kind))| PropertyReport {
         name,
         kind,
         holds: match kind {
-            Kind::Always | Kind::Eventually => fallen != Some(name),
+            Kind::Always | Kind::Eventually => violated != Some(name),
             Kind::Sometimes => reached[at],
         },
         premise_met: met.get(at).copied().flatten(),
     };
     let mut reports: Vec<_> = rules.properties().enumerate().map(report).collect();
     // An observer may report a property that the spec does not list. It is violated all the same.
-    if let Some(name) = fallen.filter(|name| reports.iter().all(|report| report.name != *name)) {
+    if let Some(name) = violated.filter(|name| reports.iter().all(|report| report.name != *name)) {
         reports.push(failed(name, Kind::Always));
     }
     reports

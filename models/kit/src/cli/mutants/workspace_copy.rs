@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Formatter};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use super::super::MutantConfig;
+use super::schemata::SELECTION;
+use super::sources::{Change, Sources};
 use super::spec::{Edit, TOKEN};
 
 /// The flag that is appended to the marked crate in the copy.
 const MARK: &str = "\n/// Set once a planted line is executed.\n\
     pub static PLANTED: core::sync::atomic::AtomicBool = core::sync::atomic::AtomicBool::new(false);\n";
-/// The environment variable that selects a mutant of a shared build.
-pub(super) const SELECTION: &str = "QUORATE_MUTANT";
 /// Mutants are built with this profile, if the workspace defines it.
 const CHECKS_PROFILE: &str = "checks";
 /// Folders that no build needs, at any depth.
@@ -81,31 +81,6 @@ pub(crate) struct BuildError {
     pub(crate) places: Vec<(PathBuf, usize)>,
 }
 
-/// A new text for one file.
-#[derive(Debug)]
-pub(crate) struct Change {
-    /// The file, relative to the workspace's root.
-    pub(crate) file: PathBuf,
-    pub(crate) before: String,
-    pub(crate) after: String,
-}
-
-/// Changes of the copy. They are reverted on drop.
-#[derive(Debug)]
-pub(crate) struct AppliedEdits {
-    /// The edited files of the copy, with their text before the edits.
-    before: Vec<(PathBuf, String)>,
-}
-
-impl Drop for AppliedEdits {
-    fn drop(&mut self) {
-        for (file, text) in &self.before {
-            // If this fails, the next run restores the file when it compares the copy with the sources.
-            let _restored = fs::write(file, text);
-        }
-    }
-}
-
 impl WorkspaceCopy {
     /// Updates the copy of the workspace at `root`, without any edits. `protocols` are the ones to be checked.
     pub(crate) fn new(
@@ -119,9 +94,9 @@ impl WorkspaceCopy {
         fs::create_dir_all(&tree).map_err(failed)?;
         let lock = File::create(home.join("lock")).map_err(failed)?;
         lock.try_lock().map_err(|_| format!("another run is planting mutants in {}", home.display()))?;
-        let planter = Self { config: config.clone(), home, tree: tree.clone(), protocols, lock };
-        planter.sync(root, Path::new("")).map_err(failed)?;
-        Ok(planter)
+        let copy = Self { config: config.clone(), home, tree: tree.clone(), protocols, lock };
+        copy.sync(root, Path::new("")).map_err(failed)?;
+        Ok(copy)
     }
 
     /// Makes the folder `below` of the copy equal to that of `root`, except for the marker code.
@@ -175,63 +150,24 @@ impl WorkspaceCopy {
         bytes
     }
 
-    /// The text of `file` in the copy.
-    pub(crate) fn read(&self, file: &Path) -> Result<String, String> {
-        let inside = file.components().all(|part| matches!(part, Component::Normal(_)));
-        let path = self.tree.join(file);
-        if !inside || !path.is_file() {
-            return Err(format!("there is no file {}", file.display()));
-        }
-        fs::read_to_string(path).map_err(|error| format!("{}: {error}", file.display()))
+    /// The files of the copy.
+    pub(crate) fn sources(&self) -> Sources<'_> {
+        Sources { root: &self.tree, appendix: MARK }
     }
 
     /// The files as `edits` would leave them, or why the edits no longer match the sources.
     pub(crate) fn changes(&self, edits: &[Edit]) -> Result<Vec<Change>, String> {
-        let mut changes: Vec<Change> = Vec::new();
+        let mut changes = Vec::new();
         for edit in edits {
-            let shown = edit.file.display();
-            let place = changes.iter().position(|change| change.file == edit.file).unwrap_or(changes.len());
-            if place == changes.len() {
-                let before = self.read(&edit.file)?;
-                changes.push(Change { file: edit.file.clone(), after: before.clone(), before });
-            }
-            let text = &mut changes[place].after;
-            // Do not count the appended marker code.
-            let own = text.strip_suffix(MARK).unwrap_or(text);
-            match occurrences(own, &edit.find) {
-                1 => *text = text.replacen(&edit.find, &self.replacement(edit), 1),
-                0 => return Err(format!("its text does not occur in {shown}")),
-                many => return Err(format!("its text occurs {many} times in {shown}, not once")),
-            }
+            self.sources().edit(&mut changes, &edit.file, &edit.find, &self.replacement(edit))?;
         }
         Ok(changes)
     }
 
-    /// Writes `changes` to the copy.
-    pub(crate) fn apply(&self, changes: Vec<Change>) -> Result<AppliedEdits, String> {
-        let mut applied = AppliedEdits { before: Vec::new() };
-        for Change { file, before, after } in changes {
-            let file = self.tree.join(file);
-            applied.before.push((file.clone(), before));
-            fs::write(&file, after).map_err(|error| format!("{}: {error}", file.display()))?;
-        }
-        Ok(applied)
-    }
-
-    /// The root file of the marked crate.
-    pub(crate) fn marker_file(&self) -> &Path {
-        &self.config.marker_file
-    }
-
-    /// The path by which the code in `file` names the marked crate.
-    pub(crate) fn marker_path(&self, file: &Path) -> &str {
-        let in_marked_crate = self.marker_file().parent().is_some_and(|folder| file.starts_with(folder));
-        if in_marked_crate { "crate" } else { &self.config.marker_crate }
-    }
-
     /// The replacement of `edit`, with its marker expanded.
     fn replacement(&self, edit: &Edit) -> String {
-        let path = self.marker_path(&edit.file);
+        let is_marked = self.config.marker_file.parent().is_some_and(|folder| edit.file.starts_with(folder));
+        let path = if is_marked { "crate" } else { &self.config.marker_crate };
         let statement = format!("{path}::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed);");
         edit.replace.replace(TOKEN, &statement)
     }
@@ -368,14 +304,6 @@ fn write_if_changed(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     if fs::read(file).is_ok_and(|old| old == bytes) { Ok(()) } else { fs::write(file, bytes) }
 }
 
-/// The number of occurrences of `find` in `text`, including overlapping ones; 0 if `find` is empty.
-fn occurrences(text: &str, find: &str) -> usize {
-    if find.is_empty() {
-        return 0;
-    }
-    text.char_indices().filter(|(place, _)| text[*place..].starts_with(find)).count()
-}
-
 /// The last lines of a file.
 fn last_lines(file: &Path, lines: usize) -> String {
     let text = fs::read_to_string(file).unwrap_or_default();
@@ -388,7 +316,7 @@ mod tests {
     use super::*;
 
     /// A workspace of two files, and its copy.
-    fn planter() -> (tempfile::TempDir, WorkspaceCopy) {
+    fn fixture() -> (tempfile::TempDir, WorkspaceCopy) {
         let root = tempfile::tempdir().expect("a temporary folder");
         for (file, text) in
             [("src/lib.rs", "fn a() { once(); twice(); twice(); }\n"), ("models/kit/src/planted.rs", "")]
@@ -397,64 +325,64 @@ mod tests {
             fs::create_dir_all(file.parent().expect("a folder")).expect("created");
             fs::write(file, text).expect("written");
         }
-        let planter = WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect("copied");
-        (root, planter)
+        let copy = WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect("copied");
+        (root, copy)
     }
 
     fn edit(file: &str, find: &str, replace: &str) -> Edit {
         Edit { file: file.into(), find: find.to_owned(), replace: replace.to_owned() }
     }
 
-    fn copied(planter: &WorkspaceCopy, file: &str) -> String {
-        fs::read_to_string(planter.tree.join(file)).expect("copied")
+    fn copied(copy: &WorkspaceCopy, file: &str) -> String {
+        fs::read_to_string(copy.tree.join(file)).expect("copied")
     }
 
     #[test]
     fn dropping_the_copy_unlocks_it() {
-        let (root, planter) = planter();
+        let (root, copy) = fixture();
         let another = || WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new());
         assert!(another().is_err());
         // Simulates a process that another thread is starting.
-        let _inherited = planter.lock.try_clone().expect("a copy");
-        drop(planter);
+        let _inherited = copy.lock.try_clone().expect("a copy");
+        drop(copy);
         assert!(another().is_ok());
     }
 
     #[test]
     fn the_copy_follows_the_sources_and_carries_the_mark() {
-        let (root, planter) = planter();
-        assert!(copied(&planter, "src/lib.rs").contains("pub static PLANTED"));
-        assert!(copied(&planter, "models/kit/src/planted.rs").contains("Some(quorate::PLANTED.load"));
+        let (root, copy) = fixture();
+        assert!(copied(&copy, "src/lib.rs").contains("pub static PLANTED"));
+        assert!(copied(&copy, "models/kit/src/planted.rs").contains("Some(quorate::PLANTED.load"));
         fs::write(root.path().join("src/new.rs"), "new").expect("written");
-        planter.sync(root.path(), Path::new("")).expect("synced");
-        assert_eq!(copied(&planter, "src/new.rs"), "new");
+        copy.sync(root.path(), Path::new("")).expect("synced");
+        assert_eq!(copied(&copy, "src/new.rs"), "new");
         fs::remove_file(root.path().join("src/new.rs")).expect("removed");
-        planter.sync(root.path(), Path::new("")).expect("synced");
-        assert!(!planter.tree.join("src/new.rs").exists());
-        assert!(!planter.tree.join("target").exists());
+        copy.sync(root.path(), Path::new("")).expect("synced");
+        assert!(!copy.tree.join("src/new.rs").exists());
+        assert!(!copy.tree.join("target").exists());
     }
 
     #[test]
     fn edits_are_applied_and_reverted_on_drop() {
-        let (_root, planter) = planter();
-        let before = copied(&planter, "src/lib.rs");
+        let (_root, copy) = fixture();
+        let before = copied(&copy, "src/lib.rs");
         let edits = [edit("src/lib.rs", "once();", "@reached; never();"), edit("src/lib.rs", "fn a", "fn b")];
-        let planted = planter.apply(planter.changes(&edits).expect("current")).expect("planted");
-        let during = copied(&planter, "src/lib.rs");
+        let planted = copy.sources().apply(copy.changes(&edits).expect("current")).expect("planted");
+        let during = copied(&copy, "src/lib.rs");
         assert!(during.contains(
             "fn b() { crate::PLANTED.store(true, core::sync::atomic::Ordering::Relaxed); never();"
         ));
         drop(planted);
-        assert_eq!(copied(&planter, "src/lib.rs"), before);
+        assert_eq!(copied(&copy, "src/lib.rs"), before);
         let outside = [edit("models/kit/src/planted.rs", "pub fn", "@reached; pub fn")];
-        let _planted = planter.apply(planter.changes(&outside).expect("current")).expect("planted");
-        assert!(copied(&planter, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
+        let _planted = copy.sources().apply(copy.changes(&outside).expect("current")).expect("planted");
+        assert!(copied(&copy, "models/kit/src/planted.rs").contains("quorate::PLANTED.store(true"));
     }
 
     #[test]
     fn an_edit_must_match_exactly_once() {
-        let (_root, planter) = planter();
-        let before = copied(&planter, "src/lib.rs");
+        let (_root, copy) = fixture();
+        let before = copied(&copy, "src/lib.rs");
         for (edits, why) in [
             (vec![edit("src/lib.rs", "thrice", "")], "does not occur"),
             (vec![edit("src/lib.rs", "", "x")], "does not occur"),
@@ -464,15 +392,15 @@ mod tests {
             (vec![edit("src/none.rs", "once", "")], "no file"),
             (vec![edit("../lock", "once", "")], "no file"),
         ] {
-            let error = planter.changes(&edits).expect_err(why);
+            let error = copy.changes(&edits).expect_err(why);
             assert!(error.contains(why), "{error}");
-            assert_eq!(copied(&planter, "src/lib.rs"), before);
+            assert_eq!(copied(&copy, "src/lib.rs"), before);
         }
     }
 
     #[test]
     fn the_copy_is_locked_by_one_run_at_a_time() {
-        let (root, _planter) = planter();
+        let (root, _copy) = fixture();
         let error =
             WorkspaceCopy::new(root.path(), &MutantConfig::default(), Vec::new()).expect_err("locked");
         assert!(error.contains("another run"), "{error}");

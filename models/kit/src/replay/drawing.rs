@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use quorate::id::NodeId;
 
-use super::{Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage};
+use super::{RecordedTrace, TraceError, TraceErrorKind, is_same_event};
+use crate::draw::{
+    Delivery, Drawing, Lane, LocalKind, PhaseSpan, ROWS_MAX, Row, RowKind, UndeliveredMessage,
+};
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyWorld};
-use crate::trace::{RecordedTrace, TraceError, TraceErrorKind, is_same_event};
 use crate::world::{Action, Script};
 
 /// Replays a trace and builds its drawing.
-pub(crate) fn drawing(
+pub(super) fn drawing(
     rules: &dyn AnyRules,
     recorded: &RecordedTrace<AnyAction>,
 ) -> Result<Drawing, TraceError> {
@@ -45,11 +47,11 @@ pub(crate) fn drawing(
     if header.cycle_from == Some(rows) {
         scene.cycle = Some(scene.rows.len());
     }
-    let falls = |property: &&str| match header.cycle_from {
+    let is_violated = |property: &&str| match header.cycle_from {
         Some(from) => rules.check_lasso(recorded, from).is_ok(),
         None => rules.violates_named(property, &world),
     };
-    let property = header.property.as_deref().filter(falls);
+    let property = header.property.as_deref().filter(is_violated);
     Ok(Drawing {
         title: format!("{}/{}", header.protocol, header.world.name()),
         violated: property.or_else(|| rules.violated(&world)).map(str::to_owned),

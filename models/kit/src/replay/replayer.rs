@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use quorate::time::Time;
 
-use super::{Header, RecordedTrace, SeenBy, TraceError, TraceErrorKind, WorldRef};
-use crate::check::{Kind, Protocol};
-use crate::draw::{Drawing, builder};
+use super::{LassoError, RecordedTrace, SeenBy, TraceError, TraceErrorKind, drawing};
+use crate::basics::Kind;
+use crate::draw::Drawing;
 use crate::erased::{AnyAction, AnyRules, AnyWorld};
-use crate::liveness::LassoError;
-use crate::simulate::NOTHING_WITHHELD;
 use crate::spec::Spec;
 use crate::world::{Refused, Rules};
+
+/// Property: a simulation only attempts possible actions, and no bound of the protocol withholds one.
+pub const NOTHING_WITHHELD: &str = "nothing is withheld in a simulation";
 
 /// A property that is violated in a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,9 +116,9 @@ impl dyn AnyRules {
         let mut world = self.origin_world(&recorded)?;
         let actions = &recorded.trace.actions;
         let mut steps = Vec::with_capacity(actions.len());
-        let mut falls = FirstViolations::default();
+        let mut violations = FirstViolations::default();
         let (mut refused, mut not_replayed) = (None, 0);
-        falls.record(self, &world, 0);
+        violations.record(self, &world, 0);
         for (at, action) in actions.iter().enumerate() {
             if world.violated_property().is_some() {
                 not_replayed = actions.len() - at;
@@ -126,7 +127,7 @@ impl dyn AnyRules {
             match self.apply_keeping_names(&world, action) {
                 Ok(next) => {
                     steps.push(self.describe(&world, action, &next));
-                    falls.record(self, &next, at + 1);
+                    violations.record(self, &next, at + 1);
                     world = next;
                 }
                 Err(why) => {
@@ -140,11 +141,13 @@ impl dyn AnyRules {
         let cycle = cycle.map(|from| Cycle { from, rejection: self.check_lasso(&recorded, from).err() });
         let named = recorded.header.property.as_ref();
         if let (Some(Cycle { rejection: None, .. }), Some(name)) = (&cycle, named) {
-            falls.found.push(PropertyViolation { property: name.clone(), after: actions.len() });
+            violations.found.push(PropertyViolation { property: name.clone(), after: actions.len() });
         }
-        let simulated = recorded.header.simulated.as_ref().map(|fall| fall.seen_by);
+        let simulated = recorded.header.simulated.as_ref().map(|violation| violation.seen_by);
         if simulated == Some(SeenBy::Refusal) && refused.is_some() && steps.len() + 1 == actions.len() {
-            falls.found.push(PropertyViolation { property: NOTHING_WITHHELD.to_owned(), after: steps.len() });
+            violations
+                .found
+                .push(PropertyViolation { property: NOTHING_WITHHELD.to_owned(), after: steps.len() });
         }
         let events = super::count_events(actions.get(..steps.len()).unwrap_or(actions));
         let times = recorded.times.iter().take(steps.len()).copied().collect();
@@ -152,7 +155,7 @@ impl dyn AnyRules {
             steps,
             events,
             times,
-            violations: falls.found,
+            violations: violations.found,
             refused,
             not_replayed,
             cycle,
@@ -167,12 +170,12 @@ impl dyn AnyRules {
         if let Some(why) = replayed.cycle.as_ref().and_then(|cycle| cycle.rejection.clone()) {
             return Err(TraceErrorKind::NoLasso(why).at_line(1));
         }
-        let named = |fall: &&PropertyViolation| {
-            recorded.header.property.as_ref().is_none_or(|name| *name == fall.property)
+        let named = |violation: &&PropertyViolation| {
+            recorded.header.property.as_ref().is_none_or(|name| *name == violation.property)
         };
         // A refused last action is a violation, but not one of a world, so it cannot be minimised.
-        let in_a_world = |fall: &&PropertyViolation| fall.property != NOTHING_WITHHELD;
-        let Some(fall) = replayed.violations.iter().filter(in_a_world).find(named) else {
+        let in_a_world = |violation: &&PropertyViolation| violation.property != NOTHING_WITHHELD;
+        let Some(violation) = replayed.violations.iter().filter(in_a_world).find(named) else {
             return Err(replayed
                 .refused
                 .unwrap_or_else(|| TraceErrorKind::NoViolation.at_line(recorded.trace.actions.len() + 1)));
@@ -180,15 +183,15 @@ impl dyn AnyRules {
         let (short, is_minimal) = match recorded.header.cycle_from {
             Some(from) => self.minimise_lasso(&recorded, from),
             None => {
-                let short = self.minimise_recorded(&recorded, &fall.property);
-                let is_minimal = self.is_minimal(&short.trace, &fall.property);
+                let short = self.minimise_recorded(&recorded, &violation.property);
+                let is_minimal = self.is_minimal(&short.trace, &violation.property);
                 (short, is_minimal)
             }
         };
         let text = self.write(&short).map_err(|error| TraceErrorKind::from(error).at_line(1))?;
         Ok(Minimised {
             text,
-            property: fall.property.clone(),
+            property: violation.property.clone(),
             lengths: (recorded.trace.actions.len(), short.trace.actions.len()),
             events: short.trace.event_count(),
             is_minimal,
@@ -198,7 +201,7 @@ impl dyn AnyRules {
     fn drawing(&self, text: &str) -> Result<Drawing, TraceError> {
         let recorded = self.parse_trace(text)?;
         self.origin_world(&recorded)?;
-        builder::drawing(self, &recorded)
+        drawing::drawing(self, &recorded)
     }
 
     /// Parses a trace file, and checks that the property in its header exists.
@@ -266,69 +269,12 @@ struct FirstViolations {
 
 impl FirstViolations {
     fn record(&mut self, rules: &dyn AnyRules, world: &AnyWorld, after: usize) {
-        let falling = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
+        let violated = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
         // An observer may name a property that is not listed.
-        for name in falling.map(|(_, (name, _))| name).chain(world.violated_property()) {
+        for name in violated.map(|(_, (name, _))| name).chain(world.violated_property()) {
             if self.known.insert(name) {
                 self.found.push(PropertyViolation { property: name.to_owned(), after });
             }
         }
-    }
-}
-
-/// The header of a trace file, and the rules of its world in `protocols`.
-///
-/// # Errors
-/// The header is invalid, or there is no such protocol or world.
-pub fn load_rules<'a>(
-    protocols: impl IntoIterator<Item = &'a Protocol> + Clone,
-    text: &str,
-) -> Result<(Header, Box<dyn Replayer>), TraceError> {
-    let header = Header::read(text)?;
-    let found = protocols.clone().into_iter().find(|protocol| protocol.name == header.protocol);
-    let Some(protocol) = found else {
-        let known = protocols.into_iter().map(|protocol| protocol.name.to_owned()).collect();
-        return Err(TraceErrorKind::UnknownProtocol { name: header.protocol, known }.at_line(1));
-    };
-    let rules = find_rules(protocol, &header.world).map_err(|fault| fault.at_line(1))?;
-    Ok((header, rules))
-}
-
-fn find_rules(protocol: &Protocol, world: &WorldRef) -> Result<Box<dyn Replayer>, TraceErrorKind> {
-    let name = world.name().to_owned();
-    let (bounds, limits) = match world {
-        WorldRef::Check { bounds, limits, .. } => (bounds, limits),
-        WorldRef::Simulation { parameters, seed, .. } => {
-            let simulation = protocol.simulation.as_ref().ok_or(TraceErrorKind::NotReplayable(name))?;
-            return simulation.replayer(parameters.clone()).map_err(|error| {
-                let (protocol, message) = (protocol.name.to_owned(), error.to_string());
-                TraceErrorKind::UnreadableParameters { protocol, seed: *seed, message }
-            });
-        }
-    };
-    let Some(check) = protocol.checks.iter().find(|check| check.name() == name) else {
-        let known = protocol.checks.iter().map(|check| check.name().to_owned()).collect();
-        return Err(TraceErrorKind::UnknownWorld { name, known });
-    };
-    check.replayer(*bounds, limits).ok_or(TraceErrorKind::NotReplayable(name))
-}
-
-/// For regression tests: checks that a trace no longer violates any property. Returns the number of applied actions.
-/// This is less than all if an action is no longer possible, because the fixed machine behaves differently.
-///
-/// # Errors
-/// The file is invalid, or a property is violated.
-pub fn check_regression(protocol: &Protocol, text: &str) -> Result<usize, String> {
-    let (_, rules) = load_rules([protocol], text).map_err(|bad| bad.to_string())?;
-    let replayed = rules.replay_file(text).map_err(|bad| bad.to_string())?;
-    match replayed.violations.first() {
-        Some(fall) => Err(format!(
-            "\"{}\" is violated after {} actions:\n  {}\n{}",
-            fall.property,
-            fall.after,
-            replayed.steps.join("\n  "),
-            replayed.state
-        )),
-        None => Ok(replayed.steps.len()),
     }
 }
