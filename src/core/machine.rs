@@ -304,7 +304,7 @@ pub trait Context<Mc: Machine> {
 
     /// The length of `message` in the driver's encoding. `None` if the driver encodes nothing, or cannot encode it.
     fn encoded_bytes(&self, message: &dyn Fn() -> Mc::Message) -> Option<usize> {
-        (self.codec()?.encode)(&message()).map(|bytes| bytes.len())
+        self.codec()?.encoded_bytes(&message())
     }
 
     /// Emits [`Effect::Persist`].

@@ -121,7 +121,6 @@ impl fmt::Display for DecodeError {
 impl core::error::Error for DecodeError {}
 
 /// The size of `value` inside a message or record. `usize::MAX` if it cannot be encoded.
-#[cfg(feature = "raft")]
 pub(crate) fn encoded_bytes(value: &impl Serialize) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
 }
@@ -271,12 +270,14 @@ struct Writer<'a> {
 impl Flavor for Writer<'_> {
     type Output = ();
 
+    #[inline]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         self.left = self.left.checked_sub(data.len()).ok_or(postcard::Error::SerializeBufferFull)?;
         self.out.extend_from_slice(data);
         Ok(())
     }
 
+    #[inline]
     fn try_push(&mut self, data: u8) -> postcard::Result<()> {
         self.left = self.left.checked_sub(1).ok_or(postcard::Error::SerializeBufferFull)?;
         self.out.push(data);
@@ -296,11 +297,13 @@ struct Comparer<'a> {
 impl Flavor for Comparer<'_> {
     type Output = ();
 
+    #[inline]
     fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
         self.expected = self.expected.strip_prefix(data).ok_or(postcard::Error::SerializeBufferFull)?;
         Ok(())
     }
 
+    #[inline]
     fn try_push(&mut self, data: u8) -> postcard::Result<()> {
         self.try_extend(&[data])
     }

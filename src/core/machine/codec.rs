@@ -12,6 +12,8 @@ pub struct Codec<M> {
     pub decode: fn(&[u8]) -> Option<M>,
     /// The longest message that the driver delivers, in bytes.
     pub max_bytes: usize,
+    /// Returns the length of what `encode` returns, without writing the bytes.
+    count: Option<fn(&M) -> Option<usize>>,
 }
 
 impl<M> Codec<M> {
@@ -22,7 +24,7 @@ impl<M> Codec<M> {
         decode: fn(&[u8]) -> Option<M>,
         max_bytes: usize,
     ) -> Self {
-        Self { encode, decode, max_bytes }
+        Self { encode, decode, max_bytes, count: None }
     }
 
     /// The codec of the [wire format](crate::wire).
@@ -38,6 +40,26 @@ impl<M> Codec<M> {
         };
         Self::new(encode, |bytes| crate::wire::decode_in_any_order(bytes).ok(), max_bytes)
     }
+
+    /// As [`wire`](Self::wire), but measures a message without writing it. A caller of `wire` may replace `encode`, and
+    /// this count would then be wrong.
+    #[cfg(feature = "wire")]
+    pub(crate) fn counting_wire(max_bytes: usize) -> Self
+    where
+        M: serde::Serialize + serde::de::DeserializeOwned,
+    {
+        // The version is one more byte. For a message that cannot be encoded, the sum overflows.
+        let count = |message: &M| crate::wire::encoded_bytes(message).checked_add(1);
+        Self { count: Some(count), ..Self::wire(max_bytes) }
+    }
+
+    /// The length of the encoding of `message`; `None` if it has none.
+    pub(super) fn encoded_bytes(&self, message: &M) -> Option<usize> {
+        match self.count {
+            Some(count) => count(message),
+            None => (self.encode)(message).map(|bytes| bytes.len()),
+        }
+    }
 }
 
 impl<M> Clone for Codec<M> {
@@ -47,3 +69,28 @@ impl<M> Clone for Codec<M> {
 }
 
 impl<M> Copy for Codec<M> {}
+
+#[cfg(all(test, feature = "wire"))]
+mod tests {
+    use alloc::string::String;
+
+    use super::*;
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    enum Message {
+        Text(String),
+        #[serde(skip_serializing)]
+        Unencodable,
+    }
+
+    #[test]
+    fn counting_and_encoding_give_the_same_length() {
+        for codec in [Codec::wire(1), Codec::counting_wire(1)] {
+            for (length, bytes) in [(0, 3), (127, 130), (128, 132)] {
+                let message = Message::Text("x".repeat(length));
+                assert_eq!(codec.encoded_bytes(&message), Some(bytes));
+            }
+            assert_eq!(codec.encoded_bytes(&Message::Unencodable), None);
+        }
+    }
+}

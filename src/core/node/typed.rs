@@ -126,7 +126,7 @@ impl<Mc: Machine> TypedNode<Mc> {
     where
         Mc::Message: serde::Serialize + serde::de::DeserializeOwned,
     {
-        self.with_encoding(Codec::wire(max_bytes), |message| crate::wire::check(message).is_ok())
+        self.with_encoding(Codec::counting_wire(max_bytes), |message| crate::wire::check(message).is_ok())
     }
 
     /// Limits a batch to this many records, but at least one. The default is 4,096.
