@@ -74,8 +74,8 @@ impl Engine {
             self.record(id, event, cx);
         }
         self.end_pause_for_compensation(id);
-        self.count_retries(id);
         let Some(saga) = self.sagas.get_mut(&id) else { return };
+        saga.count_retries(&self.config, &mut self.lanes);
         if has_settled {
             cx.notify(Notice::Settled(Arc::clone(&saga.state)));
         }

@@ -4,9 +4,9 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::sync::Arc;
 
-use super::lanes::LaneId;
+use super::lanes::{LaneId, Lanes};
 use super::state::INTERRUPTED;
-use super::{Engine, Event, MAX_NAME_BYTES, Plan, Workflow};
+use super::{Config, Engine, Event, MAX_NAME_BYTES, Plan, Retained, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId, StepSet};
 
@@ -35,22 +35,27 @@ impl Engine {
         }
     }
 
-    /// Counts a saga in the lanes of the steps that it retries, and in no others.
-    pub(super) fn count_retries(&mut self, id: SagaId) {
-        let retried = self.planned(id).map_or(StepSet::EMPTY, |(saga, plan)| saga.retried_steps(plan));
-        let Some(saga) = self.sagas.get_mut(&id).filter(|saga| saga.retried != retried) else { return };
-        let before = core::mem::replace(&mut saga.retried, retried);
-        // The items of a step share its lane, and their saga counts once.
-        let lanes = |steps: StepSet| -> BTreeSet<LaneId> {
-            steps.iter().filter_map(|step| LaneId::of(&self.config, &saga.state, step)).collect()
-        };
-        lanes(before).into_iter().for_each(|lane| self.lanes.add_retrying(lane, -1));
-        lanes(retried).into_iter().for_each(|lane| self.lanes.add_retrying(lane, 1));
-    }
-
     /// Each lane, with the number of sagas that retry its step.
     pub(crate) fn retrying_sagas(&self) -> impl Iterator<Item = (LaneId, usize)> {
         self.lanes.retrying()
+    }
+}
+
+impl Retained {
+    /// Counts the saga in the lanes of the steps that it retries, and in no others.
+    pub(super) fn count_retries(&mut self, config: &Config, lanes: &mut Lanes) {
+        let plan = self.plan.as_ref().and_then(|plan| plan.get(config));
+        let retried = plan.map_or(StepSet::EMPTY, |plan| self.state.retried_steps(plan));
+        let before = core::mem::replace(&mut self.retried, retried);
+        if before == retried {
+            return;
+        }
+        // The items of a step share its lane, and their saga counts once.
+        let lanes_of = |steps: StepSet| -> BTreeSet<LaneId> {
+            steps.iter().filter_map(|step| LaneId::of(config, &self.state, step)).collect()
+        };
+        lanes_of(before).into_iter().for_each(|lane| lanes.add_retrying(lane, -1));
+        lanes_of(retried).into_iter().for_each(|lane| lanes.add_retrying(lane, 1));
     }
 }
 

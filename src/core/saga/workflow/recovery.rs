@@ -66,8 +66,9 @@ impl Engine {
             }
             _ => None,
         };
-        let skipped_signal = self.planned(id).and_then(|(saga, plan)| saga.signal_skipped_by(&event, plan));
         let Some(saga) = self.sagas.get_mut(&id) else { return };
+        let plan = saga.plan.as_ref().and_then(|plan| plan.get(&self.config));
+        let skipped_signal = plan.and_then(|plan| saga.state.signal_skipped_by(&event, plan));
         let state = Arc::make_mut(&mut saga.state);
         if let Event::Done(_, value) | Event::Signalled(_, value) = &event {
             self.journal.credit(value.len());
