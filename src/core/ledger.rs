@@ -208,7 +208,8 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         self.pending.push_back(PendingEffect::Record(record));
     }
 
-    #[inline]
+    // This and `enqueue` are inlined, so that an output is built in its place in the queue.
+    #[inline(always)]
     fn send(&mut self, to: NodeId, message: M, release: Release)
     where
         M: PartialEq,
@@ -226,7 +227,7 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn enqueue(&mut self, output: Output<M, N>, release: Release) {
         if release == Release::Immediate || self.pending.is_empty() {
             self.ready.push_back(output);
@@ -496,6 +497,7 @@ where
         self.ledger.send(to, message, Release::AfterPersist);
     }
 
+    #[inline]
     fn send_immediate(&mut self, to: NodeId, message: Mc::Message) {
         self.ledger.send(to, message, Release::Immediate);
     }
@@ -504,6 +506,7 @@ where
         self.ledger.set_timer(timer, after, self.now, &mut self.draw);
     }
 
+    #[inline]
     fn notify(&mut self, notice: Mc::Notice) {
         self.ledger.enqueue(Output::Notify(notice), Release::AfterPersist);
     }

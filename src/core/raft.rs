@@ -311,6 +311,7 @@ impl<C: Payload> Raft<C> {
 
     /// Handles a reply. It counts only if its sender is a member. A request is answered in any case, since this node may not
     /// know the latest members yet (paper, section 6).
+    #[inline]
     fn on_reply(&mut self, from: NodeId, reply: Message<C>, cx: &mut impl Context<Self>) {
         let Some(slot) = self.membership().slot_of(from) else { return };
         if reply.store().is_some_and(|store| self.recorded_store(slot, from) != Some(store)) {
@@ -409,7 +410,9 @@ impl<C: Payload> Machine for Raft<C> {
         // Before anything else is persisted: recovery refuses records without an identity.
         self.persist_identity(cx);
         self.repair_log(cx);
-        self.emit_lineage(cx);
+        if self.lineage.has_effects() {
+            self.emit_lineage(cx);
+        }
         self.disk_hangs &= !matches!(input, Input::Loaded { .. });
         match input {
             Input::Start => self.start(cx),

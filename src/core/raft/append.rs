@@ -56,6 +56,7 @@ impl<C: Payload> Raft<C> {
             Some((first, _)) if first <= self.commit => {
                 return reject(from, Rejection::ContradictsCommitted, cx);
             }
+            Some((first, 0)) => self.truncate_and_append(first, entries, cx),
             Some((first, skipped)) => {
                 self.truncate_and_append(first, entries.part(skipped..entries.len()), cx);
             }
@@ -100,7 +101,8 @@ impl<C: Payload> Raft<C> {
         committed: Position,
         cx: &mut impl Context<Self>,
     ) {
-        let follows = term == self.term && self.role == Role::Follower { leader: Some(from) };
+        let follows =
+            term == self.term && matches!(self.role, Role::Follower { leader } if leader == Some(from));
         if follows && self.log.term_at(committed.index) == Some(committed.term) {
             self.commit_up_to(committed.index, cx);
         }
@@ -108,6 +110,7 @@ impl<C: Payload> Raft<C> {
 
     /// Follows the leader that sent an append or a heartbeat. Returns the index of the last of `entries`, or `None` if the
     /// message must be ignored. `stale` is the reply to a leader of an earlier term.
+    #[inline]
     pub(super) fn follow_sender(
         &mut self,
         leader: LeaderSession,
@@ -163,6 +166,7 @@ impl<C: Payload> Raft<C> {
 
     /// Leaves out entries that a snapshot has replaced here; `None` if all of them were. They are committed, so the append
     /// must have the same last one.
+    #[inline]
     fn skip_compacted(
         &self,
         prev: Position,
@@ -211,8 +215,8 @@ impl<C: Payload> Raft<C> {
 
 /// The index of the last of `entries`; `None` if their terms or indices are invalid.
 fn validated_last_index<C>(term: Term, prev: Position, entries: &[Entry<C>]) -> Option<Index> {
-    let terms = core::iter::once(prev.term).chain(entries.iter().map(|entry| entry.term));
-    let ordered = terms.chain(core::iter::once(term)).is_sorted();
+    let ascend = |before: Term, entry: &Entry<C>| (before <= entry.term).then_some(entry.term);
+    let ordered = entries.iter().try_fold(prev.term, ascend).is_some_and(|last| last <= term);
     let starts = (prev.index.0 == 0) == (prev.term.0 == 0);
     let is_valid = |entry: &Entry<C>| entry.term.0 > 0 && !matches!(entry.payload, EntryPayload::Chunk(_));
     let begun = entries.iter().all(is_valid);

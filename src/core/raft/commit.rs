@@ -7,6 +7,9 @@ impl<C: Payload> Raft<C> {
     /// The leader's commit rule: an entry of its own term that is durable on a quorum is committed, and with it all
     /// entries before it. Returns whether the commit index advanced.
     pub(super) fn advance_commit(&mut self, cx: &mut impl Context<Self>) -> bool {
+        if self.commit == self.last().index {
+            return false;
+        }
         let Some(index) = self.quorum_match() else { return false };
         // An entry of an earlier term is never committed by counting replicas (figure 8).
         if index <= self.commit || self.log.term_at(index) != Some(self.term) {
@@ -44,7 +47,9 @@ impl<C: Payload> Raft<C> {
     /// Sends the peer at `slot` a new commit index, as far as it has acknowledged the entries. It can be lost: then the
     /// next heartbeat repeats it.
     pub(super) fn announce_commit(&mut self, slot: usize, cx: &mut impl Context<Self>) {
-        let Some(matched) = self.peer_mut(slot).map(|(_, progress)| progress.matched) else { return };
+        let commit = self.commit;
+        let uninformed = self.peer_mut(slot).filter(|(_, progress)| progress.commit_sent < commit);
+        let Some(matched) = uninformed.map(|(_, progress)| progress.matched) else { return };
         let (term, index) = (self.term, self.commit.min(matched));
         // A snapshot may have replaced the entry. Then the peer is far behind, and an append will have the commit index.
         let Some(term_there) = self.log.term_at(index) else { return };

@@ -51,6 +51,12 @@ impl Lineage {
         Self { identity, emitted: identity, ..Self::default() }
     }
 
+    /// Whether the next step has anything to emit.
+    #[inline]
+    pub(super) fn has_effects(&self) -> bool {
+        self.emitted != self.identity || self.to_report.is_some() || self.to_challenge.is_some()
+    }
+
     fn adopt(&mut self, identity: u64) {
         if self.identity.replace(identity).is_none() {
             // Until now, senders without an origin were admitted without proof.
@@ -180,6 +186,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Emits the effects of earlier decisions: admission itself has none.
+    #[cold]
     pub(super) fn emit_lineage(&mut self, cx: &mut impl Context<Self>) {
         if self.lineage.emitted != self.lineage.identity
             && let Some(identity) = self.lineage.identity

@@ -333,17 +333,12 @@ impl<C: Payload> Raft<C> {
         sent
     }
 
-    /// The next index to send to the peer at `slot`, if flow control allows an append now.
+    /// The next index to send to the peer at `slot`, if anything is unsent and flow control allows an append now.
+    #[inline]
     fn next_to_send(&self, slot: usize) -> Option<Index> {
-        if self.membership().members().get(slot).is_none_or(|member| member.node == self.me) {
-            return None;
-        }
-        let Role::Leader(leader) = &self.role else { return None };
-        leader
-            .progress
-            .get(slot)
-            .filter(|progress| progress.can_send(&self.config))
-            .map(|progress| progress.next)
+        let progress = self.peers().get(slot).filter(|progress| progress.has_unsent(self.last().index))?;
+        let is_peer = self.membership().members().get(slot).is_some_and(|member| member.node != self.me);
+        (is_peer && progress.can_send(&self.config)).then_some(progress.next)
     }
 
     /// Sends an append without entries behind the last entry sent. Its reply reveals whether appends were lost. A peer that
@@ -378,6 +373,7 @@ impl<C: Payload> Raft<C> {
         cx.send_immediate(to, Message::Heartbeat { term, session, round, acknowledged, commit });
     }
 
+    #[inline]
     fn send_append(
         &mut self,
         slot: usize,
@@ -400,6 +396,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Reads evicted entries from disk for the peer at `slot`. Only one such read is in progress at a time.
+    #[cold]
     fn read_for_peer(&mut self, slot: usize, from: Index, cx: &mut impl Context<Self>) {
         let most = self.config.max_append_entries as u64;
         let upto = from.0.saturating_add(most - 1).min(self.last().index.0);
@@ -509,6 +506,7 @@ impl<C: Payload> Raft<C> {
         self.observe_outcome(slot, known, outcome, cx);
     }
 
+    #[inline]
     fn on_matched(&mut self, slot: usize, index: Index, cx: &mut impl Context<Self>) {
         let finished = self.finished();
         if let Some(progress) = self.progress_mut(slot) {
@@ -518,7 +516,8 @@ impl<C: Payload> Raft<C> {
         let advanced = self.advance_commit(cx);
         self.release_finished(finished);
         // The next change of members is an append of its own. No step sends a peer two.
-        let appended = !self.is_change_due() && !self.is_busy() && self.append_gathered(cx);
+        let is_due = !self.gathered.is_empty() && !self.is_change_due() && !self.is_busy();
+        let appended = is_due && self.append_gathered(cx);
         let slots = if advanced || appended { 0..self.members_len() } else { slot..slot + 1 };
         for slot in slots {
             self.retire_if_done(slot, cx);
@@ -542,6 +541,7 @@ impl<C: Payload> Raft<C> {
 
     /// The peer's disk has lost acknowledged entries. Committed entries stay committed: the leader has them, and
     /// repairs the peer's log.
+    #[cold]
     fn on_lost(&mut self, slot: usize, from: NodeId, hint: Position, cx: &mut impl Context<Self>) {
         let left = self.log.find_conflict_by_term(hint.index, hint.term).index;
         let Some(progress) = self.progress_mut(slot) else { return };
@@ -552,6 +552,7 @@ impl<C: Payload> Raft<C> {
         }
     }
 
+    #[cold]
     fn on_conflict(&mut self, slot: usize, at: Index, hint: Position, cx: &mut impl Context<Self>) {
         // No entry of the peer after the hint can match. Before it, no entry of this leader with a later term than the
         // hint's can.

@@ -267,8 +267,8 @@ impl<C> Log<C> {
 
     /// The term at `index`; 0 at 0; `None` past the end, and before the start.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.last.index {
-            return Some(self.last.term);
+        if index >= self.last.index {
+            return (index == self.last.index).then_some(self.last.term);
         }
         if index > self.evicted {
             return self.get(index).map(|entry| entry.term);
@@ -321,18 +321,26 @@ impl<C: Payload> Log<C> {
     }
 
     /// The entries in memory from `from` to `upto`, as many as fit one append message.
+    #[inline]
     pub(super) fn batch(&self, from: Index, upto: Index, config: &Config) -> Batch<C> {
-        let Some((at, offset)) = self.find(from) else { return Batch::new() };
         let wanted = usize::try_from(upto.0.saturating_add(1).saturating_sub(from.0)).unwrap_or(usize::MAX);
         // Mostly one whole run is wanted. Then its entries need not be counted.
-        if let Some(run) = self.runs.get(at)
-            && offset == 0
+        let newest = self.runs.back().filter(|run| from.0.checked_sub(1) == Some(run.before.0));
+        let older = || self.runs.get(self.find(from).filter(|(_, offset)| *offset == 0)?.0);
+        if let Some(run) = newest.or_else(older)
             && run.entries.len() == wanted.min(config.max_append_entries)
             && run.bytes <= config.max_append_bytes
             && run.entries.iter().all(|entry| entry.members_bytes() == 0)
         {
             return Batch { entries: run.entries.clone(), bytes: run.bytes };
         }
+        self.counted_batch(from, wanted, config)
+    }
+
+    /// A batch that is not one whole run. Not inlined, so that the usual case stays short.
+    #[inline(never)]
+    fn counted_batch(&self, from: Index, wanted: usize, config: &Config) -> Batch<C> {
+        let Some((at, offset)) = self.find(from) else { return Batch::new() };
         let entries = || self.runs.range(at..).flat_map(|run| run.entries.iter()).skip(offset).take(wanted);
         let (length, bytes) = fitting(entries(), config);
         let entries = match self.runs.get(at) {

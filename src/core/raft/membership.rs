@@ -202,6 +202,7 @@ impl Membership {
 
     /// The position of a node in the list of members.
     #[must_use]
+    #[inline]
     pub fn slot_of(&self, node: NodeId) -> Option<usize> {
         // Faster than a binary search, since there are few members.
         self.members.iter().position(|member| member.node == node)

@@ -131,12 +131,14 @@ impl Inflight {
             || (self.bytes >= config.max_inflight_bytes && !self.window.is_empty())
     }
 
+    #[inline]
     pub(super) fn push(&mut self, last: Index, bytes: usize) {
         self.window.push_back((last, bytes));
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
     /// Removes every append that ends at or before `matched`.
+    #[inline]
     fn acknowledge(&mut self, matched: Index) {
         while let Some((last, bytes)) = self.window.front().copied()
             && last <= matched
@@ -199,6 +201,7 @@ impl Progress {
         }
     }
 
+    #[inline]
     pub(super) fn update_matched(&mut self, index: Index) {
         self.matched = self.matched.max(index);
         self.next = self.next.max(Index(self.matched.0.saturating_add(1)));
@@ -270,6 +273,12 @@ impl Progress {
         }
     }
 
+    /// Whether an entry up to `last` was not sent yet, or the peer receives a snapshot.
+    #[inline]
+    pub(super) fn has_unsent(&self, last: Index) -> bool {
+        self.next <= last || matches!(self.mode, Mode::Snapshot(_))
+    }
+
     pub(super) fn can_send(&self, config: &Config) -> bool {
         match &self.mode {
             _ if self.is_retired => false,
@@ -279,6 +288,7 @@ impl Progress {
         }
     }
 
+    #[inline]
     pub(super) fn record_sent(&mut self, entries: usize, last: Index, bytes: usize) {
         match &mut self.mode {
             Mode::Probe { sent } => *sent = Some(last),

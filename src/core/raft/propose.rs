@@ -35,6 +35,10 @@ pub(super) struct Gathered<C> {
 impl<C> Gathered<C> {
     pub(super) const NONE: Self = Self { commands: Vec::new(), bytes: 0, proposals: Vec::new() };
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.proposals.is_empty()
+    }
+
     fn push(&mut self, id: RequestId, mut commands: Commands<C>, bytes: usize) {
         self.proposals.push((id, commands.len() as u64));
         self.bytes = self.bytes.saturating_add(bytes);
@@ -73,7 +77,7 @@ impl<C: Payload> Raft<C> {
         if let Role::Leader(leader) = &mut self.role {
             leader.unfinished_bytes = leader.unfinished_bytes.saturating_add(bytes);
         }
-        let is_first = self.gathered.proposals.is_empty();
+        let is_first = self.gathered.is_empty();
         self.gathered.push(id, commands, bytes);
         let is_full = self.gathered.commands.len() >= self.config.max_gathered_entries
             || self.gathered.bytes >= self.config.max_append_bytes;
@@ -106,7 +110,7 @@ impl<C: Payload> Raft<C> {
 
     /// Appends the gathered proposals to the log. The caller sends them. Returns whether there were any.
     pub(super) fn append_gathered(&mut self, cx: &mut impl Context<Self>) -> bool {
-        if self.gathered.proposals.is_empty() {
+        if self.gathered.is_empty() {
             return false;
         }
         let term = self.term;
@@ -124,6 +128,9 @@ impl<C: Payload> Raft<C> {
 
     /// Refuses the gathered proposals, because this node no longer leads. They are in no log, so they are certainly not applied.
     pub(super) fn refuse_gathered(&mut self, cx: &mut impl Context<Self>) {
+        if self.gathered.is_empty() {
+            return;
+        }
         let leader = self.leader();
         for (id, _) in core::mem::replace(&mut self.gathered, Gathered::NONE).proposals {
             cx.notify_immediate(Notice::Refused { id, reason: Refusal::NotLeader { leader } });

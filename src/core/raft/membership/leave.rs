@@ -37,10 +37,15 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Retires the peer at `slot`, if it is removed and either has that entry or is silent.
+    #[inline]
     pub(in crate::raft) fn retire_if_done(&mut self, slot: usize, cx: &mut impl Context<Self>) {
-        if !self.is_removed(slot) {
-            return;
+        if self.is_removed(slot) {
+            self.retire_removed_if_done(slot, cx);
         }
+    }
+
+    #[cold]
+    fn retire_removed_if_done(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let (removal, timeout) = (self.log.memberships().latest_index(), self.config.election_timeout.max);
         let Some((_, peer)) = self.peer_mut(slot) else { return };
         if peer.matched >= removal {

@@ -48,6 +48,7 @@ impl Memberships {
     }
 
     /// The index of the latest entry with members. If a snapshot has replaced it, the last index of the snapshot.
+    #[inline]
     pub(in crate::raft) fn latest_index(&self) -> Index {
         self.later.last().map_or(self.in_snapshot.0, |(index, _)| *index)
     }
@@ -59,6 +60,7 @@ impl Memberships {
     }
 
     /// Adds those of `entries`, which were appended after `before`.
+    #[inline]
     pub(in crate::raft) fn append<C>(&mut self, before: Index, entries: &[Entry<C>]) {
         for (entry, before) in entries.iter().zip(before.0..) {
             if let EntryPayload::Members(members) = &entry.payload
