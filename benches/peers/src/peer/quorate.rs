@@ -1,6 +1,7 @@
 //! quorate with its ledger and default configuration, except for the number of appends in flight to a follower, and that a
 //! snapshot replaces the whole log.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate::Run;
@@ -21,7 +22,7 @@ pub(crate) struct QuorateNode<const WINDOW: usize> {
     node: Node,
     ledger: LedgerOf<Node>,
     disk: Vec<RecordOf<Node>>,
-    loopbacks: Vec<Message<Command>>,
+    loopbacks: VecDeque<Message<Command>>,
     proposals: u64,
     applied: Applied,
 }
@@ -40,16 +41,17 @@ impl<const WINDOW: usize> QuorateNode<WINDOW> {
 }
 
 /// Carries out an output of node `me`.
+#[inline(always)]
 fn carry_out(
     output: OutputOf<Node>,
     me: NodeId,
     applied: &mut Applied,
-    loopbacks: &mut Vec<Message<Command>>,
+    loopbacks: &mut VecDeque<Message<Command>>,
     net: &mut Network<Message<Command>>,
 ) {
     match output {
         Output::Send { to, message } => net.send(me.0, to.0, message),
-        Output::Loopback(message) => loopbacks.push(message),
+        Output::Loopback(message) => loopbacks.push_back(message),
         Output::Notify(Notice::Committed { entries, .. }) => {
             entries.iter().filter_map(Entry::command).for_each(|command| applied.apply(command));
         }
@@ -75,7 +77,7 @@ impl<const WINDOW: usize> Peer for QuorateNode<WINDOW> {
         let node = Raft::preregistered_for_tests(Member { me, config: Arc::new(config) })
             .expect("a valid configuration");
         let (ledger, disk) = (Ledger::new(me), Vec::new());
-        let loopbacks = Vec::new();
+        let loopbacks = VecDeque::new();
         let mut node = Self { node, ledger, disk, loopbacks, proposals: 0, applied: Applied::new() };
         node.step(Input::Start);
         node
@@ -107,23 +109,23 @@ impl<const WINDOW: usize> Peer for QuorateNode<WINDOW> {
 
     fn settle(&mut self, net: &mut Network<Self::Message>) {
         let me = self.node.id();
-        let mut loopbacks = std::mem::take(&mut self.loopbacks);
         loop {
             while let Some(output) = self.ledger.next_output() {
-                carry_out(output, me, &mut self.applied, &mut loopbacks, net);
+                carry_out(output, me, &mut self.applied, &mut self.loopbacks, net);
             }
-            if loopbacks.is_empty() {
+            if self.loopbacks.is_empty() {
                 let Some(batch) = self.ledger.begin_batch(usize::MAX) else { break };
                 self.ledger.complete_into(batch, |effect| match effect {
                     PendingEffect::Record(record) => self.disk.push(record),
                     PendingEffect::Output(output) => {
-                        carry_out(output, me, &mut self.applied, &mut loopbacks, net);
+                        carry_out(output, me, &mut self.applied, &mut self.loopbacks, net);
                     }
                 });
             }
-            loopbacks.drain(..).for_each(|message| self.step(Input::Message { from: me, message }));
+            while let Some(message) = self.loopbacks.pop_front() {
+                self.step(Input::Message { from: me, message });
+            }
         }
-        self.loopbacks = loopbacks;
     }
 
     fn heartbeat(&mut self, _: &mut Network<Self::Message>) {
