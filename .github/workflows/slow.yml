@@ -57,6 +57,19 @@ jobs:
           QUORATE_SEED=$GITHUB_RUN_ID QUORATE_ETCD=$PWD/target/clients/etcd/bin/etcd
           cargo test --locked --manifest-path examples/keyspace/Cargo.toml --target-dir target/packages -- --ignored --nocapture
 
+  # Fails if a family needs over 5 % more instructions than in the last release.
+  instructions:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - run: sudo apt-get update && sudo apt-get install --yes valgrind
+      - run: benches/instructions/run
+
   # Packages that are built together share their features, which hides a feature that one of them forgets to name.
   packages-alone:
     runs-on: ubuntu-latest

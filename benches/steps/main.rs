@@ -28,11 +28,15 @@ mod rpc;
 mod saga;
 #[cfg(feature = "sharding")]
 mod sharding;
+mod workflow;
 
 use std::time::Duration;
 
 use criterion::{Bencher, Criterion, Throughput};
 use quorate::commit::Mode;
+use quorate::durable::Recover;
+
+use nodes::{BATCH, Nodes};
 
 fn main() {
     let second = Duration::from_secs(1);
@@ -75,6 +79,19 @@ fn bench(
     criterion.benchmark_group(group).throughput(Throughput::Elements(operations)).bench_function(name, run);
 }
 
+// Not in `nodes.rs`, because `benches/instructions` compiles that file without criterion.
+impl<M: Recover<Cell: Clone, Entry: Clone>> Nodes<M> {
+    fn measure(
+        &mut self,
+        bencher: &mut Bencher<'_>,
+        node: usize,
+        mut request: impl FnMut() -> M::Request,
+        is_answer: fn(&M::Notice) -> bool,
+    ) {
+        bencher.iter(|| self.run(node, BATCH, &mut request, is_answer));
+    }
+}
+
 fn transactions(criterion: &mut Criterion) {
     for mode in [Mode::PresumedAbort, Mode::PresumedCommit] {
         let mut nodes = commit::Commit::new(3, mode, true).expect("a valid configuration");
@@ -93,4 +110,8 @@ fn sagas(criterion: &mut Criterion) {
         let mut orchestrator = saga::QuorateSaga::new(compensates).expect("a valid definition");
         bench(criterion, "saga", name, 1, |bencher| bencher.iter(|| orchestrator.run(1)));
     }
+    let mut orders = workflow::Orders::new();
+    bench(criterion, "saga", "3 steps with results, 64 at once", BATCH, |bencher| {
+        bencher.iter(|| orders.run(BATCH));
+    });
 }

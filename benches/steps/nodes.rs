@@ -1,6 +1,5 @@
 //! Three nodes of any machine, with disks that retain nothing.
 
-use criterion::Bencher;
 use quorate::durable::{Image, Recover};
 use quorate::id::{NodeId, RequestId};
 use quorate::ledger::{LedgerOf, Output};
@@ -25,24 +24,28 @@ impl<M: Recover<Cell: Clone, Entry: Clone>> Nodes<M> {
     }
 
     /// Makes node 0 the leader.
-    #[cfg(feature = "wire")]
+    #[allow(dead_code, reason = "only the benchmarks of some features elect a leader")]
     pub(crate) fn elected(mut self, election: M::Timer) -> Self {
         self.step(0, Input::Timer(election));
         self.settle(|_| false);
         self
     }
 
-    pub(crate) fn measure(
+    /// Sends `count` requests to `node`, and then runs all nodes until each request is answered.
+    pub(crate) fn run(
         &mut self,
-        bencher: &mut Bencher<'_>,
         node: usize,
+        count: u64,
         mut request: impl FnMut() -> M::Request,
         is_answer: fn(&M::Notice) -> bool,
     ) {
-        bencher.iter(|| {
-            (0..BATCH).for_each(|_| self.step(node, Input::Request(request())));
-            assert_eq!(self.settle(is_answer), BATCH);
-        });
+        (0..count).for_each(|_| self.step(node, Input::Request(request())));
+        assert_eq!(self.settle(is_answer), count);
+    }
+
+    #[allow(dead_code, reason = "only the counts of instructions inspect the machines")]
+    pub(crate) fn machines(&self) -> impl Iterator<Item = &M> {
+        self.0.iter().map(|(machine, _)| machine)
     }
 
     fn step(&mut self, node: usize, input: InputOf<M>) {
