@@ -130,7 +130,9 @@ fn carry_out(
                     shards.change(Change::Undo(task.id)).unwrap();
                 }
                 let mut mover = rescue.mover(&task);
-                while let Some(call) = mover.call() {
+                for calls in 0.. {
+                    let Some(call) = mover.call() else { break };
+                    assert!(calls < 100, "the move does not end");
                     match rescue.answer(&task, &call, &layout) {
                         Some(reply) => mover.on_group(reply),
                         None => _ = shards.step(&mut mover),
@@ -170,6 +172,41 @@ fn a_rescue_beside_an_earlier_release_needs_no_bypass() {
             .find_map(|change| outdated_reader(shards.layout(), change, |node| node == NodeId(1)));
         assert_eq!(reader, (!is_outdated).then_some(NodeId(3)));
     }
+}
+
+#[test]
+fn a_shard_that_was_written_in_its_move_is_fetched_again() {
+    let mut shards = founded();
+    let rescue = restoring(&mut shards);
+    let mut mover = shards.begin("a", B);
+    (0..2).for_each(|_| assert!(shards.step(&mut mover)));
+    // The source records this write in its journal, and discards the record once the destination has it.
+    shards.write(A, "a", "after the offer", None).unwrap();
+    while shards.layout().moves().all(|task| task.phase == MovePhase::Copying) {
+        shards.step(&mut mover);
+    }
+    write_off(&mut shards, NodeId(2));
+    assert_eq!(carry_out(&mut shards, rescue, None).0, Ok(1));
+    assert_eq!(shards.read(C, &["a"]), Ok(Some("after the offer".into())));
+}
+
+/// The shard goes from A to B, to C, and to B again. Neither move into B has ended when all groups are lost.
+#[test]
+fn a_recovery_compares_all_previous_owners_of_a_shard() {
+    let mut shards = founded();
+    let mut mover = shards.begin("a", B);
+    let first = shards.layout().moves().next().unwrap().id;
+    while shards.read(B, &["a"]).is_err() {
+        assert!(shards.step(&mut mover));
+    }
+    shards.change(Change::Free(first)).unwrap();
+    shards.move_shard("a", C);
+    let mut mover = shards.begin("a", B);
+    while shards.read(B, &["a"]).is_err() {
+        assert!(shards.step(&mut mover));
+    }
+    (1..=3).for_each(|node| write_off(&mut shards, NodeId(node)));
+    assert_eq!(Claims::of_lost_groups(shards.layout(), Some(A)).groups(), [A, B, C]);
 }
 
 #[test]

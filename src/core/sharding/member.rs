@@ -223,6 +223,24 @@ impl Member {
         }
     }
 
+    /// As `step`, for a second import of a shard whose source has stopped.
+    ///
+    /// That source may have discarded its whole journal, because the first destination has those writes. The cursor then never reaches
+    /// the end of the journal, so no chunk is marked as the last. The scan has copied those writes, and an empty chunk ends the import.
+    pub(super) fn step_of_refetch(&mut self, step: Step, values: &mut dyn Values) -> Reply {
+        let scanned = match &step.action {
+            Action::Import(piece) if piece.cursor.scan == Scan::Done => Some(piece.cursor.clone()),
+            _ => None,
+        };
+        match (self.step(step, values), &mut self.head.role) {
+            (Reply::At(next), Role::Destination(destination)) if scanned.as_ref() == Some(&next) => {
+                destination.cursor = None;
+                Reply::Whole
+            }
+            (reply, _) => reply,
+        }
+    }
+
     /// The first step of a move that reaches this group. It may be the `Undo`, which then blocks the delayed others.
     fn begin(&mut self, id: MoveId, action: Action) -> Reply {
         let reply = match action {

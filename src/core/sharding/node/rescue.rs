@@ -507,7 +507,7 @@ impl<S: Keyed> Rescue<S> {
         {
             copy.set_version(piece.version);
         }
-        copy.member.step(step, &mut copy.state)
+        copy.member.step_of_refetch(step, &mut copy.state)
     }
 }
 

@@ -79,8 +79,12 @@ impl Claims {
         for (group, _) in layout.groups().filter(|(group, _)| is_meant(*group)) {
             claims.groups.insert(group, layout.shards_of(group).map(|shard| shard.range.clone()).collect());
         }
-        for task in layout.moves().filter(|task| layout.awaits_rescue(task)) {
-            let Some(from) = task.from.filter(|from| is_meant(*from) || is_meant(task.to)) else { continue };
+        // The shard may have left its destination, and returned from a third group. So all moves into that destination count.
+        let arrivals = || layout.moves().filter(|task| layout.awaits_rescue(task));
+        let is_concerned =
+            |to| is_meant(to) || arrivals().any(|task| task.to == to && task.from.is_some_and(is_meant));
+        for task in arrivals().filter(|task| is_concerned(task.to)) {
+            let Some(from) = task.from else { continue };
             let ranges: Vec<_> = layout.keys_at_destination(task).collect();
             if layout.is_lost(from) {
                 for group in [from, task.to] {
