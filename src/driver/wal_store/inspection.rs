@@ -158,7 +158,15 @@ impl Remains {
         let mut replicas = Vec::new();
         for (&group, index) in &wal.index.groups {
             let shown = (wal.head.format == Format::Host).then_some(group);
-            replicas.extend(wal.describe(group, shown));
+            match wal.describe(group, shown) {
+                // Each group of a host is a replica. A salvage skips this one, and must report that.
+                None if shown.is_some() && index.cells.contains_key(&IDENTITY) => {
+                    let path = wal.volume.path().join(index.cells[&IDENTITY].file.name());
+                    let finding = format!("{} is damaged (the identity is unreadable)", path.display());
+                    flaws.push(Flaw { group: shown, part: DamagedPart::Log, finding });
+                }
+                replica => replicas.extend(replica),
+            }
             for (part, error) in index.logs.keys().flat_map(|log| wal.damaged_parts(group, *log)) {
                 flaws.push(Flaw { group: shown, part, finding: error.finding() });
             }
