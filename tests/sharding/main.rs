@@ -2,6 +2,7 @@
 
 mod arrivals;
 mod decisions;
+mod disasters;
 mod golden;
 mod keys;
 mod long_keys;

@@ -1,5 +1,6 @@
 //! The fixture of the pure tests: a map and three groups without Raft, and a machine that appends to values.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
@@ -14,6 +15,8 @@ use quorate::sharding::{
 pub(crate) const A: GroupId = GroupId(1);
 pub(crate) const B: GroupId = GroupId(2);
 pub(crate) const C: GroupId = GroupId(3);
+/// A write of this text changes nothing, and responds with its index.
+pub(crate) const SHOW_INDEX: &str = "show the index";
 
 pub(crate) fn key(name: &str) -> Key {
     Key::ordered(name)
@@ -37,7 +40,10 @@ impl<const T: bool> StateMachine for Texts<T> {
     type Answer = Option<String>;
     type Snapshot = Table<String>;
 
-    fn apply(&mut self, _: Index, (name, text): (String, String)) -> String {
+    fn apply(&mut self, index: Index, (name, text): (String, String)) -> String {
+        if text == SHOW_INDEX {
+            return index.0.to_string();
+        }
         self.has_page = name == "page";
         let value = self.table.remove(&key(&name)).unwrap_or_default() + &text;
         self.table.insert(key(&name), value.clone());
@@ -108,7 +114,7 @@ pub(crate) type Command = GroupCommand<(String, String)>;
 #[derive(Clone, Default)]
 pub(crate) struct Shards<const T: bool = true> {
     pub(crate) map: ShardMap,
-    groups: [Group<Texts<T>>; 3],
+    groups: BTreeMap<GroupId, Group<Texts<T>>>,
     /// Every command of a group so far, with its response.
     pub(crate) log: Vec<(GroupId, Command, GroupResponse<String>)>,
 }
@@ -139,7 +145,7 @@ impl<const T: bool> Shards<T> {
     }
 
     pub(crate) fn group(&mut self, id: GroupId) -> &mut Group<Texts<T>> {
-        &mut self.groups[id.0 as usize - 1]
+        self.groups.entry(id).or_default()
     }
 
     pub(crate) fn change(&mut self, change: Change) -> Result<Epoch, MapError> {
