@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
-use quorate::id::{CellId, ClusterId, LogId, NodeId};
+use quorate::id::{CellId, ClusterId, LogId, NodeId, RequestId};
 use quorate::raft::{self, Cell, Entry, Index, StoreId};
 use quorate::replicated::backup::{
     BackupFault, BackupStep, BackupVerifier, BackupWriter, NewCluster, Restoration, RestorationStep, Restored,
@@ -156,14 +156,22 @@ proptest! {
     }
 }
 
-/// A store whose reads of entries fail after some have succeeded.
+/// A store that fails one read: of a cell, of a log, or of an entry in the middle of a visit.
 struct Failing<'a> {
     disk: &'a Disk,
-    reads_left: std::cell::Cell<u32>,
+    reads_left: std::cell::Cell<i32>,
+}
+
+impl Failing<'_> {
+    fn count_read(&self) -> Result<(), RecoverError> {
+        let left = self.reads_left.replace(self.reads_left.get() - 1);
+        if left == 0 { Err(RecoverError::Unreadable) } else { Ok(()) }
+    }
 }
 
 impl DurableState<Cell, Entry<Operation>> for Failing<'_> {
     fn cell(&self, cell: CellId) -> Result<Option<Cell>, RecoverError> {
+        self.count_read()?;
         DurableState::cell(self.disk, cell)
     }
 
@@ -173,22 +181,90 @@ impl DurableState<Cell, Entry<Operation>> for Failing<'_> {
         from: u64,
         visit: &mut dyn FnMut(u64, Entry<Operation>) -> bool,
     ) -> Result<(), RecoverError> {
-        let left = self.reads_left.get().checked_sub(1).ok_or(RecoverError::Unreadable)?;
-        self.reads_left.set(left);
-        DurableState::entries(self.disk, log, from, visit)
+        self.count_read()?;
+        let mut result = Ok(());
+        DurableState::entries(self.disk, log, from, &mut |index, entry| {
+            result = self.count_read();
+            result.is_ok() && visit(index, entry)
+        })?;
+        result
     }
+}
+
+/// Fails each read of `disk` in turn, and last none. Returns the results of the runs that report success.
+fn fail_each_read<T>(disk: &Disk, read: impl Fn(&Failing<'_>) -> Result<T, BackupFault>) -> Vec<T> {
+    let mut successes = Vec::new();
+    for reads in 0.. {
+        let store = Failing { disk, reads_left: reads.into() };
+        let result = read(&store);
+        if store.reads_left.get() >= 0 {
+            successes.push(result.unwrap());
+            break;
+        }
+        match result {
+            Ok(success) => successes.push(success),
+            Err(fault) => assert!(fault.to_string().contains("be read"), "read {reads}: {fault}"),
+        }
+    }
+    successes
+}
+
+/// A leader with a snapshot that covers pages, and with a log after it. Its last two items are not committed.
+fn leader_with_every_part() -> (Bench, Vec<Item>) {
+    let text = |length| Item::Text("x".repeat(length));
+    let mut items = vec![Item::Page(1, 3), text(1), Item::Page(2, 5), text(2000), Item::Page(3, 1), text(2)];
+    let mut bench = filled(&items, 2000);
+    for number in 0..2 {
+        let request = Request::Write { id: RequestId(100 + number), command: item(), number: None };
+        bench.cluster.request(bench.leader, request);
+        items.push(item());
+    }
+    let status = bench.cluster.machine(bench.leader).status();
+    assert!(Index(0) < status.snapshot && status.snapshot < status.applied.index, "{status:?}");
+    (bench, items)
 }
 
 #[test]
 fn a_read_error_of_a_survivor_loses_nothing() {
-    let bench = filled(&[item()], u64::MAX);
-    for reads in 0.. {
-        let store = Failing { disk: bench.cluster.disk(bench.leader), reads_left: reads.into() };
-        let restoration = Restoration::from_survivor(new_cluster(), List::default(), &store);
-        match restoration.and_then(|restoration| run(restoration, &[], 1)) {
-            Ok(recovered) => return assert_founds(recovered, &[item()]),
-            Err(fault) => assert!(reads < 100 && fault.to_string().contains("be read"), "{fault}"),
-        }
+    let (bench, items) = leader_with_every_part();
+    let successes = fail_each_read(bench.cluster.disk(bench.leader), |store| {
+        run(Restoration::from_survivor(new_cluster(), List::default(), store)?, &[], 1)
+    });
+    for recovered in successes {
+        assert_eq!(recovered.0.last, bench.cluster.machine(bench.leader).raft().last());
+        assert_founds(recovered, &items);
+    }
+}
+
+/// A survivor of a group of shards is loaded in this way, and sent to the node that recovers the group.
+#[cfg(feature = "sharding")]
+#[test]
+fn a_lent_survivor_has_its_whole_log_and_its_position() {
+    use quorate_core::internal::sharding::{Loaded, Loader};
+
+    // These need two blocks of a backup.
+    let large = Vec::from(["a", "b"].map(|letter| Item::Text(letter.repeat(600_000))));
+    for (bench, mut items) in [leader_with_every_part(), (filled(&large, u64::MAX), large)] {
+        let leader = bench.cluster.machine(bench.leader);
+        let config = leader.config();
+        let loaded = Loaded::new(List::default(), config, bench.cluster.disk(bench.leader)).unwrap();
+        assert_eq!(loaded.last(), leader.raft().last());
+        let mut file = Vec::new();
+        let sent = loaded.back_up::<BackupFault>(|bytes| {
+            file.extend(bytes);
+            Ok(())
+        });
+        assert_eq!(sent, Ok(()));
+
+        let receive = |bytes: &[u8]| {
+            let mut loader = Loader::new(List::default(), config);
+            bytes.chunks(50_000).try_for_each(|piece| loader.feed(piece))?;
+            assert_eq!(loader.last(), Some(leader.raft().last()));
+            loader.finish().map(|list| list.items)
+        };
+        items.retain(|item| !matches!(item, Item::Page(..)));
+        assert!(receive(&file) == Ok(items));
+        assert_eq!(receive(&file[..file.len() - 1]).err(), Some(BackupFault::Truncated));
     }
 }
 

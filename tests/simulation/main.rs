@@ -12,6 +12,8 @@ mod coordination;
 mod crdt;
 #[cfg(feature = "events")]
 mod events;
+#[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]
+mod failing_io;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;

@@ -172,7 +172,7 @@ fn mistakes_with_backups_are_refused() {
 }
 
 /// Blocks once, for this long, and discards all bytes.
-struct SlowFile(Duration);
+pub struct SlowFile(pub Duration);
 
 impl Write for SlowFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -223,8 +223,13 @@ fn a_backup_waits_only_once_for_a_node_that_lags() {
             fixture.node(2).fill(NAMES.into_iter());
         }
         let began = sim.now();
-        full.back_up();
+        let backup = full.back_up();
         assert!((began + TIMEOUT..began + 2 * TIMEOUT).contains(&sim.now()), "{began:?} to {:?}", sim.now());
+
+        fixture.0.all().iter().for_each(SimNode::destroy);
+        let node: Member = Fixture::restoring(1, NEW_CLUSTER).any();
+        assert_eq!(node.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
+        NAMES.into_iter().for_each(|name| assert_eq!(node.length(name), Ok(2)));
     });
 }
 

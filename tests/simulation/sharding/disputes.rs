@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use quorate::driver::sharding::RecoveryError;
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{Sim, SimNode};
 
-use super::fixture::{Fixture, Member, launch, long_scenario, setup_of, sleep};
+use super::backups::SlowFile;
+use super::fixture::{Fixture, Member, launch, long_scenario, setup_of};
 use super::journals::{Flaw, Journals};
 
 /// One of these nodes leads the group.
@@ -23,7 +25,9 @@ fn back_up_beside<const WRONG: u64>(sim: Sim) {
         launch(boot, setup_of(boot).with_state(Journals::with_flaw(flaw)))
     });
     old.node(WRONG).append(0).unwrap();
-    sleep(Duration::from_secs(3));
+    // The replica takes its snapshot before the next comparison, and has diverged by the time that it sends the bytes.
+    let early = old.node(WRONG).with(|node| node.backup_to(SlowFile(Duration::from_secs(3))));
+    assert!(matches!(early, Err(RecoveryError::NoSnapshot(_))), "{early:?}");
     let bytes = old.node(WRONG).back_up();
     old.0.all().iter().for_each(SimNode::destroy);
 

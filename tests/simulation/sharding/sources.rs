@@ -111,10 +111,15 @@ fn two_survivors(sim: Sim, fixture: &Fixture) -> (GroupId, [Member; 2]) {
 fn a_recovery_prefers_the_later_term() {
     long_scenario(|sim| {
         let fixture = cluster(6, 4);
-        let (group, [stale, _]) = two_survivors(sim, &fixture);
+        let (group, [stale, fresh]) = two_survivors(sim, &fixture);
         let plan = stale.with(|node| node.plan_recovery(group, None)).unwrap();
         let [own, other] = [0, 1].map(|place| plan.sources[place].last.unwrap());
         assert!(own.index > other.index && own.term < other.term, "{plan}");
+        for node in fixture.0.all().into_iter().map(Member) {
+            let plan = node.with(|node| node.plan_recovery(group, None)).unwrap();
+            let chosen = plan.sources.iter().filter(|source| source.verdict == SourceVerdict::Chosen);
+            assert!(chosen.map(|source| &source.name).eq([&fresh.0.id().to_string()]), "{plan}");
+        }
         assert!(stale.with(|node| node.recover_group(group)).unwrap().keys > 0);
         assert_eq!([0, 1].map(|name| stale.length(name)), [Ok(2), Ok(0)]);
     });
