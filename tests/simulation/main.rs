@@ -15,6 +15,8 @@ mod events;
 #[cfg(all(feature = "commit", feature = "coordination", feature = "crdt", feature = "events"))]
 #[cfg(all(feature = "leaderless", feature = "rpc", feature = "saga", feature = "sharding"))]
 mod families;
+#[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]
+mod failing_io;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;
