@@ -10,6 +10,8 @@ struct Layout {
     parent: &'static [&'static str],
     /// The lowest layer first. The modules of one layer do not import each other.
     layers: &'static [&'static [&'static str]],
+    /// Modules whose types contain each other. They may import within their layer.
+    recursive: &'static [&'static str],
     /// Files that may import one further module.
     exceptions: &'static [(&'static str, &'static str)],
 }
@@ -26,8 +28,31 @@ const DRIVER: Layout = Layout {
         &["admission", "coordination", "events", "sagas", "sharding", "transactions"],
         &["simulation"],
     ],
+    recursive: &[],
     // This file is a test, and starts simulations as a user does.
     exceptions: &[("src/driver/runtime/simulated/control.rs", "simulation")],
+};
+
+const KIT: Layout = Layout {
+    folder: "models/kit/src",
+    parent: &["crate"],
+    layers: &[
+        &["basics", "cache", "encoding_properties", "hash", "panics", "per_thread", "planted", "usage"],
+        &["ghost_state", "history", "network"],
+        &["coverage", "fairness", "node", "spec", "symmetry", "world"],
+        &["draw", "report"],
+        &["erased", "replay"],
+        &["engine", "gaps"],
+        &["assertion", "counterexample", "cross_checked"],
+        &["explore", "simulate", "walk"],
+        &["crdt", "fuzz", "liveness"],
+        &["check"],
+        &["registry", "trace"],
+        &["cli", "state_machine"],
+        &["prelude"],
+    ],
+    recursive: &["coverage", "fairness", "node", "spec", "symmetry", "world", "erased", "replay"],
+    exceptions: &[],
 };
 
 impl Layout {
@@ -60,6 +85,7 @@ impl Layout {
             }
             match self.layer_of(name) {
                 None => found.push(complaint(&source, at, "import from the module that defines the item")),
+                Some(layer) if layer == own_layer && self.recursive.contains(&path[0]) => {}
                 Some(layer) if layer >= own_layer => {
                     found.push(complaint(&source, at, "import only downwards"))
                 }
@@ -106,6 +132,11 @@ fn first_names(source: &Source, start: usize) -> Vec<usize> {
 #[test]
 fn the_driver_imports_only_downwards() {
     DRIVER.assert_holds();
+}
+
+#[test]
+fn the_kit_imports_only_downwards() {
+    KIT.assert_holds();
 }
 
 #[test]

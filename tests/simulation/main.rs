@@ -12,11 +12,11 @@ mod coordination;
 mod crdt;
 #[cfg(feature = "events")]
 mod events;
+#[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]
+mod failing_io;
 #[cfg(all(feature = "commit", feature = "coordination", feature = "crdt", feature = "events"))]
 #[cfg(all(feature = "leaderless", feature = "rpc", feature = "saga", feature = "sharding"))]
 mod families;
-#[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]
-mod failing_io;
 mod harness;
 #[cfg(all(feature = "histories", any(feature = "leaderless", feature = "raft")))]
 mod history;

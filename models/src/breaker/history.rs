@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use quorate::id::{Permutation, Permute};
 use quorate::resilience::breaker::{Config, Mode, Outcome, State, Token};
 use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
@@ -236,6 +235,4 @@ fn reached((numerator, denominator): (u32, u32), part: u32, whole: u32) -> bool 
     whole > 0 && part * denominator >= numerator * whole
 }
 
-impl Permute for History {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+crate::waivers::without_symmetry!(History);

@@ -1,7 +1,7 @@
 //! Ghost state for the properties of choreographed sagas: the effects at the applications, the durable outcome of each
 //! step at its participant, and the reported ends.
 
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::saga::choreography::{Answer, GlobalSagaId};
 use quorate::saga::{Action, End, Outcome, StepId, StepSet};
 use smallvec::SmallVec;
@@ -155,7 +155,5 @@ impl History {
     }
 }
 
-/// Definitions name the participants, so nodes are not permuted.
-impl Permute for History {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+// Definitions name the participants, so nodes are not permuted.
+crate::waivers::without_symmetry!(History);

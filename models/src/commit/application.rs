@@ -107,8 +107,8 @@ pub(super) fn operator_requests(
             let deal = world.history().transaction(tx);
             deal.and_then(|deal| deal.participant(participant.id())).is_some_and(|part| part.vote.is_some())
         };
-        let doubts = participant.transactions().filter(|(tx, phase)| *phase == in_doubt && voted(*tx));
-        for (tx, _) in doubts {
+        let undecided = participant.transactions().filter(|(tx, phase)| *phase == in_doubt && voted(*tx));
+        for (tx, _) in undecided {
             let resolve = |outcome| participant::Request::Resolve { tx, outcome };
             requests.extend([Outcome::Commit, Outcome::Abort].map(resolve).map(Either::Right));
         }

@@ -433,8 +433,8 @@ fn check_no_unilateral_decision(seen: &CommitObservation<'_>) -> CheckResult {
         _ => None,
     };
     let in_doubt = |phase| matches!(phase, participant::Phase::InDoubt { .. });
-    let mut doubts = before.transactions().filter(|(_, phase)| in_doubt(*phase));
-    let settled = doubts.all(|(tx, _)| match after.phase(tx) {
+    let mut undecided = before.transactions().filter(|(_, phase)| in_doubt(*phase));
+    let settled = undecided.all(|(tx, _)| match after.phase(tx) {
         Some(participant::Phase::InDoubt { .. }) => true,
         Some(participant::Phase::Decided(outcome) | participant::Phase::Finished(Some(outcome))) => {
             told == Some((tx, outcome))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate::commit::{Config, Mode, TxId, Vote, coordinator, participant};
 use quorate::durable::RecoverError;
-use quorate::id::{ClusterId, NodeId, Permutation, Permute, RequestId};
+use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::commit::{
     Action, Answer, Call, CallFailure, CallLimits, CallSuccess, Catalog, Dispatcher, Error, Event as Report,
     Host, Notice, Owner, Receipt, Request, Roster, Slot, Timer,
@@ -106,9 +106,7 @@ impl Act<Node> for Step {
     }
 }
 
-impl Permute for Step {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Step);
 
 /// The state of the transaction's branch in a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -154,9 +152,7 @@ struct History {
     ticks: u8,
 }
 
-impl Permute for History {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(History);
 
 const fn owner(slot: Slot) -> Owner {
     Owner { store: STORE, slot, is_shared: false }

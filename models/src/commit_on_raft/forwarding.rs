@@ -4,7 +4,7 @@
 //! any term. The tables of both nodes are the shipped ones.
 
 use quorate::durable::{Record, RecoverError};
-use quorate::id::{CellId, NodeId, Permutation, Permute};
+use quorate::id::{CellId, NodeId};
 use quorate::internal::on_raft::{Attempt, Deduplicator, Expiry, Forwarder, PendingRequest, Target};
 use quorate::ledger::Output;
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
@@ -155,15 +155,7 @@ pub(super) struct Writes {
     is_any_acknowledged: bool,
 }
 
-/// The world has no symmetry.
-macro_rules! asymmetric {
-    ($($name:ty),*) => {$(
-        impl Permute for $name {
-            fn permute(&mut self, _by: &Permutation<'_>) {}
-        }
-    )*};
-}
-asymmetric!(Relay, Message, Request, Notice, Writes);
+waivers::without_symmetry!(Relay, Message, Request, Notice, Writes);
 
 pub(super) fn world(level: Level) -> (ForwardingSpec, Limits) {
     (

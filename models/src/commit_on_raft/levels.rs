@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
-use quorate::id::{CellId, ClusterId, NodeId, Permutation, Permute};
+use quorate::id::{CellId, ClusterId, NodeId};
 use quorate::ledger::Output;
 use quorate::machine::{Context, Input, InputOf, Machine, Never, RecordOf};
 use quorate::on_raft::{Member, Notice, OnRaft, Replicated};
@@ -38,9 +38,7 @@ pub(super) struct Stamper {
     level: u8,
 }
 
-impl Permute for Stamper {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Stamper);
 
 impl Machine for Stamper {
     type Config = ();
@@ -104,10 +102,7 @@ pub(super) struct Applications {
     notified: [u8; 2],
 }
 
-/// The world has no symmetry.
-impl Permute for Applications {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Applications);
 
 /// The log has room for the entries of two leaders, and for the level or a request between them.
 pub(super) fn world(level: Level) -> (LevelsSpec, Limits) {

@@ -1,7 +1,7 @@
 //! The model of a graceful stop under `on_raft`: the first of two replicas retires while it leads, perhaps with a pending step.
 
 use quorate::durable::{Recover, RecoverError};
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::ledger::Output;
 use quorate::on_raft::{Managed, Member, Message, Notice, OnRaft, Request};
 use quorate::raft;
@@ -39,10 +39,7 @@ pub(super) struct Application {
     is_retired: bool,
 }
 
-/// The world has no symmetry.
-impl Permute for Application {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Application);
 
 pub(super) fn world(level: Level) -> (RetirementSpec, Limits) {
     (RetirementSpec { max_term: by_level(level, 1, 2, 3) }, Limits::faults(2, 0, 0))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::durable::RecoverError;
 use quorate::either::Either;
-use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::saga::workflow::{Command, Engine, PlanStep, Request, Returned, Status, WallTime, Work};
 use quorate::saga::{Cause, Kind, StepId, Timer, Version};
 use quorate::time::Delay;
@@ -71,9 +71,7 @@ pub(super) struct Clock {
     started: u64,
 }
 
-impl Permute for Clock {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Clock);
 
 pub(super) fn world(level: Level) -> (DeadlineSpec, Limits) {
     let start = Command::Start {

@@ -1,7 +1,7 @@
 //! Ghost state for the properties of sagas: the durable events of each saga, and the outcomes that its services
 //! reported.
 
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::saga::{Action, Definition, Epoch, Event, SagaId, Stage, StepId, StepSet};
 use smallvec::SmallVec;
 
@@ -221,7 +221,5 @@ impl History {
     }
 }
 
-/// Definitions name the services, so nodes are not permuted.
-impl Permute for History {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+// Definitions name the services, so nodes are not permuted.
+crate::waivers::without_symmetry!(History);

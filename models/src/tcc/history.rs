@@ -3,7 +3,7 @@
 use quorate::commit::participant::{Phase, Refusal};
 use quorate::commit::tcc::service::{Notice, Request};
 use quorate::commit::{Outcome, TxId};
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 
 use super::properties::{AGREES, NEVER_RESERVED_AGAIN, NO_REPEATED_INSTRUCTION, RESERVED_ONLY};
 use super::spec::Work;
@@ -252,6 +252,4 @@ fn service_index(service: NodeId) -> Option<usize> {
     usize::try_from(service.0.checked_sub(1)?).ok()
 }
 
-impl Permute for History {
-    fn permute(&mut self, _: &Permutation<'_>) {} // no symmetry is claimed: node 0 is the coordinator
-}
+crate::waivers::without_symmetry!(History); // no symmetry is claimed: node 0 is the coordinator

@@ -6,7 +6,7 @@
 
 use quorate::commit::Outcome;
 use quorate::durable::Record;
-use quorate::id::{CellId, NodeId, Permutation, Permute};
+use quorate::id::{CellId, NodeId};
 use quorate::machine::{Context, Input, InputOf, Machine, Never};
 
 use super::message::{DurableState, Message, Notice, Phase, Request};
@@ -298,6 +298,4 @@ impl Machine for Site {
     }
 }
 
-impl Permute for Site {
-    fn permute(&mut self, _: &Permutation<'_>) {} // sites have ranks: they are not interchangeable
-}
+crate::waivers::without_symmetry!(Site); // sites have ranks: they are not interchangeable

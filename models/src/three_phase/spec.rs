@@ -2,7 +2,7 @@
 
 use quorate::commit::Outcome;
 use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::ledger::Output;
 
 use super::message::{Message, Notice, Phase, Request};
@@ -52,9 +52,7 @@ pub struct History {
     pub voted_no: bool,
 }
 
-impl Permute for History {
-    fn permute(&mut self, _: &Permutation<'_>) {} // sites have ranks
-}
+waivers::without_symmetry!(History); // sites have ranks
 
 impl ThreePhaseSpec {
     /// A world with this many sites, including the coordinator.

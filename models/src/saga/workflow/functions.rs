@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::internal::saga::{AfterCall, CallTable};
 use quorate::ledger::Output;
 use quorate::saga::workflow::{Call, Command, Engine, Notice, Request, Returned, Status, WallTime};
@@ -53,9 +53,7 @@ impl Act<Engine> for Step {
     }
 }
 
-impl Permute for Step {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Step);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
@@ -71,9 +69,7 @@ pub(super) struct History {
     withdrawn: u8,
 }
 
-impl Permute for History {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(History);
 
 fn remove(calls: &mut Vec<Call>, number: u32) -> Option<Call> {
     calls.iter().position(|call| call.number == number).map(|at| calls.remove(at))

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use quorate::durable::{Image, Recover, RecoverError};
-use quorate::id::{ClusterId, NodeId, Permutation, Permute};
+use quorate::id::{ClusterId, NodeId};
 use quorate::ledger::Output;
 use quorate::on_raft::{self, Member, Timer};
 use quorate::raft;
@@ -47,10 +47,7 @@ pub(super) struct Applications {
     answer: Option<(NodeId, Command)>,
 }
 
-/// The world has no symmetry.
-impl Permute for Applications {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Applications);
 
 /// The log has room for the entries of two leaders, and for a step of the engine under each.
 pub(super) fn world(level: Level) -> (OnRaftSpec, Limits) {

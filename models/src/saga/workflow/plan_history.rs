@@ -1,6 +1,5 @@
 //! The ghost state of a user's plan: the facts that invariants ask about, and that a compensation removes from the saga.
 
-use quorate::id::{Permutation, Permute};
 use quorate::saga::workflow::{Entry, Event, Workflow};
 use quorate::saga::{Event as Progress, StepSet};
 use quorate_check::spec::Observation;
@@ -15,9 +14,7 @@ pub(super) struct PlanHistory {
     done_before_compensation: Option<StepSet>,
 }
 
-impl Permute for PlanHistory {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+crate::waivers::without_symmetry!(PlanHistory);
 
 impl PlanHistory {
     /// Notes the start of the compensation, and forgets it if a crash has lost its record.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::id::{Permutation, Permute};
 use quorate::ledger::Output;
 use quorate::saga::workflow::{
     Call, Command, Engine, Notice, PlanStep, Remedy, Request, Returned, Status, StepState, WallTime, Work,
@@ -94,9 +93,7 @@ pub struct History {
     sagas: BTreeMap<SagaId, SagaPast>,
 }
 
-impl Permute for History {
-    fn permute(&mut self, _by: &Permutation<'_>) {}
-}
+crate::waivers::without_symmetry!(History);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct OpenCall {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::durable::{Recover, RecoverError};
-use quorate::id::{NodeId, Permutation, Permute, RequestId};
+use quorate::id::{NodeId, RequestId};
 use quorate::ledger::Output;
 use quorate::saga::Kind::Compensatable;
 use quorate::saga::workflow::{
@@ -59,9 +59,7 @@ pub(super) struct Application {
     recent_calls: Vec<StepId>,
 }
 
-impl Permute for Application {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(Application);
 
 pub(super) fn settles(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::durable::RecoverError;
-use quorate::id::{NodeId, Permutation, Permute};
+use quorate::id::NodeId;
 use quorate::saga::Kind::Compensatable;
 use quorate::saga::StepId;
 use quorate::saga::workflow::{Command, Engine, Request, Returned, WallTime, Work};
@@ -38,9 +38,7 @@ pub(super) struct TrueTime {
     calm_since: Option<u64>,
 }
 
-impl Permute for TrueTime {
-    fn permute(&mut self, _: &Permutation<'_>) {}
-}
+waivers::without_symmetry!(TrueTime);
 
 pub(super) fn world(level: Level) -> (WrongClockSpec, Limits) {
     let sleep = Work::Sleep(Duration::from_nanos(SLEEP_UNITS * UNIT_NS));
