@@ -270,7 +270,7 @@ impl<T: Clone + HasKey<K>, K: Clone> Node<T, K> {
 }
 
 /// Merges the child `at` with the next one, if they fill at most half of a node.
-fn merge_if_small<T: Clone, K: Clone>(children: &mut Vec<Child<T, K>>, at: usize) {
+fn merge_if_small<T: Clone + HasKey<K>, K: Clone>(children: &mut Vec<Child<T, K>>, at: usize) {
     let [left, right, ..] = &children[at..] else { return };
     if left.node.width() + right.node.width() > WIDTH / 2 {
         return;

@@ -4,7 +4,6 @@
 //! would then outlast the timeouts of a leader. Postcard and JSON write both forms alike.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
