@@ -4,14 +4,14 @@ use quorate::saga::choreography::{Request, Timer};
 use quorate::saga::{Resolution, SagaId};
 
 use crate::bench::{Bench, INITIATORS, Name, SAGA, s};
-use crate::choices::Choices;
+use crate::dice::Dice;
 
-pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
+pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Dice) {
     let node = random.pick(&INITIATORS);
-    let call = random.below(bench.calls.len().max(1));
-    match random.below(32) {
+    let call = random.index(bench.calls.len().max(1));
+    match random.index(32) {
         0 => bench.crash(node),
-        1..3 => bench.node_mut(node).crash_after = Some(random.below(6)),
+        1..3 => bench.node_mut(node).crash_after = Some(random.index(6)),
         3 => bench.stop(node),
         4..8 if !bench.node(node).is_up() => bench.boot(node),
         8 if bench.node(saga.initiator).is_set(Timer::Deadline { saga }) => {

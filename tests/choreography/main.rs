@@ -5,9 +5,9 @@
 mod bench;
 mod bounds;
 mod cancellation;
-#[path = "../support/choices.rs"]
-mod choices;
 mod crashes;
+#[path = "../support/dice.rs"]
+mod dice;
 mod faults;
 mod forgetting;
 mod hostile;

@@ -1,8 +1,8 @@
 //! Sagas through any replica, with the messages that a real network seldom loses or repeats.
 
 mod callers;
-#[path = "../support/choices.rs"]
-mod choices;
+#[path = "../support/dice.rs"]
+mod dice;
 mod random;
 
 use std::time::Duration;

@@ -6,13 +6,13 @@ use quorate::machine::Input;
 use quorate::saga::{Request, Resolution, Timer};
 
 use crate::bench::{Bench, Name, s};
-use crate::choices::Choices;
+use crate::dice::Dice;
 
-pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
+pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Dice) {
     let latest = bench.executors.len() - 1;
-    match random.below(32) {
+    match random.index(32) {
         0 => bench.crash(),
-        1..3 => bench.crash_after = Some(random.below(6)),
+        1..3 => bench.crash_after = Some(random.index(6)),
         3 => bench.start(),
         4 if bench.executors[latest].is_set(Timer::Deadline { saga }) => {
             bench.step(Input::Timer(Timer::Deadline { saga }));
@@ -22,7 +22,7 @@ pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
             bench.request(|id| Request::Resolve { id, saga, step, resolution: Resolution::Retry });
         }
         8..20 => {
-            let at = if random.one_in(2) { latest } else { random.below(latest + 1) };
+            let at = if random.one_in(2) { latest } else { random.index(latest + 1) };
             let mut timers = bench.executors[at].timers();
             timers.retain(|timer| matches!(timer, Timer::Step { .. }));
             if let Some(timer) = random.try_pick(&timers) {
@@ -35,10 +35,10 @@ pub fn next_move(bench: &mut Bench, saga: Name, random: &mut Choices) {
 }
 
 /// The next start has the definition again.
-fn restart_without_definition(bench: &mut Bench, random: &mut Choices) {
+fn restart_without_definition(bench: &mut Bench, random: &mut Dice) {
     let complete = bench.member.clone();
     let definitions = &mut Arc::make_mut(&mut bench.member.config).definitions;
-    definitions.remove(random.below(definitions.len()));
+    definitions.remove(random.index(definitions.len()));
     bench.crash();
     bench.member = complete;
 }

@@ -4,10 +4,10 @@
 
 mod bench;
 mod bounds;
-#[path = "../support/choices.rs"]
-mod choices;
 mod crashes;
 mod definition;
+#[path = "../support/dice.rs"]
+mod dice;
 mod doubt;
 mod executors;
 mod faults;

@@ -6,8 +6,10 @@ use std::ops::RangeInclusive;
 pub(crate) struct Dice(oorandom::Rand32);
 
 impl Dice {
-    pub(crate) fn new(seed: u32) -> Self {
-        Self(oorandom::Rand32::new(seed.into()))
+    /// Prints the seed, so that a failing test shows it.
+    pub(crate) fn new(seed: u64) -> Self {
+        println!("seed {seed}");
+        Self(oorandom::Rand32::new(seed))
     }
 
     pub(crate) fn roll(&mut self, range: RangeInclusive<u32>) -> u32 {
@@ -23,8 +25,18 @@ impl Dice {
         self.0.rand_u32() as usize % length
     }
 
-    pub(crate) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.index(all.len())]
+    pub(crate) fn pick<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.index(all.len())].clone()
+    }
+
+    pub(crate) fn try_pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
+        (!all.is_empty()).then(|| self.pick(all))
+    }
+
+    pub(crate) fn shuffle<T>(&mut self, all: &mut [T]) {
+        for last in 1..all.len() {
+            all.swap(last, self.index(last + 1));
+        }
     }
 
     /// Removes any element.
@@ -42,7 +54,6 @@ impl Dice {
 /// Runs `test` once for each of the first seeds. The output of a failed test ends with its seed.
 pub(crate) fn for_seeds(count: u32, test: &mut dyn FnMut(&mut Dice)) {
     for seed in 0..count {
-        println!("seed {seed}");
-        test(&mut Dice::new(seed));
+        test(&mut Dice::new(seed.into()));
     }
 }

@@ -14,7 +14,7 @@ use quorate_core::internal::gateway::{Config, Fallback, Gateway, Message, Reques
 
 use super::NODES;
 use super::callers::{Callers, OpenRequest, SINGLE, for_engine, stamped};
-use super::choices::Choices;
+use super::dice::Dice;
 
 const TICK: Duration = Duration::from_millis(100);
 const DRAIN_TIME: Duration = Duration::from_millis(200);
@@ -37,7 +37,7 @@ fn verdicts_are_true_under_crashes_stops_and_partitions() {
 
 struct Run {
     group: Cluster<Gateway, Callers>,
-    random: Choices,
+    random: Dice,
     last_id: u64,
     /// Messages of forwarding that may arrive at any later time.
     late: Vec<Envelope<Message>>,
@@ -61,7 +61,7 @@ const fn is_forwarding(message: &Message) -> bool {
 
 impl Run {
     fn new(seed: u64, mut callers: Callers) -> Self {
-        let mut random = Choices::new(seed);
+        let mut random = Dice::new(seed);
         let mut engine = workflow::Config::new(ClusterId(1), vec![plan()], 7);
         engine.sagas_per_block = random.pick(&[1, 2, 3]);
         engine.log_entries_per_saga = random.pick(&[0, 1]);
@@ -201,7 +201,7 @@ impl Run {
         let node = self.random.pick(&NODES);
         let leader = self.leader().unwrap_or(node);
         let mostly_leader = self.random.pick(&[node, leader, leader]);
-        match self.random.below(100) {
+        match self.random.index(100) {
             0..30 => self.group.deliver_round(),
             30..42 => self.group.advance(TICK * self.random.pick(&[0, 1, 3])),
             42..56 => self.submit_any(node),
@@ -239,7 +239,7 @@ impl Run {
     fn restart(&mut self, node: NodeId) {
         self.group.application.forget(node);
         self.stopping.remove(&node);
-        self.group.node_mut(node).config.run = self.random.below(usize::MAX) as u64;
+        self.group.node_mut(node).config.run = self.random.index(usize::MAX) as u64;
         self.group.restart(node);
     }
 
@@ -256,7 +256,7 @@ impl Run {
     fn submit_any(&mut self, node: NodeId) {
         let id = self.next_id();
         let known: Vec<_> = self.group.application.sagas.keys().collect();
-        let command = match (self.random.below(4), self.random.try_pick(&known)) {
+        let command = match (self.random.index(4), self.random.try_pick(&known)) {
             (0, Some(start)) => Command::Get { id, key: start.0.to_string().into() },
             (1, _) => {
                 let after = SagaId(self.random.pick(&[0, 1, 3]));

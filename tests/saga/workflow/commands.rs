@@ -11,7 +11,7 @@ use super::fixture::{Fixture, SECOND};
 use super::plans::{Draft, STEP_NAMES, TRUE_RESULTS};
 use super::reference::Step;
 use super::store::Store;
-use crate::choices::Choices;
+use crate::dice::Dice;
 
 const ID: RequestId = RequestId(1);
 const KEYS: usize = 12;
@@ -29,18 +29,18 @@ fn an_engine_agrees_with_the_reference() {
 }
 
 struct Generator {
-    random: Choices,
+    random: Dice,
     drafts: [Rc<Draft>; 3],
     fixture: Fixture,
     store: Store,
     /// One in this many calls does not succeed.
-    failure_period: usize,
+    failure_period: u32,
     answered: Vec<Call>,
 }
 
 impl Generator {
     fn new(seed: u64) -> Self {
-        let mut random = Choices::new(seed);
+        let mut random = Dice::new(seed);
         let mut config = Config::new(ClusterId(1), Vec::new(), 0);
         config.retention = SECOND * random.pick(&[2, 4, 9]);
         config.max_saga_bytes = random.pick(&[6, 1000, 1000]);
@@ -58,7 +58,7 @@ impl Generator {
     fn next_move(&mut self) {
         let records_of_move = self.fixture.records_of_move();
         if records_of_move > 0 && self.random.one_in(6) {
-            let lost_records = self.random.below(records_of_move + 1);
+            let lost_records = self.random.index(records_of_move + 1);
             self.restart(lost_records);
         } else if self.random.one_in(if self.store.run.is_drained { 3 } else { 60 }) {
             self.restart(0);
@@ -83,7 +83,7 @@ impl Generator {
         let random = &mut self.random;
         let mut deployed = Vec::new();
         for draft in &self.drafts {
-            match random.below(14) {
+            match random.index(14) {
                 0 => {}
                 1 => deployed.push(Rc::new(draft.changed_in_place(random))),
                 _ => deployed.push(draft.clone()),
@@ -133,7 +133,7 @@ impl Generator {
 
     /// `None` stands for a start.
     fn command(&mut self) -> Option<Command> {
-        Some(match self.random.below(100) {
+        Some(match self.random.index(100) {
             0..42 => {
                 let call = self.random.try_pick(&self.store.run.calls)?.call;
                 self.answered.push(call.clone());
@@ -169,7 +169,7 @@ impl Generator {
             76..81 => Command::List {
                 id: ID,
                 filter: self.random.pick(&[Filter::All, Filter::All, Filter::Open, Filter::NeedsOperator]),
-                after: SagaId(self.store.last_id.saturating_sub(self.random.below(2 * KEYS) as u64)),
+                after: SagaId(self.store.last_id.saturating_sub(self.random.index(2 * KEYS) as u64)),
                 limit: self.random.pick(&[0, 1, 2, 3, usize::MAX]),
             },
             81..84 => Command::Get { id: ID, key: self.key() },
@@ -210,7 +210,7 @@ impl Generator {
             return Returned::Done(self.value());
         }
         let reason = self.random.pick(&["", "no", "défaut"]).into();
-        match self.random.below(11) {
+        match self.random.index(11) {
             0 | 1 => Returned::Refused(reason),
             2 => Returned::Unreadable { reason, has_begun: self.random.one_in(2) },
             3 => Returned::Unstorable(reason),
@@ -221,7 +221,7 @@ impl Generator {
     }
 
     fn key(&mut self) -> Arc<str> {
-        self.random.below(KEYS).to_string().into()
+        self.random.index(KEYS).to_string().into()
     }
 
     fn value(&mut self) -> Arc<[u8]> {

@@ -7,7 +7,7 @@ use quorate::saga::workflow::{CallRate, ItemOrder, Plan, PlanStep, StepCondition
 use quorate::saga::{Kind, StepId, Version};
 
 use super::fixture::SECOND;
-use crate::choices::Choices;
+use crate::dice::Dice;
 
 /// One name is the beginning of another, as that of a step is the beginning of its items'.
 pub const STEP_NAMES: [&str; 5] = ["pay", "payout", "pack", "ship", "mail"];
@@ -23,13 +23,13 @@ pub struct Draft {
 }
 
 impl Draft {
-    pub fn random(name: &str, version: u32, random: &mut Choices) -> Self {
+    pub fn random(name: &str, version: u32, random: &mut Dice) -> Self {
         let mut names = STEP_NAMES;
         random.shuffle(&mut names);
         // The ids are in another order than the dependencies.
         let mut ids: Vec<_> = (0..random.pick(&[1, 2, 3, 3, 4, 5])).map(StepId).collect();
         random.shuffle(&mut ids);
-        let pivot = random.below(ids.len() + 1);
+        let pivot = random.index(ids.len() + 1);
 
         let mut steps: Vec<(StepId, PlanStep)> = Vec::new();
         for (rank, id) in ids.iter().enumerate() {
@@ -62,9 +62,9 @@ impl Draft {
     }
 
     /// This draft with a change that needs a new version, but without one.
-    pub fn changed_in_place(&self, random: &mut Choices) -> Self {
+    pub fn changed_in_place(&self, random: &mut Dice) -> Self {
         let mut changed = self.clone();
-        let step = &mut changed.steps[random.below(self.steps.len())];
+        let step = &mut changed.steps[random.index(self.steps.len())];
         match (&mut step.condition, step.work) {
             (Some(condition), _) => condition.runs_if = !condition.runs_if,
             (_, Work::Signal(wait) | Work::Sleep(wait)) => step.work = Work::OptionalSignal(wait),
@@ -78,7 +78,7 @@ impl Draft {
     }
 }
 
-fn random_step(name: &str, kind: Kind, random: &mut Choices) -> PlanStep {
+fn random_step(name: &str, kind: Kind, random: &mut Dice) -> PlanStep {
     let mut step = PlanStep::new(name, kind, Work::Call, Vec::new());
     if random.one_in(4) {
         let wait = SECOND * random.pick(&[1, 3]);

@@ -9,7 +9,7 @@ use quorate::saga::workflow::{Command, Config, Notice, Plan, PlanStep, Returned,
 use quorate::saga::{Kind, Version};
 
 use super::fixture::{Fixture, SECOND};
-use crate::choices::Choices;
+use crate::dice::Dice;
 
 const RETENTION: Duration = Duration::from_secs(200);
 const START: WallTime = WallTime(1 << 60);
@@ -35,7 +35,7 @@ fn no_saga_runs_twice_within_its_retention() {
 }
 
 fn repeat_starts(seed: u64) {
-    let mut random = Choices::new(seed);
+    let mut random = Dice::new(seed);
     let config = config(random.pick(&[1, 2, 3, 5]), None);
     let mut fixture = Fixture::new(&config);
     let keys = random.pick(&[6, 20]);
@@ -50,9 +50,9 @@ fn repeat_starts(seed: u64) {
             clock.0 -= random.pick(&[50, 100, 1_000_000]) * 1_000_000_000;
         }
         if random.one_in(40) {
-            fixture.restart(&config, random.below(fixture.records_of_move() + 1));
+            fixture.restart(&config, random.index(fixture.records_of_move() + 1));
         }
-        let key = random.below(keys);
+        let key = random.index(keys);
         match &fixture.send(clock, start(key))[..] {
             [Notice::Accepted { .. }, Notice::Call(call)] => {
                 assert!(

@@ -20,7 +20,7 @@ fn on_each_coordinator(seeds: u64, test: fn(Site, &mut Dice)) {
     for is_replicated in [false, true] {
         crate::scenario(0..seeds).run(async move |sim| {
             let seed = u32::try_from(sim.seed()).unwrap();
-            let dice = &mut Dice::new(2 * seed + u32::from(is_replicated));
+            let dice = &mut Dice::new(2 * u64::from(seed) + u64::from(is_replicated));
             let settings = Settings {
                 is_replicated,
                 mode: [Mode::PresumedCommit, Mode::PresumedAbort, Mode::PresumedNothing][seed as usize % 3],

@@ -7,7 +7,7 @@ use quorate::saga::{
 };
 
 use crate::bench::*;
-use crate::choices::Choices;
+use crate::dice::Dice;
 use crate::faults;
 use crate::protocol::JOURNAL;
 
@@ -27,11 +27,11 @@ fn sagas_keep_their_guarantees_under_random_faults() {
     let mut compactions = 0;
     let mut completions = Vec::new();
     for seed in crate::tier::seeds(0..1600) {
-        let random = &mut Choices::new(seed);
+        let random = &mut Dice::new(seed);
         let (mut bench, mut orders) = prepare(random);
         orders[0].begin(&mut bench);
-        for _ in 0..random.below(300) {
-            let at = random.below(orders.len());
+        for _ in 0..random.index(300) {
+            let at = random.index(orders.len());
             next_move(&mut bench, &mut orders[at], random);
         }
         bench.services.fates.clear();
@@ -47,7 +47,7 @@ fn sagas_keep_their_guarantees_under_random_faults() {
     assert!(completions.contains(&true) && completions.contains(&false));
 }
 
-fn prepare(random: &mut Choices) -> (Bench, Vec<Order>) {
+fn prepare(random: &mut Dice) -> (Bench, Vec<Order>) {
     let mut plans =
         [(1, 1), (1, 2), (2, 1)].map(|(id, version)| any_graph(DefinitionId(id), Version(version), random));
     if random.one_in(2) {
@@ -78,7 +78,7 @@ fn prepare(random: &mut Choices) -> (Bench, Vec<Order>) {
 }
 
 /// Steps at any service that depend on some earlier ones, with a pivot at any place or none.
-fn any_graph(id: DefinitionId, version: Version, random: &mut Choices) -> Definition {
+fn any_graph(id: DefinitionId, version: Version, random: &mut Dice) -> Definition {
     let pivot = random.pick(&[0, 1, 2, 3, 4]);
     let mut outline = StepGraph::new();
     for at in 0..random.pick(&[1, 2, 3, 5, 7]) {
@@ -88,15 +88,15 @@ fn any_graph(id: DefinitionId, version: Version, random: &mut Choices) -> Defini
             _ => Kind::Retriable,
         };
         let after: Vec<u8> = (0..at).filter(|on| at == pivot || *on == pivot || random.one_in(2)).collect();
-        let step = step(random.below(1000) as u64, kind, &after, random.pick(&DOUBTS));
-        outline.add_step(Step { service: n(FIRST_SERVICE + random.below(4) as u64), ..step });
+        let step = step(random.index(1000) as u64, kind, &after, random.pick(&DOUBTS));
+        outline.add_step(Step { service: n(FIRST_SERVICE + random.index(4) as u64), ..step });
     }
     Definition::new(id, version, outline).expect("the definition is valid").with_deadline(LONG)
 }
 
-fn next_move(bench: &mut Bench, order: &mut Order, random: &mut Choices) {
-    let at = random.below(bench.network.len().max(1));
-    match random.below(70) {
+fn next_move(bench: &mut Bench, order: &mut Order, random: &mut Dice) {
+    let at = random.index(bench.network.len().max(1));
+    match random.index(70) {
         0..32 => faults::next_move(bench, name(order.saga), random),
         32..35 => order.begin(bench),
         35..39 => _ = bench.forget(name(order.saga)),
