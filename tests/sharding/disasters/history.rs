@@ -253,7 +253,7 @@ impl History {
         let Some(call) = mover.call() else { return };
         match call {
             MoverCall::Map(Change::Complete(id)) if dice.one_in(4) => {
-                _ = self.shards.change(Change::Undo(id))
+                _ = self.shards.change(Change::Undo(id));
             }
             MoverCall::Write(..) if dice.one_in(4) => mover.on_failure(self.shards.layout()),
             MoverCall::Write(group, _) => {
