@@ -67,6 +67,8 @@ impl Client {
                 Stop::Before => {
                     node.shutdown();
                     node.join_async().await.unwrap();
+                    // A keyspace reports an unknown outcome until its background task has ended too.
+                    sim.sleep(SYNC / 4).await;
                 }
                 Stop::After(delay) => match sim.timeout(delay, &mut write).await {
                     Some(outcome) => return outcome,
