@@ -92,23 +92,25 @@ fn only_idempotent_requests_in_doubt_are_repeated() {
         let node = family.cluster(sim, 1).await.remove(0);
         let mut client = Client { sim, node, next: 0 };
 
-        // The node stops ever later, until it has lost the reply to a request that has run.
-        let mut delay = SYNC / 2;
-        loop {
+        // The node stops in each sync in turn, until it has lost the reply to a request that has run.
+        for round in 0.. {
+            assert!(round < 30, "no reply was lost");
+            let delay = SYNC / 2 + (round % 3) * SYNC;
             let (outcome, effects) = client.request(false, &[Stop::Before, Stop::After(delay)]).await;
             assert!(effects.len() > 1, "a refusal is repeated: {outcome:?}");
             let (has_run, earlier) = effects.split_last().unwrap();
             assert!(!earlier.contains(&true), "{effects:?}");
             match outcome {
                 Ok(()) => assert!(has_run),
-                Err(error) if *has_run => break assert!(error.may_have_run(), "{error:?}"),
+                Err(error) if *has_run => {
+                    assert!(error.may_have_run(), "{error:?}");
+                    break;
+                }
                 Err(_) => {}
             }
-            delay += SYNC;
-            assert!(delay < 12 * SYNC, "no reply was lost");
         }
 
-        let (outcome, effects) = client.request(true, &[Stop::After(delay)]).await;
+        let (outcome, effects) = client.request(true, &[Stop::After(SYNC / 2)]).await;
         outcome.unwrap();
         assert!(matches!(effects[..], [_, true]), "{effects:?}");
 
