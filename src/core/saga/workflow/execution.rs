@@ -64,17 +64,18 @@ impl Engine {
     /// Records all events that are due, queues the steps to call, and sets the saga's alarm.
     pub(super) fn advance(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let mut has_settled = false;
-        while let Some(event) =
-            self.planned(id).and_then(|(saga, plan)| saga.next_event(plan, &self.config, self.clock))
-        {
+        let saga = loop {
+            let Some(saga) = self.sagas.get_mut(&id) else { return };
+            let plan = saga.plan.as_ref().and_then(|plan| plan.get(&self.config));
+            let event = plan.and_then(|plan| saga.state.next_event(plan, &self.config, self.clock));
+            let Some(event) = event else { break saga };
             has_settled |= matches!(event, Event::Ended(_) | Event::Progress(Progress::Stuck(_)));
             if matches!(event, Event::WaitsUntil(..)) {
                 self.record_time(id, cx);
             }
             self.record(id, event, cx);
-        }
-        self.end_pause_for_compensation(id);
-        let Some(saga) = self.sagas.get_mut(&id) else { return };
+        };
+        saga.end_pause_for_compensation();
         saga.count_retries(&self.config, &mut self.lanes);
         if has_settled {
             cx.notify(Notice::Settled(Arc::clone(&saga.state)));
@@ -184,8 +185,9 @@ impl Engine {
                 defined.policy.backoff_after(saga.progress.failed_attempts.get(step).saturating_add(1));
             Event::Failed(step, saga.error_after(step, reason), now.after(backoff.at(jitter(id, number))))
         };
-        let is_repeatable = action == saga.progress.direction()
-            && (action == Action::Undo || !self.is_at_most_once(id, step));
+        let is_repeatable = || {
+            action == saga.progress.direction() && (action == Action::Undo || !self.is_at_most_once(id, step))
+        };
         let event = match returned {
             Returned::Done(_) | Returned::Unstorable(_) if action == Action::Undo => {
                 Ok(Event::Progress(Progress::Undone(step)))
@@ -195,7 +197,7 @@ impl Engine {
                 Err(refusal) => Err(Withdrawal::Unstorable(refusal.to_string().into())),
             },
             Returned::Refused(reason) => Ok(Event::Refused(step, saga.error_after(step, &reason))),
-            Returned::Mistaken(reason) if is_repeatable => Err(Withdrawal::Mistaken(reason)),
+            Returned::Mistaken(reason) if is_repeatable() => Err(Withdrawal::Mistaken(reason)),
             Returned::Failed(reason) | Returned::Mistaken(reason) => Ok(failed(&reason)),
             Returned::Unreadable { reason, has_begun } => Err(Withdrawal::Unreadable { reason, has_begun }),
             Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(reason)),

@@ -28,13 +28,6 @@ impl Engine {
         self.copy(id, cx);
     }
 
-    pub(super) fn end_pause_for_compensation(&mut self, id: SagaId) {
-        let Some(saga) = self.sagas.get_mut(&id) else { return };
-        if saga.state.progress.cause.is_some() && core::mem::take(&mut saga.is_mistaken) {
-            Arc::make_mut(&mut saga.state).is_paused = false;
-        }
-    }
-
     /// Each lane, with the number of sagas that retry its step.
     pub(crate) fn retrying_sagas(&self) -> impl Iterator<Item = (LaneId, usize)> {
         self.lanes.retrying()
@@ -42,6 +35,13 @@ impl Engine {
 }
 
 impl Retained {
+    pub(super) fn end_pause_for_compensation(&mut self) {
+        if self.state.progress.cause.is_some() && self.is_mistaken {
+            self.is_mistaken = false;
+            Arc::make_mut(&mut self.state).is_paused = false;
+        }
+    }
+
     /// Counts the saga in the lanes of the steps that it retries, and in no others.
     pub(super) fn count_retries(&mut self, config: &Config, lanes: &mut Lanes) {
         let plan = self.plan.as_ref().and_then(|plan| plan.get(config));
