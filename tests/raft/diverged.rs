@@ -8,6 +8,7 @@ use quorate::raft::{Index, MemberChange, Message, Notice, Request, Status, Store
 
 use crate::cluster::{Cluster, n};
 use crate::members::{add, remove};
+use crate::messages::{append, matched, position};
 
 /// It has neither the first slot nor the last.
 const DEPOSED: u64 = 2;
@@ -98,7 +99,7 @@ fn repair(cluster: &mut Cluster, stage: Stage, effects: usize) -> bool {
         }
     }
     let last = if stage == Stage::NotBegun { 2 } else { 3 + u64::from(stage == Stage::Joint) };
-    assert_eq!(cluster.machine(n(DEPOSED)).last(), crate::messages::position((2, last)));
+    assert_eq!(cluster.machine(n(DEPOSED)).last(), position((2, last)));
     let has_snapshot = cluster.delivered.iter().any(|(.., it)| matches!(it, Message::InstallSnapshot { .. }));
     assert_eq!(has_snapshot, cluster.machine(n(SUCCESSOR)).snapshot().is_some());
     has_crashed
@@ -120,5 +121,26 @@ fn check_members(cluster: &Cluster) {
     match node.notices().iter().rfind(|notice| matches!(notice, Notice::MembersChanged { .. })) {
         Some(notice) => assert_eq!(*notice, Notice::MembersChanged { members: members.clone() }),
         None => assert_eq!(status, Status::Voter),
+    }
+}
+
+#[test]
+fn an_append_before_the_snapshot_confirms_no_later_entry() {
+    let mut cluster = Cluster::with(3, |config| config.trailing_entries = 0);
+    cluster.campaign(DEPOSED);
+    cluster.replicate(DEPOSED, &[2, 3]);
+    let data = vec![7].into();
+    cluster.request(
+        n(DEPOSED),
+        Request::SaveSnapshot { id: RequestId(0), index: Index(3), chunk: 0, data, is_last: true },
+    );
+    cluster.propose(DEPOSED, &[4, 5]);
+    cluster.network.clear();
+    for terms in [&[][..], &[1], &[1, 1], &[1, 1, 2]] {
+        cluster.deliver_to(n(DEPOSED), n(SUCCESSOR), append(2, (1, 1), terms, 3));
+        assert_eq!(
+            cluster.network.next_round(),
+            [(n(DEPOSED), n(SUCCESSOR), matched(2, 1 + terms.len() as u64))]
+        );
     }
 }

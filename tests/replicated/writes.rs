@@ -1,10 +1,12 @@
 //! How writes and reads without a session end.
 
+use std::time::Duration;
+
 use quorate::raft::Refusal;
 use quorate::replicated::Error::{NotApplied, Unknown};
-use quorate::replicated::{Cause, Message};
+use quorate::replicated::{Cause, Message, Operation, Request, Timer};
 
-use crate::bench::{Bench, Item, item};
+use crate::bench::{Bench, ID, Item, item};
 
 #[test]
 fn every_node_reads_without_an_entry() {
@@ -106,4 +108,35 @@ fn a_forward_from_another_cluster_is_dropped() {
     ours.cluster.network.push_back((node, ours.leader, forward));
     ours.cluster.deliver_all();
     assert_eq!(ours.read(ours.leader), Ok(2));
+}
+
+/// The first attempt arrives late, while its session is fresh, half expired or gone.
+#[test]
+fn a_late_forward_runs_once_at_any_age_of_its_session() {
+    for seconds in 1..=8 {
+        let mut bench = Bench::new(|config| {
+            config.sessions.timeout_ms = 6000;
+            config.request_timeout = Duration::from_secs(30);
+        });
+        let node = bench.follower;
+        assert_eq!(bench.write(node, item()), Ok(1));
+        bench.submit(node);
+        let late = bench.cluster.network.next_round();
+        let end = bench.cluster.now.after(Duration::from_secs(seconds));
+        while bench.cluster.now < end {
+            bench.cluster.expire_next();
+            bench
+                .cluster
+                .deliver_except(|_, _, message| matches!(message, Message::Forward(Operation::Write { .. })));
+        }
+
+        // A new leader causes another attempt.
+        bench.cluster.request(bench.leader, Request::TransferLeadership { id: ID, to: bench.other });
+        bench.cluster.deliver_all();
+        bench.cluster.expire_if_set(node, Timer::Retry, 64);
+        bench.cluster.network.extend(late.into_iter().map(|(from, _, message)| (from, bench.other, message)));
+        let result = bench.result(node);
+        assert!(matches!(result, Ok(2) | Err(Unknown(Cause::SessionExpired))), "{result:?}");
+        assert_eq!(bench.read(node), result.or(Ok(1)), "after {seconds} s");
+    }
 }

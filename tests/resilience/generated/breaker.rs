@@ -187,7 +187,7 @@ async fn compare_shared(dice: &mut Dice) {
                 let outcome = end(permit, has_timeout, dice, step).unwrap_or(dropped);
                 match admission {
                     Admission::Closed { generation } if generation == model.generation => {
-                        _ = model.record(outcome, now)
+                        _ = model.record(outcome, now);
                     }
                     Admission::Closed { .. } => {}
                     Admission::Probe(ticket) => _ = model.finish(ticket, outcome, now),

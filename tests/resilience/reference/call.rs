@@ -112,7 +112,7 @@ impl<'a> CallModel<'a> {
         match (kind, decision) {
             (Attempt::First, _) => decision.map_err(CallError::Refused)?,
             (_, Ok(())) => {
-                self.observed.retries.push((kind, reply.number, self.last.as_ref().map(|it| it.0)))
+                self.observed.retries.push((kind, reply.number, self.last.as_ref().map(|it| it.0)));
             }
             (_, Err(_)) => return Ok(()),
         }

@@ -89,7 +89,7 @@ impl PolicyModel {
             None if self.can_start() => self.start(call, attempt),
             None if !may_wait && !self.has_place() => self.refuse(call, Refusal::Full),
             None if !may_wait || retry_after >= max_wait => {
-                self.refuse(call, Refusal::Limited { retry_after })
+                self.refuse(call, Refusal::Limited { retry_after });
             }
             None => self.waiting.push(Waiter { call, attempt, until: self.now + max_wait, full }),
         }
@@ -207,7 +207,7 @@ impl PolicyModel {
     fn start(&mut self, call: usize, attempt: Attempt) {
         match &mut self.budget {
             Some(budget) if attempt == Attempt::First => {
-                budget.balance = budget.most.min(budget.balance + budget.deposit)
+                budget.balance = budget.most.min(budget.balance + budget.deposit);
             }
             Some(budget) => budget.balance -= 10,
             None => {}
