@@ -99,11 +99,16 @@ impl NodeHealth {
 }
 
 impl<Mc: Machine> Handle<Mc> {
+    /// Whether a stop of any kind has begun.
+    pub(in crate::driver) fn is_stopping(&self) -> bool {
+        self.shared.drain.is_stopping() || self.shared.inbox.is_stopping()
+    }
+
     /// Whether the node runs, and which peers it reaches.
     #[must_use]
     pub fn health(&self) -> NodeHealth {
         let shared = &self.shared;
-        let is_stopping = shared.drain.is_stopping() || shared.inbox.is_stopping();
+        let is_stopping = self.is_stopping();
         let health = NodeHealth::new(
             &*shared.peers,
             is_stopping,

@@ -271,7 +271,7 @@ impl Unattached {
         Cluster {
             state: self.0,
             node: Arc::new(move || Activity {
-                is_stopping: node.drain().is_stopping(),
+                is_stopping: node.is_stopping(),
                 counters: Arc::clone(&node.shared.counters),
                 disk: Arc::clone(&node.shared.disk),
             }),

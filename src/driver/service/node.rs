@@ -105,7 +105,7 @@ impl Node {
     }
 
     pub(super) fn health(&self) -> Health {
-        let is_stopping = self.handle.drain().is_stopping();
+        let is_stopping = self.handle.is_stopping();
         let joining = lock(&self.state.view).book.joining;
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
         #[cfg(feature = "driver-tls")]

@@ -83,7 +83,12 @@ fn condition(shared: &Shared, replicas: &[(GroupId, Health)]) -> Condition {
         return Condition::DiskHangs(checkup.since_sync(now));
     }
     if shared.view.read(|view| view.is_stopping) {
-        return Condition::Stopping;
+        // A state machine that hangs never finishes the stop, so the liveness probe must still see it.
+        let mut conditions = replicas.iter().map(|(_, replica)| &replica.condition);
+        return conditions
+            .find(|it| matches!(it, Condition::Stalled(_)))
+            .cloned()
+            .unwrap_or(Condition::Stopping);
     }
     let layout = shared.layout();
     let serving = replicas.iter().filter(|(group, _)| layout.group(*group).is_some_and(|it| it.shards > 0));

@@ -22,6 +22,8 @@ use quorate::testing::simulation::{Boot, Daemon, Sim, SimNode};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const CLUSTER: ClusterId = ClusterId(1);
+/// The state machine of services and shards hangs for 90 s when it adds this number.
+pub const HANGING: u8 = 253;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Family {
@@ -332,6 +334,9 @@ impl StateMachine for Numbers {
     type Snapshot = Table<u64>;
 
     fn apply(&mut self, _: Index, number: u8) {
+        if let Some(sim) = Sim::current().filter(|_| number == HANGING) {
+            sim.block_on(sim.sleep(90 * SECOND));
+        }
         self.import(Key::slot([number]), 1);
     }
 

@@ -3,7 +3,7 @@
 use quorate::driver::running::RunningNode;
 use quorate::testing::simulation::{Fault, SimNode};
 
-use super::fixture::{Family, Program, SECOND, until_ready};
+use super::fixture::{Family, HANGING, Program, SECOND, until_ready};
 
 #[derive(Debug, PartialEq)]
 enum State {
@@ -92,6 +92,36 @@ fn a_hung_disk_ends_readiness_and_then_liveness() {
         sim.sleep(50 * SECOND).await;
         assert_eq!(state_of(node).await, State::Dead);
     });
+}
+
+#[test]
+fn a_node_is_not_ready_after_shutdown_now() {
+    Family::each(async |sim, family| {
+        let node = &family.cluster(sim, 1).await[0];
+        let is_ready = node.call(async |Program { node, .. }| {
+            node.shutdown_now();
+            node.is_ready()
+        });
+        assert_eq!(is_ready.await, Ok(false));
+    });
+}
+
+#[test]
+fn a_stop_does_not_revive_a_hung_state_machine() {
+    for family in [Family::Service, Family::Shards] {
+        crate::scenario(0..2).run(async move |sim| {
+            let node = &family.cluster(sim, 1).await[0];
+            let states = node.call(async |Program { node, add, .. }| {
+                assert!(sim.timeout(SECOND, add(HANGING)).await.is_none());
+                sim.sleep(65 * SECOND).await;
+                let before = probe(&**node);
+                node.shutdown_gracefully();
+                [before, probe(&**node)]
+            });
+            assert_eq!(states.await, Ok([State::Dead, State::Dead]), "{family:?}");
+            sim.inject(Fault::Kill(node.host()));
+        });
+    }
 }
 
 /// The groups that a node leads.
