@@ -337,7 +337,7 @@ impl<T: Clone, K: Clone> Iterator for Snapshot<T, K> {
             match Arc::unwrap_or_clone(self.stack.pop()?) {
                 Node::Leaf(items) => self.leaf = items.into_iter(),
                 Node::Branch(children) => {
-                    self.stack.extend(children.into_iter().rev().map(|child| child.node))
+                    self.stack.extend(children.into_iter().rev().map(|child| child.node));
                 }
             }
         }

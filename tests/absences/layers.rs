@@ -87,7 +87,7 @@ impl Layout {
                 None => found.push(complaint(&source, at, "import from the module that defines the item")),
                 Some(layer) if layer == own_layer && self.recursive.contains(&path[0]) => {}
                 Some(layer) if layer >= own_layer => {
-                    found.push(complaint(&source, at, "import only downwards"))
+                    found.push(complaint(&source, at, "import only downwards"));
                 }
                 Some(_) => {}
             }

@@ -284,7 +284,7 @@ impl ReductionClaims<Self> for ReplicatedSpec {
 impl Rendering<Self> for ReplicatedSpec {
     fn show(&self, shown: &Shown<'_, Self>) -> String {
         match shown {
-            Shown::Message(&ASK_LEVEL) => "AskLevel".to_owned(),
+            Shown::Message(message) if **message == ASK_LEVEL => "AskLevel".to_owned(),
             _ => shown.debug(),
         }
     }

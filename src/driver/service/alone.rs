@@ -46,13 +46,16 @@ impl<S: Served> Service<S> {
 
 fn open<S: Served>(directory: &Path) -> Result<Service<S>, StartError> {
     let new = Setup::single(new_cluster());
-    match new.create(directory) {
-        Ok(()) | Err(StartError::Store(StoreError::Exists { .. })) => {}
+    let refusal = match new.create(directory) {
+        Ok(()) => return new.start(directory),
+        Err(refusal @ StartError::Store(StoreError::Exists { .. })) => refusal,
         Err(error) => return Err(error),
-    }
+    };
     let found = match new.start(directory) {
+        // The directory has only other files, and the refusal names one.
+        Err(StartError::Store(StoreError::Missing { .. })) => return Err(refusal),
         Err(StartError::Store(StoreError::Foreign { found })) => found,
-        created => return created,
+        other => return other,
     };
     if found.cluster.0 >> u32::BITS != DRAWN || found.node != ME {
         return Err(not_alone(found));

@@ -177,3 +177,11 @@ fn open_refuses_the_store_of_a_member() {
         test.await.unwrap();
     });
 }
+
+#[test]
+fn open_names_a_foreign_file() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join(".keep"), "").unwrap();
+    let refusal = Service::<Numbers>::open(&directory).unwrap_err().to_string();
+    assert!(refusal.contains(".keep"), "{refusal}");
+}
