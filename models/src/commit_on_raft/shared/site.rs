@@ -253,7 +253,7 @@ impl Site {
                 self.has_aborted_an_orphan = true;
             }
             Notice::Reported(leader_epoch, step) => {
-                self.progress(node, leader_epoch, Progress::Reported(step))?
+                self.progress(node, leader_epoch, Progress::Reported(step))?;
             }
             Notice::Answer(_, Err(Error::Unknown { .. })) | Notice::Report(_) | Notice::Group(_) => {}
             Notice::Answer(id, result) => {
