@@ -84,3 +84,27 @@ fn only_participants_can_be_written_off() {
         assert_eq!(write_off(&mut bench, node), Err(Refusal::NotAParticipant(node)));
     }
 }
+
+#[test]
+fn a_write_off_aborts_whichever_votes_have_arrived() {
+    for mode in [Mode::PresumedAbort, Mode::PresumedCommit, Mode::PresumedNothing] {
+        // Each bit is a participant whose vote is late.
+        for late in 1..8 {
+            for lost in 2..=4 {
+                let mut bench = Bench::new(3);
+                bench.begin(mode).unwrap();
+                bench.deliver_round();
+                let votes = bench.network.intercept(|from, _, _| late & (1 << (from.0 - 2)) != 0);
+                bench.deliver_all();
+
+                let report = write_off(&mut bench, n(lost)).unwrap();
+                assert_eq!(report.transactions, [(tx(1), Some(Outcome::Abort))], "{mode:?} {late:b} n{lost}");
+                bench.network.extend(votes);
+                bench.deliver_all();
+                for other in (2..=4).filter(|other| *other != lost) {
+                    assert_eq!(bench.outcomes_at(n(other)), [(tx(1), Outcome::Abort)]);
+                }
+            }
+        }
+    }
+}

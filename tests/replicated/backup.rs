@@ -358,3 +358,39 @@ fn a_recovery_reads_a_log_that_takes_several_visits() {
     disk.apply(Record::Append { log: raft::LOG, index: last + 1, entries }).unwrap();
     assert_founds(recover(&disk).unwrap(), &vec![item(); 4200]);
 }
+
+/// The survivor is a deposed leader with a longer log. It crashes after each effect of its repair by a snapshot.
+#[test]
+fn a_survivor_never_mixes_two_histories() {
+    let [lost, kept] = ["lost", "kept"].map(|text| Item::Text(text.to_owned()));
+    for effects in 0.. {
+        let mut bench = Bench::new(|config| {
+            config.compact_after_bytes = 1;
+            config.raft.trailing_entries = 0;
+        });
+        let deposed = bench.leader;
+        bench.cluster.network.cut_off.push(deposed);
+        for id in 100..120 {
+            let write = Request::Write { id: RequestId(id), command: lost.clone(), number: None };
+            bench.cluster.request(deposed, write);
+        }
+        bench.wait(6);
+        for _ in 0..8 {
+            bench.write(bench.leader_now(), kept.clone()).unwrap();
+        }
+        bench.cluster.network.cut_off.clear();
+        bench.cluster.node_mut(deposed).crash_after = Some(effects);
+        bench.wait(1);
+
+        let (_, disk) = recover(bench.cluster.disk(deposed)).unwrap();
+        let mut successor = Cluster::<Replica<List>>::new(1);
+        successor.add_node(Node::with_disk(ME, founder(2, &[ME]), disk, 0));
+        successor.advance(Duration::from_secs(1));
+        let items = &successor.machine(ME).state().items;
+        assert!(items.contains(&lost) != items.contains(&kept), "after {effects} effects: {items:?}");
+        if items.len() == 8 {
+            break;
+        }
+        assert!(!bench.cluster.node(deposed).is_up(), "the repair does not finish: {items:?}");
+    }
+}

@@ -7,21 +7,21 @@ mod rescues;
 
 use std::collections::BTreeMap;
 
-use oorandom::Rand32;
 use quorate::id::GroupId;
 use quorate::sharding::Layout;
 use quorate_core::internal::sharding::{Claims, Remedy};
 
+use crate::dice::Dice;
 use crate::pure::key;
 use crate::tier;
-use history::{Backup, Dice, GROUPS, History, NAMES, Replica, contains};
+use history::{Backup, GROUPS, History, NAMES, Replica, contains, recent};
 
 const STEPS: usize = 300;
 
 /// Calls `check` after each step of each history, with the name of the case.
 fn after_each_step(seeds: u64, check: impl Fn(&History, &mut Dice, &str)) {
     for seed in tier::seeds(0..seeds) {
-        let mut dice = Dice(Rand32::new(seed));
+        let mut dice = Dice::new(seed);
         let mut history = History::new(&mut dice);
         for step in 0..STEPS {
             history.step(&mut dice);
@@ -48,8 +48,8 @@ fn is_given_away(saved: &Layout, replica: &Replica, name: &str) -> bool {
 fn a_salvage_takes_each_key_from_its_newest_copy() {
     after_each_step(400, |history, dice, case| {
         let survivors = history.survivors(dice);
-        let backup = if dice.one_in(3) { &Backup::default() } else { dice.recent(&history.backups) };
-        let saved = dice.recent(&history.layouts);
+        let backup = if dice.one_in(3) { &Backup::default() } else { recent(dice, &history.backups) };
+        let saved = recent(dice, &history.layouts);
         let named: Vec<_> = GROUPS.into_iter().filter(|_| dice.one_in(4)).collect();
 
         let mut claims = Claims::of_all_keys(saved.clone(), named.clone());

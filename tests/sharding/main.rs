@@ -2,6 +2,8 @@
 
 mod arrivals;
 mod decisions;
+#[path = "../support/dice.rs"]
+mod dice;
 mod disasters;
 mod golden;
 mod keys;

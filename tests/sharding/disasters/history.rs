@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use oorandom::Rand32;
 use quorate::id::{ClusterId, GroupId};
 use quorate::raft::{Index, Position, Term};
 use quorate::replicated::backup::RecoverySource;
@@ -10,6 +9,7 @@ use quorate::replicated::{ActiveLevel, StateMachine};
 use quorate::sharding::{Change, Group, GroupCommand, KeyRange, Layout, Mover, MoverCall, Refusal};
 use quorate_core::internal::sharding::{Claims, Cut};
 
+use crate::dice::Dice;
 use crate::pure::{A, B, C, Shards, Texts, founded, key, number};
 
 /// Shards begin only at these keys, so each shard has one.
@@ -20,30 +20,10 @@ pub(super) const ACKNOWLEDGED: &str = "+";
 /// The text of a write that only a deposed leader has.
 const UNCOMMITTED: &str = "?";
 
-pub(super) struct Dice(pub(super) Rand32);
-
-impl Dice {
-    pub(super) fn below(&mut self, count: usize) -> usize {
-        self.0.rand_u32() as usize % count
-    }
-
-    pub(super) fn one_in(&mut self, count: usize) -> bool {
-        self.below(count) == 0
-    }
-
-    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len())]
-    }
-
-    /// Prefers the last choices, since copies of a similar age are the hardest to rank.
-    pub(super) fn recent<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
-        let window = self.pick(&[2, 6, 20, usize::MAX]).min(choices.len());
-        &choices[choices.len() - 1 - self.below(window)]
-    }
-
-    pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
-        (1..items.len()).for_each(|at| items.swap(at, self.below(at + 1)));
-    }
+/// Prefers the last choices, since copies of a similar age are the hardest to rank.
+pub(super) fn recent<'a, T>(dice: &mut Dice, choices: &'a [T]) -> &'a T {
+    let window = dice.pick(&[2, 6, 20, usize::MAX]).min(choices.len());
+    &choices[choices.len() - 1 - dice.index(window)]
 }
 
 /// A replica after its whole log.
@@ -181,7 +161,7 @@ impl History {
         let mut survivors = Vec::new();
         for replicas in self.replicas.values() {
             let count = dice.pick(&[0, 1, 1, 1, 2, 3]);
-            survivors.extend((0..count).map(|_| dice.recent(replicas).clone()));
+            survivors.extend((0..count).map(|_| recent(dice, replicas).clone()));
         }
         dice.shuffle(&mut survivors);
         survivors
@@ -189,7 +169,7 @@ impl History {
 
     pub(super) fn step(&mut self, dice: &mut Dice) {
         let name = dice.pick(&NAMES);
-        match dice.below(32) {
+        match dice.index(32) {
             0 => _ = self.shards.change(Change::Split { at: key(name) }),
             1 => _ = self.shards.change(Change::Merge { at: key(name) }),
             2 => self.depose_leader(self.owner(name), name, dice),

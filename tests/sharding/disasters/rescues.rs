@@ -7,8 +7,9 @@ use quorate::id::{GroupId, NodeId};
 use quorate::sharding::{Change, Layout, MovePhase, Mover, MoverCall, NodeInfo, ShardMove};
 use quorate_core::internal::sharding::{Claims, Remedy, Rescue, RescueStep};
 
-use super::history::{ACKNOWLEDGED, Backup, Dice, GROUPS, History, NAMES, Replica, writes_in};
+use super::history::{ACKNOWLEDGED, Backup, GROUPS, History, NAMES, Replica, recent, writes_in};
 use super::{after_each_step, furthest};
+use crate::dice::Dice;
 use crate::pure::{SHOW_INDEX, Shards, Texts, key, number};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
@@ -108,7 +109,7 @@ impl<'a> Loss<'a> {
         let mut layout = history.shards.layout().clone();
         changes.iter().for_each(|change| _ = layout.apply(change).unwrap());
         let survivors = history.survivors(dice);
-        Self { history, groups, changes, layout, survivors, backup: dice.recent(&history.backups) }
+        Self { history, groups, changes, layout, survivors, backup: recent(dice, &history.backups) }
     }
 
     fn has_key(&self, name: &str) -> bool {
@@ -191,7 +192,7 @@ impl<'a> Site<'a> {
         Self { shards, faults_left: dice.pick(&[0, 2, 4]), dice, case }
     }
 
-    fn has_fault(&mut self, period: usize) -> bool {
+    fn has_fault(&mut self, period: u32) -> bool {
         let has_fault = self.faults_left > 0 && self.dice.one_in(period);
         self.faults_left -= usize::from(has_fault);
         has_fault
@@ -200,7 +201,7 @@ impl<'a> Site<'a> {
     /// Repeats a command of the operator until none of its rescues crashes.
     fn repeat(&mut self, command: impl Fn(&Layout) -> Vec<Rescue<Texts>>) {
         while !command(self.shards.layout()).into_iter().all(|rescue| self.carry_out(rescue)) {
-            let calls = self.dice.below(6);
+            let calls = self.dice.index(6);
             self.tidy(calls);
         }
     }
@@ -222,7 +223,7 @@ impl<'a> Site<'a> {
                     }
                 }
                 RescueStep::Run(task) if self.has_fault(6) => {
-                    let calls = self.dice.below(12);
+                    let calls = self.dice.index(12);
                     self.run(&task, &mut rescue, calls);
                     if self.dice.one_in(2) {
                         return false;

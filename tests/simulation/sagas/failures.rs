@@ -3,7 +3,7 @@
 use std::future::{pending, ready};
 use std::net::IpAddr;
 
-use quorate::driver::sagas::{Failure, Resolution, Saga, Sagas, Setup, Status, Step};
+use quorate::driver::sagas::{Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
 use quorate::driver::service::Event;
 
 use super::fixture::{Log, done, eventually, needs_operator, ok, outcome, stop, twice, undone};
@@ -167,5 +167,40 @@ fn the_error_for_a_tagged_address_names_its_remedy() {
             error.contains("IpAddr or Uuid as a String") && !error.contains("self-describing"),
             "{error}"
         );
+    });
+}
+
+/// The step `last` follows a single result and a list of results, both of the type `T`.
+fn reading<T: Value + Clone + Sync>(value: T, last: Function) -> Saga<()> {
+    let produce = move |_| Ok(value.clone());
+    Saga::new("s")
+        .blocking_step("one", produce.clone(), undone)
+        .blocking_step("many", produce, undone)
+        .for_each(|()| 2)
+        .signal::<()>("go", 100 * SECOND)
+        .blocking_step("last", last, undone)
+}
+
+#[test]
+fn a_step_that_cannot_decode_a_result_may_have_an_effect() {
+    once(|sim| {
+        let reads: [(&str, Function); 3] = [
+            ("required", |step| Ok(step.result::<IpAddr>("one").map(|_| 1)?)),
+            ("optional", |step| Ok(step.optional_result::<IpAddr>("one").map(|_| 1)?)),
+            ("items", |step| Ok(step.results::<IpAddr>("many").map(|_| 1)?)),
+        ];
+        for (key, read) in reads {
+            let old = reading("no address".to_owned(), read);
+            let sagas = open(&old);
+            ok(sagas.start(&old, key, &()));
+            sim.block_on(sim.sleep(SECOND));
+            stop(sagas);
+
+            let sagas = open(&reading(IpAddr::from([0; 4]), read));
+            ok(sagas.signal(key, "go", &()));
+            let report = needs_operator(sagas.wait(key));
+            assert!(report.effects().contains(&"last"), "{report}");
+            stop(sagas);
+        }
     });
 }
