@@ -255,3 +255,36 @@ fn a_foreign_backup_never_replaces_an_arriving_shard() {
         rescue.on_run(has_ended, Some(Obstacle::Unreadable));
     }
 }
+
+#[test]
+fn a_later_replica_does_not_demote_the_backup_of_its_group() {
+    let mut shards = founded();
+    for group in [A, B] {
+        shards.group(group).set_level(ActiveLevel::new(2, group.0.into()));
+    }
+    let mut mover = shards.begin("a", B);
+    (0..2).for_each(|_| assert!(shards.step(&mut mover)));
+    let old_source = shards.group(A).clone();
+    while mover.call().is_some() {
+        shards.step(&mut mover);
+    }
+    let section = shards.group(B).clone();
+    // The layout knows that B has given the shard away, so its replica does not claim it.
+    let mut mover = shards.begin("a", C);
+    while mover.call().is_some() {
+        shards.step(&mut mover);
+    }
+
+    let mut claims = Claims::of_all_keys(shards.layout().clone(), vec![A]);
+    for (group, position, state) in [(A, [9, 90], &old_source), (B, [1, 9], &section)] {
+        let mut replica = store(1, position, 0);
+        replica.group = Some(group);
+        let place = claims.list(replica);
+        claims.add_replica(place, group, state).unwrap();
+    }
+    let place = claims.list(backup(1, [1, 8], 0));
+    let moved = Vec::from_iter(section.owned().cloned());
+    let is_of_this_cluster = true;
+    claims.add_section(place, &moved, &section, is_of_this_cluster);
+    assert_eq!(claims.settle(Remedy::Salvage).get(&place), Some(&moved));
+}

@@ -26,6 +26,7 @@ use crate::durable::{Identity, Recover};
 use crate::id::{ClusterId, NodeId};
 #[cfg(feature = "raft")]
 use crate::internal::gateway::{self, Gateway, Submission};
+#[cfg(feature = "raft")]
 use crate::internal::versions::ARCHIVE_LEVEL;
 use crate::saga::workflow::{Config, Engine, Request};
 use crate::wire::Encoding;

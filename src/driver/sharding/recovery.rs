@@ -110,7 +110,8 @@ impl<S: Sharded> Node<S> {
     /// changed. It works at any node.
     ///
     /// A backup has one part for each group of its time. Positions of different groups cannot be compared, so the plan orders those by
-    /// the moves that they have seen.
+    /// the moves that they have seen. It does not ask the previous owner of an arriving shard. If that owner has just dropped the shard,
+    /// the plan can miss a newer source of its keys, so compare the ages too.
     ///
     /// # Errors
     /// [`RecoveryError`].

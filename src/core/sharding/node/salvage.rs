@@ -287,7 +287,11 @@ impl Claims {
                 && other.lineage == claim.lineage
                 && self.sources[other.place].is_ahead_of(&self.sources[claim.place])
         };
-        let later = self.claims.iter().filter(is_later_copy);
+        let mut later = self.claims.iter().filter(is_later_copy);
+        if self.sources[claim.place].is_backup {
+            // It must still outrank the source of its last move. The first claim of a replica is for the keys that it owns.
+            return later.next().map_or(claim.handover, |owned| claim.handover.min(owned.handover));
+        }
         later
             .map(|other| other.handover.map(|(id, _)| (id, Handover::Offered)))
             .fold(claim.handover, Ord::min)
