@@ -260,7 +260,10 @@ impl Site {
     }
 
     fn leaderless(&self) -> leaderless::Setup {
-        leaderless::Setup::new(CLUSTER, self.me, self.members.clone())
+        let mut setup = leaderless::Setup::new(CLUSTER, self.me, self.members.clone());
+        // With two members, R is 1 and W is 2.
+        setup.config.quorums.read = self.members.len().div_ceil(2);
+        setup
     }
 
     fn crdt(&self) -> crdt::Setup {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use quorate::driver::sagas::{Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
 use quorate::driver::service::Event;
+use quorate::retryable::Retryable;
 
 use super::fixture::{Log, done, eventually, needs_operator, ok, outcome, stop, twice, undone};
 use super::{DIRECTORY, SECOND, crash, once};
@@ -200,6 +201,7 @@ fn a_step_that_cannot_decode_a_result_may_have_an_effect() {
             ok(sagas.signal(key, "go", &()));
             let report = needs_operator(sagas.wait(key));
             assert!(report.effects().contains(&"last"), "{report}");
+            assert!(outcome(sagas.wait(key)).unwrap_err().may_have_run());
             stop(sagas);
         }
     });
