@@ -1,6 +1,7 @@
 //! The adapters in a simulation: how each stops, and its cluster in one call.
 
 use super::Daemon;
+#[allow(unused_imports, reason = "each adapter is a feature")]
 use crate::driver;
 use crate::driver::event_loop::Driven;
 use crate::driver::event_loop::error::NodeError;
