@@ -423,7 +423,8 @@ impl MutationRun<'_> {
             Ok(binary) => binary,
             Err(why) => return ungraded(Outcome::BuildFailed, why),
         };
-        let (copy, marked) = (&self.copy, spec.is_marked());
+        let copy = &self.copy;
+        let marked = spec.is_marked();
         let search = || search::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let simulate = || simulator::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let search = self.args.explorers.includes_search().then(search);

@@ -104,7 +104,8 @@ pub fn random<R: Replicated>(
     seed: u64,
     histories: u64,
 ) -> Result<Explored, Violation> {
-    let (ops, mut rng) = (subject.ops(), Rng::new(seed, "histories"));
+    let ops = subject.ops();
+    let mut rng = Rng::new(seed, "histories");
     let mut explored = Explored::default();
     for _ in 0..histories {
         let mut history = History::new(subject);

@@ -184,7 +184,8 @@ pub fn campaign(
     stop: &AtomicBool,
 ) -> Report {
     let began = Instant::now();
-    let (next, first_failure) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+    let next = AtomicU64::new(0);
+    let first_failure = AtomicU64::new(u64::MAX);
     let work = || {
         let mut report = Report::default();
         loop {

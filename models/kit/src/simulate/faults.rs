@@ -203,8 +203,10 @@ impl Faults {
         let network = model.network && nodes > 1;
         let (loses, duplicates) = (network && on(600), network && on(600));
         let (reorders, tail, parts) = (network && on(600), network && on(500), network && on(600));
-        let (crashes, loses_pending_writes) = (model.down_max > 0 && on(650), on(800));
-        let (pauses, slow_disks) = (model.paused_max > 0 && on(450), on(600));
+        let crashes = model.down_max > 0 && on(650);
+        let loses_pending_writes = on(800);
+        let pauses = model.paused_max > 0 && on(450);
+        let slow_disks = on(600);
         let (drifts, steps) = (on(600), on(500));
         let usual = 1..=rng.log_uniform(pace / 1000, pace / 5).max(1);
         let delay = Latency {
@@ -274,14 +276,16 @@ impl Faults {
 /// The operators' mistakes in the run of `seed`: `None` in most seeds, and always if the protocol survives none. They
 /// have their own random stream, so that everything else in the run is the same with and without them.
 pub(super) fn wrong_starts(seed: u64, model: &FaultModel, pace: u64) -> Option<Episodes> {
-    let (mut rng, pace) = (Rng::new(seed, "wrong starts"), pace.clamp(1, DETECTION_TIME_MAX));
+    let mut rng = Rng::new(seed, "wrong starts");
+    let pace = pace.clamp(1, DETECTION_TIME_MAX);
     let some = model.wrong_starts && model.down_max > 0 && rng.per_mille(WRONG_STARTS_PER_MILLE);
     some.then(|| Episodes::sampled(&mut rng, pace * 2..=pace * 80, pace / 100..=pace * 20))
 }
 
 /// The latency of reads from disk in the run of `seed`: `None` in most seeds.
 pub(super) fn slow_reads(seed: u64, slowest: Duration) -> Option<Latency> {
-    let (mut rng, slowest) = (Rng::new(seed, "slow reads"), nanos(slowest).min(DETECTION_TIME_MAX));
+    let mut rng = Rng::new(seed, "slow reads");
+    let slowest = nanos(slowest).min(DETECTION_TIME_MAX);
     let usual = slowest / 64..=slowest / 32;
     rng.per_mille(SLOW_READS_PER_MILLE).then_some(Latency { usual, slow_per_mille: 500, slowest })
 }
@@ -297,7 +301,8 @@ impl SlowDisks {
     /// The slow disks in the run of `seed`: `None` in most seeds, and always if the protocol does not declare how slow
     /// a disk may be.
     pub(super) fn sampled(seed: u64, nodes: usize, model: &FaultModel, pace: u64) -> Option<Self> {
-        let (mut rng, pace) = (Rng::new(seed, "slow disks"), pace.clamp(1, DETECTION_TIME_MAX));
+        let mut rng = Rng::new(seed, "slow disks");
+        let pace = pace.clamp(1, DETECTION_TIME_MAX);
         let slowest = nanos(model.slowest_write?).min(DETECTION_TIME_MAX);
         if !rng.per_mille(SLOW_DISKS_PER_MILLE) {
             return None;
@@ -324,7 +329,8 @@ impl SlowDisks {
 /// The latency of every message in the run of `seed` if its links stay slow, in nanoseconds: `None` in most seeds, and
 /// always if the protocol does not declare how slow a link may be.
 pub(super) fn slow_links(seed: u64, model: &FaultModel, pace: u64) -> Option<u64> {
-    let (mut rng, pace) = (Rng::new(seed, "slow links"), pace.clamp(1, DETECTION_TIME_MAX));
+    let mut rng = Rng::new(seed, "slow links");
+    let pace = pace.clamp(1, DETECTION_TIME_MAX);
     let slowest = nanos(model.slowest_message?).min(DETECTION_TIME_MAX);
     rng.per_mille(SLOW_LINKS_PER_MILLE).then(|| rng.log_uniform((pace / 50).min(slowest), slowest))
 }

@@ -94,7 +94,8 @@ pub(super) struct TargetedFaults {
 impl TargetedFaults {
     /// The targeted faults in the run of `seed`; `None` if it has none.
     pub(super) fn sampled(seed: u64, nodes: usize, model: &FaultModel, pace: u64) -> Option<Self> {
-        let (mut rng, pace) = (Rng::new(seed, "aim"), pace.clamp(1, DETECTION_TIME_MAX));
+        let mut rng = Rng::new(seed, "aim");
+        let pace = pace.clamp(1, DETECTION_TIME_MAX);
         if !rng.per_mille(TARGETED_RUNS_PER_MILLE) {
             return None;
         }
@@ -107,7 +108,8 @@ impl TargetedFaults {
         if faults.is_empty() {
             faults.extend(rng.pick(&possible));
         }
-        let (biased, slow) = (rng.per_mille(500), rng.per_mille(300));
+        let biased = rng.per_mille(500);
+        let slow = rng.per_mille(300);
         let least = rng.log_uniform((pace / 20).max(1), pace.saturating_mul(2));
         let relentless = rng.per_mille(500);
         Some(Self {
