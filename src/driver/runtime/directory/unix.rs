@@ -40,7 +40,26 @@ impl Inode {
 
 impl FileStatus {
     pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
+        #[cfg(target_os = "linux")]
+        if let Some(status) = Self::without_times(file, "", AtFlags::EMPTY_PATH) {
+            return Ok(status);
+        }
         Ok(Self::new(&rustix::fs::fstat(file)?))
+    }
+
+    /// The store asks after each sync. Once the times of a file have been read, Linux records the exact time of its next write
+    /// (multigrain timestamps), and a sync may then write the inode too. `statx` can omit the times.
+    ///
+    /// After `None`, `stat` decides: a kernel or a sandbox may refuse `statx`.
+    #[cfg(target_os = "linux")]
+    fn without_times(base: &File, name: &str, flags: AtFlags) -> Option<Self> {
+        use rustix::fs::{StatxFlags, makedev, statx};
+
+        let wanted = StatxFlags::INO | StatxFlags::SIZE;
+        let found = statx(base, name, flags, wanted).ok()?;
+        let device = makedev(found.stx_dev_major, found.stx_dev_minor);
+        let status = Self { identity: Some((device.into(), found.stx_ino.into())), length: found.stx_size };
+        StatxFlags::from_bits_retain(found.stx_mask).contains(wanted).then_some(status)
     }
 
     fn new(found: &Stat) -> Self {
@@ -143,6 +162,10 @@ impl Descriptor {
     }
 
     pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
+        #[cfg(target_os = "linux")]
+        if let Some(status) = FileStatus::without_times(&self.0, name, AtFlags::empty()) {
+            return Ok(status);
+        }
         Ok(FileStatus::new(&rustix::fs::statat(&self.0, name, AtFlags::empty())?))
     }
 
@@ -192,5 +215,16 @@ mod tests {
     #[test]
     fn a_volume_without_a_size_has_unknown_space() {
         assert_eq!(Descriptor::open(Path::new("/proc")).unwrap().free_bytes(), None);
+    }
+
+    #[test]
+    fn a_status_equals_that_of_its_fallback() {
+        let directory = Descriptor::open(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let file = File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")).unwrap();
+        let fallback = FileStatus::new(&rustix::fs::fstat(&file).unwrap());
+        for status in [FileStatus::of(&file).unwrap(), directory.status("Cargo.toml").unwrap()] {
+            assert_eq!(status.identity, fallback.identity);
+            assert_eq!(status.length, fallback.length);
+        }
     }
 }
