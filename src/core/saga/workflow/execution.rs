@@ -205,8 +205,11 @@ impl Engine {
             Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(reason)),
         };
         self.lanes.end((id, step), now);
-        // A deadline that has passed must start the compensation before this answer completes the saga.
-        self.advance(id, cx);
+        // A deadline that has passed must start the compensation before this answer completes the saga. Without an alarm, nothing
+        // in the saga depends on the time.
+        if self.sagas.get(&id).is_some_and(|saga| saga.alarm.is_some()) {
+            self.advance(id, cx);
+        }
         match event {
             Ok(event) => self.record(id, event, cx),
             Err(withdrawal) => self.withdraw((id, step), withdrawal, cx),
