@@ -63,3 +63,10 @@ fn named_paths(arguments: &str) -> impl Iterator<Item = PathBuf> {
         Some(directory.join(parts.next()?))
     })
 }
+
+/// Whether a call of the `stat` family requests the times of its file. Only `statx` can omit them.
+pub(super) fn requests_times(line: &str) -> bool {
+    // The first mask is the request. The kernel may return more fields.
+    let mask = line.split(", ").find(|argument| argument.starts_with("STATX_"));
+    mask.is_none_or(|mask| ["TIME", "BASIC_STATS", "ALL"].iter().any(|flag| mask.contains(flag)))
+}
