@@ -65,7 +65,7 @@ fn every_file_is_durable_before_it_counts() {
 
 /// After a read of its times, the next sync of a file may also write its inode (multigrain timestamps).
 #[test]
-fn a_batch_does_not_read_the_times_of_its_segment() {
+fn a_batch_does_not_read_the_times_of_its_files() {
     const BATCHES: usize = 32;
     if let Some(root) = env::var_os(ROOT) {
         let node = Path::new(&root).join("node");
@@ -74,13 +74,15 @@ fn a_batch_does_not_read_the_times_of_its_segment() {
         return (0..BATCHES).for_each(|_| store.write(&put("value")).unwrap());
     }
     let root = tempfile::tempdir().unwrap();
-    let test = "a_batch_does_not_read_the_times_of_its_segment";
+    let test = "a_batch_does_not_read_the_times_of_its_files";
     let Some(trace) = run_traced(test, "trace=%%stat", root.path()) else { return };
 
-    let of_segments = trace.lines().filter(|line| line.contains(".log>") || line.contains(".log\""));
-    let (with_times, without_times): (Vec<_>, Vec<_>) =
-        of_segments.partition(|line| trace::requests_times(line));
+    // An exact time for the head also gives the next write to the segment a new time.
+    let calls = trace
+        .lines()
+        .filter(|line| [".log>", ".log\"", "quorate.wal"].iter().any(|name| line.contains(name)));
+    let (with_times, without_times): (Vec<_>, Vec<_>) = calls.partition(|line| trace::requests_times(line));
     // Opening the store may read the times.
     assert!(with_times.len() < BATCHES, "each batch reads the times:\n{}", with_times.join("\n"));
-    assert!(without_times.len() >= BATCHES, "a batch does not check its segment:\n{trace}");
+    assert!(without_times.len() >= BATCHES, "a batch does not check its files:\n{trace}");
 }

@@ -16,7 +16,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::system::{Descriptor, Inode};
+use self::system::Descriptor;
 
 pub(in crate::driver) use self::handle::DirectoryHandle;
 pub(in crate::driver) use self::system::Permissions;
@@ -41,7 +41,7 @@ pub(in crate::driver) enum Access {
 }
 
 /// What tells a file from a copy of it, and from a part of it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(in crate::driver) struct FileStatus {
     /// The device and the inode, whose types differ between systems. `None` where files have no identity.
     pub(in crate::driver) identity: Option<(i128, i128)>,
@@ -72,7 +72,7 @@ pub(in crate::driver) struct RealDirectory {
 #[derive(Debug)]
 pub(in crate::driver) struct Claim {
     path: PathBuf,
-    inode: Inode,
+    status: FileStatus,
 }
 
 impl RealDirectory {
@@ -118,10 +118,10 @@ impl RealDirectory {
     /// identity.
     pub(in crate::driver) fn claim(&self, name: &str) -> Option<Claim> {
         let file = self.open_file(name, Access::Read).ok()?;
-        let inode = Inode::of(&file.metadata().ok()?)?;
+        let status = FileStatus::of(&file).ok().filter(|status| status.identity.is_some())?;
         // A link or the working directory may vanish while the store stays where it is.
         let directory = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
-        Some(Claim { path: directory.join(name), inode })
+        Some(Claim { path: directory.join(name), status })
     }
 
     /// The names in the directory, with the length of each file.
@@ -161,8 +161,8 @@ impl RealDirectory {
 impl Claim {
     /// The path, if it leads to another file, or to none.
     pub(in crate::driver) fn lost_path(&self) -> Option<&Path> {
-        let is_lost = match fs::metadata(&self.path) {
-            Ok(found) => Inode::of(&found) != Some(self.inode),
+        let is_lost = match FileStatus::at(&self.path) {
+            Ok(found) => found.identity != self.status.identity,
             Err(error) => is_absence(&error),
         };
         is_lost.then_some(&self.path)

@@ -11,22 +11,17 @@ use super::{Access, FileStatus};
 #[derive(Debug)]
 pub(super) struct Descriptor(PathBuf);
 
-/// The standard library names no file's identity here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Inode {}
-
 #[derive(Clone, Copy, Debug)]
 pub(in crate::driver) struct Permissions;
 
-impl Inode {
-    pub(super) const fn of(_: &Metadata) -> Option<Self> {
-        None
-    }
-}
-
+/// The standard library names no file's identity here.
 impl FileStatus {
     pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
         Ok(Self { identity: None, length: file.metadata()?.len() })
+    }
+
+    pub(super) fn at(path: &Path) -> io::Result<Self> {
+        Ok(Self { identity: None, length: fs::metadata(path)?.len() })
     }
 }
 

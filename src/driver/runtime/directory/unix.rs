@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
@@ -19,10 +20,6 @@ const ROOT: u32 = 0;
 #[derive(Debug)]
 pub(super) struct Descriptor(File);
 
-/// The device and the inode of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Inode(u64, u64);
-
 /// The owner and the modes of a store.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::driver) struct Permissions {
@@ -32,31 +29,38 @@ pub(in crate::driver) struct Permissions {
     directory_mode: u32,
 }
 
-impl Inode {
-    pub(super) fn of(file: &Metadata) -> Option<Self> {
-        Some(Self(file.dev(), file.ino()))
-    }
-}
-
 impl FileStatus {
     pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
         #[cfg(target_os = "linux")]
-        if let Some(status) = Self::without_times(file, "", AtFlags::EMPTY_PATH) {
+        if let Some(status) = Self::without_times(file.as_fd(), Path::new(""), AtFlags::EMPTY_PATH) {
             return Ok(status);
         }
         Ok(Self::new(&rustix::fs::fstat(file)?))
     }
 
-    /// The store asks after each sync. Once the times of a file have been read, Linux records the exact time of its next write
-    /// (multigrain timestamps), and a sync may then write the inode too. `statx` can omit the times.
+    pub(super) fn at(path: &Path) -> io::Result<Self> {
+        Self::relative_to(rustix::fs::CWD, path)
+    }
+
+    fn relative_to(directory: BorrowedFd<'_>, path: &Path) -> io::Result<Self> {
+        #[cfg(target_os = "linux")]
+        if let Some(status) = Self::without_times(directory, path, AtFlags::empty()) {
+            return Ok(status);
+        }
+        Ok(Self::new(&rustix::fs::statat(directory, path, AtFlags::empty())?))
+    }
+
+    /// The store checks its files for each batch. Once the times of a file have been read, Linux records the exact time of its next
+    /// write (multigrain timestamps). Writes to other files then get a new time too, so each sync may have to write an inode.
+    /// `statx` can omit the times.
     ///
     /// After `None`, `stat` decides: a kernel or a sandbox may refuse `statx`.
     #[cfg(target_os = "linux")]
-    fn without_times(base: &File, name: &str, flags: AtFlags) -> Option<Self> {
+    fn without_times(base: BorrowedFd<'_>, path: &Path, flags: AtFlags) -> Option<Self> {
         use rustix::fs::{StatxFlags, makedev, statx};
 
         let wanted = StatxFlags::INO | StatxFlags::SIZE;
-        let found = statx(base, name, flags, wanted).ok()?;
+        let found = statx(base, path, flags, wanted).ok()?;
         let device = makedev(found.stx_dev_major, found.stx_dev_minor);
         let status = Self { identity: Some((device.into(), found.stx_ino.into())), length: found.stx_size };
         StatxFlags::from_bits_retain(found.stx_mask).contains(wanted).then_some(status)
@@ -162,11 +166,7 @@ impl Descriptor {
     }
 
     pub(super) fn status(&self, name: &str) -> io::Result<FileStatus> {
-        #[cfg(target_os = "linux")]
-        if let Some(status) = FileStatus::without_times(&self.0, name, AtFlags::empty()) {
-            return Ok(status);
-        }
-        Ok(FileStatus::new(&rustix::fs::statat(&self.0, name, AtFlags::empty())?))
+        FileStatus::relative_to(self.0.as_fd(), Path::new(name))
     }
 
     pub(super) fn open_file(
