@@ -18,9 +18,9 @@ use history::{Backup, GROUPS, History, NAMES, Replica, contains, recent};
 
 const STEPS: usize = 300;
 
-/// Calls `check` after each step of each history, with the name of the case.
-fn after_each_step(seeds: u64, check: impl Fn(&History, &mut Dice, &str)) {
-    for seed in tier::seeds(0..seeds) {
+/// Calls `check` after each step of each history, with the name of the case. The `rare` seeds run in every tier.
+fn after_each_step(seeds: u64, rare: &[u64], check: impl Fn(&History, &mut Dice, &str)) {
+    for seed in tier::seeds(0..seeds).chain(rare.iter().copied()) {
         let mut dice = Dice::new(seed);
         let mut history = History::new(&mut dice);
         for step in 0..STEPS {
@@ -46,7 +46,7 @@ fn is_given_away(saved: &Layout, replica: &Replica, name: &str) -> bool {
 
 #[test]
 fn a_salvage_takes_each_key_from_its_newest_copy() {
-    after_each_step(400, |history, dice, case| {
+    after_each_step(400, &[], |history, dice, case| {
         let survivors = history.survivors(dice);
         let backup = if dice.one_in(3) { &Backup::default() } else { recent(dice, &history.backups) };
         let saved = recent(dice, &history.layouts);

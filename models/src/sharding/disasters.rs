@@ -343,15 +343,14 @@ impl Site {
                 .ok()
         } else {
             let copies = self.copies.iter().map(|(id, copy)| (*id, (0, copy.clone()))).collect();
-            Rescue::of_survivors(
+            Some(Rescue::of_survivors(
                 AWAY,
                 copies,
                 Pair::default(),
                 &Claims::default(),
                 &self.layout,
                 Duration::ZERO,
-            )
-            .pop()
+            ))
         };
     }
 

@@ -10,7 +10,7 @@ use super::backup_file::{Reader, add_claims, check_application, verify_backup};
 use super::leader::{keep_pace, make_call};
 use super::pause::Pause;
 use super::shared::Shared;
-use super::survivors::{members_left, read_best};
+use super::survivors::{ask_previous_owners, members_left, read_best};
 use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{files, lock};
@@ -22,7 +22,8 @@ use crate::internal::sharding::{
 };
 use crate::sharding::{Layout, ShardMove};
 
-/// Disaster recovery. These calls block, and hold the state of up to two groups in memory. Other moves pause meanwhile.
+/// Disaster recovery. These calls block, and hold in memory the state of a group, and of those that unfinished moves link to it.
+/// Other moves pause meanwhile.
 ///
 /// They act only on [lost](Layout::is_lost) groups. First **stop the lost nodes for good**, and [remove](Self::remove) them. Nothing
 /// else fences them: a majority of the old group that runs again would serve the same keys.
@@ -110,8 +111,8 @@ impl<S: Sharded> Node<S> {
     /// changed. It works at any node.
     ///
     /// A backup has one part for each group of its time. Positions of different groups cannot be compared, so the plan orders those by
-    /// the moves that they have seen. It does not ask the previous owner of an arriving shard. If that owner has just dropped the shard,
-    /// the plan can miss a newer source of its keys, so compare the ages too.
+    /// the moves that they have seen. It asks the previous owner of an arriving shard whether it still has that shard. If the plan
+    /// remarks that this owner has not answered, it can miss a newer source, so ask for it again.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -133,7 +134,8 @@ impl<S: Sharded> Node<S> {
     /// A shard that was just arriving comes from its previous owner, which retains it until a new group has it. That also works for
     /// a group without survivors, at any node.
     ///
-    /// If the previous owner is lost too, this call reads its survivors. A restore does not.
+    /// If the previous owner is lost too, this call reads its survivors. A restore does not. Unfinished moves can also lead from `group` to
+    /// further lost groups. This call reads their survivors too, and may rescue the shards of those moves, or refuse for their sake.
     ///
     /// # Errors
     /// [`RecoveryError`]. It is [`NewerSource`](RecoveryError::NewerSource) if a member that was not removed cannot be read.
@@ -183,6 +185,7 @@ impl<S: Sharded> Node<S> {
         let (pause, layout) = pause_for_lost(self.shared(), group)?;
         let mut claims = Claims::of_lost_groups(&layout, Some(group));
         check_place(&layout, group, self.id(), &claims)?;
+        ask_previous_owners(self.shared(), &layout, &mut claims);
         let mut copies = BTreeMap::new();
         for lost in claims.groups() {
             let best = read_best(self.shared(), &layout, lost, &self.empty_state(), &mut claims)?;
@@ -193,12 +196,9 @@ impl<S: Sharded> Node<S> {
             claims.plan(Remedy::Recover).check().map_err(RecoveryError::NewerSource)?;
         }
 
-        let mut total = Rescued::default();
-        let empty = self.empty_state();
-        for rescue in Rescue::of_survivors(group, copies, empty, &claims, &layout, self.unix_time()) {
-            add_up(&mut total, block_on(carry_out(&pause, rescue, doubts))?);
-        }
-        Ok(total)
+        let rescue =
+            Rescue::of_survivors(group, copies, self.empty_state(), &claims, &layout, self.unix_time());
+        block_on(carry_out(&pause, rescue, doubts))
     }
 
     /// Reads all sources of the lost group `only`, or of all lost groups.
@@ -209,6 +209,7 @@ impl<S: Sharded> Node<S> {
         backup: Option<&Path>,
     ) -> Result<Claims, RecoveryError> {
         let mut claims = Claims::of_lost_groups(layout, only);
+        ask_previous_owners(self.shared(), layout, &mut claims);
         backup.map_or(Ok(()), |path| self.add_backup(path, layout, &mut claims))?;
         for lost in claims.groups() {
             read_best(self.shared(), layout, lost, &self.empty_state(), &mut claims)?;

@@ -14,7 +14,7 @@ use crate::driver::service::{BackupBytes, Host, RecoverySource, SourceVerdict};
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, BackupAttempts, Call, Claims, Failure, Loaded, Loader, Outcome, Spool,
+    Answer, BackupAttempts, Call, Claims, Failure, GroupCall, Loaded, Loader, Outcome, Spool,
 };
 use crate::raft::Position;
 use crate::replicated::Config;
@@ -88,6 +88,21 @@ pub(super) fn read_best<S: Sharded>(
     };
     claims.add_replica(place, group, &state).map_err(RecoveryError::Obstructed)?;
     Ok(Some((place, state)))
+}
+
+/// Lets `claims` learn which previous owners still have their shards. The read is linearizable, so one reply suffices.
+pub(super) fn ask_previous_owners(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
+    claims.ask_previous_owners(|owner, export| {
+        let mut members = members_left(layout, owner);
+        members.retain(|id| layout.node(*id).is_some_and(|node| !node.is_down));
+        members.into_iter().find_map(|member| {
+            let call = Call::Group(owner, GroupCall::Export(export.clone()));
+            match block_on(shared.call(member, call, shared.timing.request_timeout)) {
+                Ok(Answer::Step(reply)) => Some(reply),
+                _ => None,
+            }
+        })
+    });
 }
 
 /// The members of `group` that no operator has removed.

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
-use quorate::sharding::{Change, Layout, MovePhase, Mover, MoverCall, NodeInfo, ShardMove};
+use quorate::replicated::StateMachine;
+use quorate::sharding::{
+    Change, GroupAnswer, GroupQuery, Layout, MovePhase, Mover, MoverCall, NodeInfo, ShardMove,
+};
 use quorate_core::internal::sharding::{Claims, Remedy, Rescue, RescueStep};
 
 use super::history::{ACKNOWLEDGED, Backup, GROUPS, History, NAMES, Replica, recent, writes_in};
@@ -17,26 +20,36 @@ const NOW: Duration = Duration::from_secs(1_800_000_000);
 const SPARE: NodeId = NodeId(9);
 const CALLS_MAX: usize = 100;
 
+// Seeds for cases that about one history in a thousand reaches. After a change of the generator, their reverts show whether they still do.
+/// Only a deposed leader has imported the whole shard, and the backup has a later state of its group.
+const UNCOMMITTED_IMPORT: u64 = 3215;
+/// A lost group is the destination of one unfinished move, and the source of the next.
+const CHAIN_OF_LOST_GROUPS: u64 = 1094;
+const CHAIN_FROM_A_LIVE_GROUP: u64 = 3716;
+/// A shard has left the lost group and returned. Only the source of its first arrival still has a copy.
+const RETURNED_SHARD: u64 = 3957;
+/// The latest previous owner has dropped the shard, and the survivor of an earlier one has it.
+const DROPPED_SHARD: u64 = 4789;
+
 #[test]
 fn a_plan_names_a_source_with_more_writes() {
-    after_each_step(200, |history, dice, case| {
+    after_each_step(200, &[UNCOMMITTED_IMPORT], |history, dice, case| {
         let loss = Loss::new(history, dice);
         let group = loss.groups[0];
-        let mut claims = Claims::of_lost_groups(&loss.layout, Some(group));
+        let mut claims = claims_of(&history.shards, &loss.layout, Some(group));
         loss.add_survivors(&mut claims);
         assert_eq!(claims.plan(Remedy::Recover).check(), Ok(()), "{case}");
         loss.backup.add_to(&mut claims);
         let recovery = claims.plan(Remedy::Recover);
 
-        let mut claims = Claims::of_lost_groups(&loss.layout, None);
+        let mut claims = claims_of(&history.shards, &loss.layout, None);
         loss.backup.add_to(&mut claims);
         assert_eq!(claims.plan(Remedy::Restore).check(), Ok(()), "{case}");
         loss.add_survivors(&mut claims);
         let restore = claims.plan(Remedy::Restore);
 
         let lost = || NAMES.into_iter().filter(|name| loss.has_key(name));
-        // A plan does not ask a previous owner, so it ranks one that has just dropped its shard too high.
-        for name in lost().filter(|name| loss.recoverable(name).is_some() && !loss.is_dropped(name)) {
+        for name in lost().filter(|name| loss.recoverable(name).is_some()) {
             if loss.recoverable(name) > loss.restorable(name) {
                 assert!(restore.check().is_err(), "{case}, key {name}: {restore}");
             } else if loss.recoverable(name) < loss.restorable(name) && history.owner(name) == group {
@@ -54,35 +67,51 @@ fn a_plan_names_a_source_with_more_writes() {
 
 #[test]
 fn a_rescue_ends_with_the_newest_copy_of_each_key() {
-    after_each_step(200, |history, dice, case| {
-        let has_handover = history.shards.layout().moves().any(|task| task.phase != MovePhase::Copying);
-        if !dice.one_in(if has_handover { 4 } else { 24 }) {
-            return;
-        }
-        let loss = Loss::new(history, dice);
-        let recovers = !dice.one_in(3);
-        let restores = !dice.one_in(4);
-        let mut site = Site::new(&loss, dice, case);
-        if recovers {
-            loss.groups.iter().for_each(|group| site.repeat(|layout| loss.recovery(layout, *group)));
-        }
-        if restores {
-            site.repeat(|_| loss.restore());
-        }
-        for group in &loss.groups {
-            site.repeat(|_| vec![Rescue::giving_up(*group, Texts::default(), NOW)]);
-        }
-        site.faults_left = 0;
-        site.tidy(CALLS_MAX);
+    after_each_step(
+        200,
+        &[CHAIN_OF_LOST_GROUPS, CHAIN_FROM_A_LIVE_GROUP, RETURNED_SHARD, DROPPED_SHARD],
+        |history, dice, case| {
+            let has_handover = history.shards.layout().moves().any(|task| task.phase != MovePhase::Copying);
+            if !dice.one_in(if has_handover { 4 } else { 24 }) {
+                return;
+            }
+            let loss = Loss::new(history, dice);
+            let recovers = !dice.one_in(3);
+            let restores = !dice.one_in(4);
+            let mut site = Site::new(&loss, dice, case);
+            if recovers {
+                loss.groups.iter().for_each(|group| site.repeat(|shards| loss.recovery(shards, *group)));
+            }
+            if restores {
+                site.repeat(|_| loss.restore());
+            }
+            for group in &loss.groups {
+                site.repeat(|_| vec![Rescue::giving_up(*group, Texts::default(), NOW)]);
+            }
+            site.faults_left = 0;
+            site.tidy(CALLS_MAX);
 
-        for name in NAMES {
-            let recovered = loss.recoverable(name).filter(|_| recovers);
-            let rescued = recovered.or(loss.restorable(name).filter(|_| restores)).unwrap_or(0);
-            let sessions = &history.sessions[name];
-            site.assert_serves(name, if loss.has_key(name) { &sessions[..rescued] } else { sessions });
-            assert_eq!(site.index(name) > NOW.as_micros(), loss.has_key(name), "{case}, key {name}");
+            for name in NAMES {
+                let recovered = loss.recoverable(name).filter(|_| recovers);
+                let rescued = recovered.or(loss.restorable(name).filter(|_| restores)).unwrap_or(0);
+                let sessions = &history.sessions[name];
+                site.assert_serves(name, if loss.has_key(name) { &sessions[..rescued] } else { sessions });
+                assert_eq!(site.index(name) > NOW.as_micros(), loss.has_key(name), "{case}, key {name}");
+            }
+        },
+    );
+}
+
+/// The claims after the previous owners have replied.
+fn claims_of(shards: &Shards, layout: &Layout, only: Option<GroupId>) -> Claims {
+    let mut claims = Claims::of_lost_groups(layout, only);
+    claims.ask_previous_owners(|owner, export| {
+        match shards.clone().group(owner).query(GroupQuery::Export(export)) {
+            GroupAnswer::Step(reply) => Some(reply),
+            other => panic!("{other:?}"),
         }
     });
+    claims
 }
 
 /// The lost groups, and the remaining copies.
@@ -124,11 +153,6 @@ impl<'a> Loss<'a> {
         given.filter_map(|task| task.from)
     }
 
-    fn is_dropped(&self, name: &str) -> bool {
-        self.previous_owners(name)
-            .any(|group| !self.groups.contains(&group) && !self.history.current(group).owns(name))
-    }
-
     fn writes_at_live_groups(&self, name: &str) -> Option<usize> {
         let live = self.previous_owners(name).filter(|group| !self.groups.contains(group));
         live.filter_map(|group| self.history.current(group).writes(name)).max()
@@ -161,11 +185,12 @@ impl<'a> Loss<'a> {
         chosen
     }
 
-    fn recovery(&self, layout: &Layout, group: GroupId) -> Vec<Rescue<Texts>> {
-        let mut claims = Claims::of_lost_groups(layout, Some(group));
+    fn recovery(&self, shards: &Shards, group: GroupId) -> Vec<Rescue<Texts>> {
+        let layout = shards.layout();
+        let mut claims = claims_of(shards, layout, Some(group));
         let chosen = self.add_survivors(&mut claims);
         let copies = chosen.into_iter().map(|(place, it)| (it.group, (place, it.state.clone()))).collect();
-        Rescue::of_survivors(group, copies, Texts::default(), &claims, layout, NOW)
+        vec![Rescue::of_survivors(group, copies, Texts::default(), &claims, layout, NOW)]
     }
 
     fn restore(&self) -> Vec<Rescue<Texts>> {
@@ -199,8 +224,8 @@ impl<'a> Site<'a> {
     }
 
     /// Repeats a command of the operator until none of its rescues crashes.
-    fn repeat(&mut self, command: impl Fn(&Layout) -> Vec<Rescue<Texts>>) {
-        while !command(self.shards.layout()).into_iter().all(|rescue| self.carry_out(rescue)) {
+    fn repeat(&mut self, command: impl Fn(&Shards) -> Vec<Rescue<Texts>>) {
+        while !command(&self.shards).into_iter().all(|rescue| self.carry_out(rescue)) {
             let calls = self.dice.index(6);
             self.tidy(calls);
         }

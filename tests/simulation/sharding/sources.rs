@@ -218,6 +218,8 @@ fn a_failed_recovery_can_be_repeated() {
         // The previous owner and the map have time to end the move.
         sleep(10 * SECOND);
 
+        let plan = survivor.with(|node| node.plan_recovery(to, None)).unwrap();
+        assert!(plan.to_string().contains("it runs, and is asked for the shard"), "{plan}");
         assert_eq!(survivor.with(|node| node.recover_group(to)).unwrap().keys, 1);
         assert_eq!(survivor.length(name), Ok(1));
         eventually("both groups retire", || [from, to].iter().all(|id| survivor.layout().is_retired(*id)));

@@ -129,24 +129,19 @@ pub(super) fn found_for_restore(layout: &Layout, partitioning: Partitioning) -> 
     }
 }
 
-/// Moves the lost keys of one copy into a new group. Pause the planner, and do what [`next`](Self::next) returns.
+/// Moves lost keys from their copies into a new group. Pause the planner, and do what [`next`](Self::next) returns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rescue<S> {
-    copy: Group<S>,
-    /// The ranges of the copy that may still be lost. The next one is the last.
-    wanted: Vec<KeyRange>,
-    /// The group to rescue. `None` means any lost one.
-    only: Option<GroupId>,
-    /// The wanted ranges that belong to another group than `only`.
-    inherited: Vec<KeyRange>,
-    /// The copy lacks the shards of all moves from this one on. `None` if they are given up.
-    missed_from: Option<MoveId>,
+    copies: Vec<Group<S>>,
+    stage: Stage,
+    /// The next one is the last.
+    later_stages: Vec<Stage>,
     /// While this exists, it acts in place of the copy.
     arrival: Option<Arrival<S>>,
     /// The missed moves whose source has dropped its shard.
     dropped: Vec<MoveId>,
     may_bypass: bool,
-    /// The ranges that cannot move, and why. The rescue fails once it has done the others.
+    /// The ranges that cannot move, and why. The rescue fails at the end of their stage, before it can delete their last copy.
     skipped: Vec<(KeyRange, Obstacle)>,
     unix_time: Duration,
     destination: Option<GroupId>,
@@ -159,6 +154,19 @@ pub struct Rescue<S> {
     runs: u32,
     obstacle: Option<Obstacle>,
     rescued: Rescued,
+}
+
+/// The part of a rescue that one copy serves.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Stage {
+    /// The index in `copies`.
+    copy: usize,
+    /// The ranges of the copy that may still be lost. The next one is the last.
+    wanted: Vec<KeyRange>,
+    /// The group to rescue. `None` means any lost one.
+    only: Option<GroupId>,
+    /// The copy lacks the shards of all moves from this one on. `None` if they are given up.
+    missed_from: Option<MoveId>,
 }
 
 /// The shard of a missed move, from its previous owner.
@@ -193,41 +201,40 @@ pub struct Rescued {
 }
 
 impl<S: Keyed> Rescue<S> {
-    /// Rescues what a surviving replica of `group` has.
-    fn from_survivor(group: GroupId, copy: Group<S>, unix_time: Duration) -> Self {
-        let rescue = Self::new(copy, unix_time);
-        Self { wanted: rescue.copy.owned().cloned().collect(), only: Some(group), ..rescue }
-    }
-
-    /// The rescues that recover `group`, in their order. `copies` has the best survivor of each group of `claims`, with its place.
+    /// Recovers `group`. `survivors` has the best survivor of each group of `claims`, with its place.
     ///
     /// A shard that has just moved between two lost groups is first, if the survivor of its previous owner has the newer copy.
     pub fn of_survivors(
         group: GroupId,
-        mut copies: BTreeMap<GroupId, (usize, Group<S>)>,
+        survivors: BTreeMap<GroupId, (usize, Group<S>)>,
         empty: S,
         claims: &Claims,
         layout: &Layout,
         unix_time: Duration,
-    ) -> Vec<Self> {
+    ) -> Self {
         let mut won = claims.settle(Remedy::Recover);
-        let mut given_away = |holder: GroupId, place: usize| {
-            let mut ranges = won.remove(&place).unwrap_or_default();
-            ranges.retain(|range| layout.shard(&range.start).is_some_and(|shard| shard.group != holder));
-            ranges
-        };
-        let (inherited, copy) = match copies.remove(&group) {
-            Some((place, copy)) => (given_away(group, place), copy),
-            None => (Vec::new(), Group::new(empty)),
-        };
-        let mut own = Self::from_survivor(group, copy, unix_time);
-        own.wanted.extend(inherited.iter().cloned());
-        own.inherited = inherited;
-        let others = copies.into_iter().map(|(holder, (place, copy))| Self {
-            wanted: given_away(holder, place),
-            ..Self::new(copy, unix_time)
-        });
-        others.chain([own]).collect()
+        let mut rescue = Self::new(Group::new(empty), unix_time);
+        let mut own = Stage { only: Some(group), ..rescue.stage.clone() };
+        // Previous owners supply what no survivor has, also after a move that the survivor has seen.
+        let rest = own.clone();
+
+        // No shard leaves a group before its last move has ended, and only that move names the group as a previous owner. So the
+        // shard of the latest move is rescued first.
+        let mut survivors = Vec::from_iter(survivors);
+        survivors.sort_by_key(|(holder, _)| layout.group(*holder).and_then(|it| it.moving));
+        let mut given_away = Vec::new();
+        for (holder, (place, mut copy)) in survivors {
+            let stage = Stage::prepare(rescue.copies.len(), &mut copy, unix_time);
+            if holder == group {
+                own = Stage { wanted: copy.owned().cloned().collect(), only: Some(group), ..stage };
+            }
+            let mut wanted = won.remove(&place).unwrap_or_default();
+            wanted.retain(|range| layout.shard(&range.start).is_some_and(|shard| shard.group != holder));
+            given_away.push(Stage { wanted, ..stage });
+            rescue.copies.push(copy);
+        }
+        rescue.later_stages = [rest, own].into_iter().chain(given_away).collect();
+        rescue
     }
 
     /// Rescues the `shards` of a section of a backup. The error is a copy that lacks one of them.
@@ -242,33 +249,24 @@ impl<S: Keyed> Rescue<S> {
             copy.member.sessions = Sessions::default();
             copy.member.head.last_move = MoveId(0);
         }
-        let rescue = Self { wanted: shards, ..Self::new(copy, unix_time) };
-        let is_whole = rescue.wanted.iter().all(|shard| rescue.copy.member.owned.covers(shard));
+        let mut rescue = Self::new(copy, unix_time);
+        let is_whole = shards.iter().all(|shard| rescue.source().member.owned.covers(shard));
+        rescue.stage.wanted = shards;
         is_whole.then_some(rescue).ok_or(Obstacle::Conflict)
     }
 
     /// Makes the shards of `group` available without their keys.
     pub fn giving_up(group: GroupId, empty: S, unix_time: Duration) -> Self {
-        Self {
-            wanted: vec![KeyRange::all()],
-            only: Some(group),
-            missed_from: None,
-            ..Self::new(Group::new(empty), unix_time)
-        }
+        let stage = Stage { copy: 0, wanted: vec![KeyRange::all()], only: Some(group), missed_from: None };
+        Self { stage, ..Self::new(Group::new(empty), unix_time) }
     }
 
+    /// A rescue that wants no keys yet.
     fn new(mut copy: Group<S>, unix_time: Duration) -> Self {
-        let last_move = copy.member.head.last_move;
-        let has_outcome = matches!(copy.member.head.role, Role::Idle | Role::Dropping(_))
-            || copy.member.whole_import().is_some();
-        let missed_from = MoveId(last_move.0.saturating_add(has_outcome.into()));
-        prepare_source(&mut copy, unix_time);
         Self {
-            copy,
-            wanted: Vec::new(),
-            only: None,
-            inherited: Vec::new(),
-            missed_from: Some(missed_from),
+            stage: Stage::prepare(0, &mut copy, unix_time),
+            copies: vec![copy],
+            later_stages: Vec::new(),
             arrival: None,
             dropped: Vec::new(),
             may_bypass: true,
@@ -301,13 +299,19 @@ impl<S: Keyed> Rescue<S> {
         let lost = self.next_lost(layout);
         // A group takes part in one move at a time, so its last move must end first.
         let group =
-            lost.as_ref().map(|(shard, _)| shard.group).or(self.only).filter(|it| layout.is_lost(*it));
+            lost.as_ref().map(|(shard, _)| shard.group).or(self.stage.only).filter(|it| layout.is_lost(*it));
         if let Some(task) = group.and_then(|group| layout.shard_move(layout.group(group)?.moving?)) {
             return Ok(self.continue_move(task, group, layout));
         }
         let Some((shard, range)) = lost else {
             if let Some((_, obstacle)) = self.skipped.first() {
                 return Err(*obstacle);
+            }
+            if let Some(stage) = self.later_stages.pop() {
+                self.stage = stage;
+                self.steps = 0;
+                self.runs = 0;
+                return self.next(layout, lightest);
             }
             return Ok(RescueStep::Done(self.rescued.clone().in_view_of(layout)));
         };
@@ -373,7 +377,7 @@ impl<S: Keyed> Rescue<S> {
     }
 
     fn source(&self) -> &Group<S> {
-        self.arrival.as_ref().map_or(&self.copy, |arrival| &arrival.copy)
+        self.arrival.as_ref().map_or(&self.copies[self.stage.copy], |arrival| &arrival.copy)
     }
 
     /// Turns to the latest move that the copy has missed, and whose source can still deliver the shard.
@@ -388,18 +392,18 @@ impl<S: Keyed> Rescue<S> {
             return;
         }
         let is_missed = |task: &&ShardMove| {
-            let is_wanted = match self.only {
+            let is_wanted = match self.stage.only {
                 Some(only) => only == task.to,
-                None => self.wanted.iter().any(|range| range.intersection(&task.range).is_some()),
+                None => self.stage.wanted.iter().any(|range| range.intersection(&task.range).is_some()),
             };
             let has_source =
                 task.from.is_some_and(|from| !layout.is_lost(from)) && !self.dropped.contains(&task.id);
-            is_wanted && has_source && self.missed_from.is_some_and(|first| task.id >= first)
+            is_wanted && has_source && self.stage.missed_from.is_some_and(|first| task.id >= first)
         };
         let task = layout.moves().filter(|task| layout.awaits_rescue(task)).filter(is_missed).last();
         if task != self.arrival.as_ref().map(|arrival| &arrival.task) {
             self.arrival = task.map(|task| {
-                let mut copy = self.copy.empty();
+                let mut copy = self.source().empty();
                 copy.member.level = ARRIVAL_LEVEL;
                 Arrival { task: task.clone(), copy, is_whole: false }
             });
@@ -433,8 +437,8 @@ impl<S: Keyed> Rescue<S> {
             let range = layout.keys_at_destination(&arrival.task).next()?;
             return Some((layout.shard(&range.start)?, range));
         }
-        while let Some(wanted) = self.wanted.last().cloned() {
-            let only = self.only.filter(|_| !self.inherited.contains(&wanted));
+        while let Some(wanted) = self.stage.wanted.last().cloned() {
+            let only = self.stage.only;
             let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
             let shards = layout.shards.starting_at(&layout.shard(&wanted.start)?.range.start);
             let mut parts = shards.map_while(|(_, shard)| Some((shard, shard.range.intersection(&wanted)?)));
@@ -442,7 +446,7 @@ impl<S: Keyed> Rescue<S> {
             if let Some(lost) = parts.find(|(shard, part)| is_meant(shard.group) && !is_skipped(part)) {
                 return Some(lost);
             }
-            self.wanted.pop();
+            self.stage.wanted.pop();
         }
         None
     }
@@ -492,7 +496,7 @@ impl<S: Keyed> Rescue<S> {
     /// The copy acts as the source. It retains its keys, since a move may be undone.
     fn offer(&mut self, step: Step) -> Reply {
         let Group { member, state } =
-            self.arrival.as_mut().map_or(&mut self.copy, |arrival| &mut arrival.copy);
+            self.arrival.as_mut().map_or(&mut self.copies[self.stage.copy], |arrival| &mut arrival.copy);
         match step.action {
             Action::Offer(range) => {
                 member.head.last_move = step.id;
@@ -514,6 +518,18 @@ impl<S: Keyed> Rescue<S> {
             copy.set_version(piece.version);
         }
         copy.member.step_of_refetch(step, &mut copy.state)
+    }
+}
+
+impl Stage {
+    /// Lets the copy at `index` act as a source. The stage wants no keys yet.
+    fn prepare<S: Keyed>(index: usize, copy: &mut Group<S>, unix_time: Duration) -> Self {
+        let last_move = copy.member.head.last_move;
+        let has_outcome = matches!(copy.member.head.role, Role::Idle | Role::Dropping(_))
+            || copy.member.whole_import().is_some();
+        let missed_from = MoveId(last_move.0.saturating_add(has_outcome.into()));
+        prepare_source(copy, unix_time);
+        Self { copy: index, wanted: Vec::new(), only: None, missed_from: Some(missed_from) }
     }
 }
 

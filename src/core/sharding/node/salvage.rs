@@ -5,7 +5,7 @@
 //! same move last, the replica of A is still its source. Two claims that agree in all this are of one group, and their positions decide.
 //!
 //! A deposed leader may have seen a move only by an entry that never committed. So a replica ranks below each backup of its own
-//! group that has a later position.
+//! group that has a later position, except for a shard that it has imported whole.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -16,7 +16,8 @@ use crate::id::GroupId;
 use crate::replicated::backup::{RecoveryPlan, RecoverySource, SourceVerdict};
 use crate::sharding::member::Role;
 use crate::sharding::ranges::Ranges;
-use crate::sharding::{Group, KeyRange, Keyed, Layout, MoveId, Obstacle, ShardMove};
+use crate::sharding::step::{Cursor, Reply, Scan};
+use crate::sharding::{Export, Group, KeyRange, Keyed, Layout, MoveId, Obstacle, ShardMove, StepReply};
 
 /// The sources of a recovery of shards. The *place* of a source is the number of those that were listed before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -30,6 +31,8 @@ pub struct Claims {
     retired: BTreeSet<GroupId>,
     sources: Vec<RecoverySource>,
     claims: Vec<Claim>,
+    /// The running groups that have given a shard to a lost one, by their places.
+    previous_owners: BTreeMap<usize, (GroupId, MoveId)>,
 }
 
 /// The command, which decides on the sources that are used.
@@ -79,11 +82,16 @@ impl Claims {
         for (group, _) in layout.groups().filter(|(group, _)| is_meant(*group)) {
             claims.groups.insert(group, layout.shards_of(group).map(|shard| shard.range.clone()).collect());
         }
-        // The shard may have left its destination, and returned from a third group. So all moves into that destination count.
         let arrivals = || layout.moves().filter(|task| layout.awaits_rescue(task));
-        let is_concerned =
-            |to| is_meant(to) || arrivals().any(|task| task.to == to && task.from.is_some_and(is_meant));
-        for task in arrivals().filter(|task| is_concerned(task.to)) {
+        // Taking the shard from its destination ends a later move out of that group, which may lead to another lost one.
+        let mut concerned: BTreeSet<_> = claims.groups.keys().copied().collect();
+        for task in arrivals() {
+            if task.from.is_some_and(|from| concerned.contains(&from)) {
+                concerned.insert(task.to);
+            }
+        }
+        // The shard may have left its destination, and returned from a third group. So all moves into that destination count.
+        for task in arrivals().filter(|task| concerned.contains(&task.to)) {
             let Some(from) = task.from else { continue };
             let ranges: Vec<_> = layout.keys_at_destination(task).collect();
             if layout.is_lost(from) {
@@ -96,6 +104,24 @@ impl Claims {
         }
         claims.scope = claims.groups.values().flatten().cloned().collect();
         claims
+    }
+
+    /// Ends the claim of each previous owner that has dropped its shard, so that it hides no other source. `read` returns the reply of
+    /// a group. An owner without a reply retains its claim.
+    pub fn ask_previous_owners(&mut self, mut read: impl FnMut(GroupId, Export) -> Option<StepReply>) {
+        for (&place, &(owner, id)) in &self.previous_owners {
+            // The cursor is beyond all keys and writes, so the reply has none.
+            let cursor = Cursor { scan: Scan::Done, journal: u64::MAX };
+            let remark = match read(owner, Export { id, cursor, max_bytes: 0 }) {
+                Some(StepReply(Reply::Ended)) => {
+                    self.claims.retain(|claim| claim.place != place);
+                    format!("it has dropped the shard of {id}")
+                }
+                Some(_) => continue,
+                None => format!("it has not answered, and may have dropped the shard of {id}"),
+            };
+            self.sources[place].remark = Some(remark);
+        }
     }
 
     /// The lost groups whose survivors are sources.
@@ -254,6 +280,7 @@ impl Claims {
             verdict: SourceVerdict::NotNewer,
             ..RecoverySource::default()
         });
+        self.previous_owners.insert(place, (from, task.id));
         self.claims.push(Claim {
             place,
             ranges,
@@ -282,6 +309,10 @@ impl Claims {
 
     /// The handover of `claim`, but at most that of a later copy of its group.
     fn rank(&self, claim: &Claim) -> Option<(MoveId, Handover)> {
+        // A whole import has the writes of its source, even if its last entry never committed.
+        if matches!(claim.handover, Some((_, Handover::Whole))) {
+            return claim.handover;
+        }
         let is_later_copy = |other: &&Claim| {
             claim.lineage.is_some()
                 && other.lineage == claim.lineage
