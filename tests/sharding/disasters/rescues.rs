@@ -20,16 +20,17 @@ const NOW: Duration = Duration::from_secs(1_800_000_000);
 const SPARE: NodeId = NodeId(9);
 const CALLS_MAX: usize = 100;
 
-// Seeds for cases that about one history in a thousand reaches. After a change of the generator, their reverts show whether they still do.
+// Seeds for cases that few histories reach. After a change of the generator, their reverts show whether they still do.
 /// Only a deposed leader has imported the whole shard, and the backup has a later state of its group.
 const UNCOMMITTED_IMPORT: u64 = 3215;
 /// A lost group is the destination of one unfinished move, and the source of the next.
-const CHAIN_OF_LOST_GROUPS: u64 = 1094;
-const CHAIN_FROM_A_LIVE_GROUP: u64 = 3716;
+const CHAIN_OF_LOST_GROUPS: u64 = 624;
+/// The same, and the order of the two shards decides whether both are rescued.
+const ORDER_IN_A_CHAIN: u64 = 8410;
 /// A shard has left the lost group and returned. Only the source of its first arrival still has a copy.
-const RETURNED_SHARD: u64 = 3957;
+const RETURNED_SHARD: u64 = 3912;
 /// The latest previous owner has dropped the shard, and the survivor of an earlier one has it.
-const DROPPED_SHARD: u64 = 4789;
+const DROPPED_SHARD: u64 = 467;
 
 #[test]
 fn a_plan_names_a_source_with_more_writes() {
@@ -69,7 +70,7 @@ fn a_plan_names_a_source_with_more_writes() {
 fn a_rescue_ends_with_the_newest_copy_of_each_key() {
     after_each_step(
         200,
-        &[CHAIN_OF_LOST_GROUPS, CHAIN_FROM_A_LIVE_GROUP, RETURNED_SHARD, DROPPED_SHARD],
+        &[CHAIN_OF_LOST_GROUPS, ORDER_IN_A_CHAIN, RETURNED_SHARD, DROPPED_SHARD],
         |history, dice, case| {
             let has_handover = history.shards.layout().moves().any(|task| task.phase != MovePhase::Copying);
             if !dice.one_in(if has_handover { 4 } else { 24 }) {
@@ -78,7 +79,9 @@ fn a_rescue_ends_with_the_newest_copy_of_each_key() {
             let loss = Loss::new(history, dice);
             let recovers = !dice.one_in(3);
             let restores = !dice.one_in(4);
-            let mut site = Site::new(&loss, dice, case);
+            // With dice of its own, a rescue that takes other steps does not change the history.
+            let mut fault_dice = Dice::new(dice.index(1 << 30) as u64);
+            let mut site = Site::new(&loss, &mut fault_dice, case);
             if recovers {
                 loss.groups.iter().for_each(|group| site.repeat(|shards| loss.recovery(shards, *group)));
             }
