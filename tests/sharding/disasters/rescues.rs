@@ -68,41 +68,38 @@ fn a_plan_names_a_source_with_more_writes() {
 
 #[test]
 fn a_rescue_ends_with_the_newest_copy_of_each_key() {
-    after_each_step(
-        200,
-        &[CHAIN_OF_LOST_GROUPS, ORDER_IN_A_CHAIN, RETURNED_SHARD, DROPPED_SHARD],
-        |history, dice, case| {
-            let has_handover = history.shards.layout().moves().any(|task| task.phase != MovePhase::Copying);
-            if !dice.one_in(if has_handover { 4 } else { 24 }) {
-                return;
-            }
-            let loss = Loss::new(history, dice);
-            let recovers = !dice.one_in(3);
-            let restores = !dice.one_in(4);
-            // With dice of its own, a rescue that takes other steps does not change the history.
-            let mut fault_dice = Dice::new(dice.index(1 << 30) as u64);
-            let mut site = Site::new(&loss, &mut fault_dice, case);
-            if recovers {
-                loss.groups.iter().for_each(|group| site.repeat(|shards| loss.recovery(shards, *group)));
-            }
-            if restores {
-                site.repeat(|_| loss.restore());
-            }
-            for group in &loss.groups {
-                site.repeat(|_| vec![Rescue::giving_up(*group, Texts::default(), NOW)]);
-            }
-            site.faults_left = 0;
-            site.tidy(CALLS_MAX);
+    let rare = [CHAIN_OF_LOST_GROUPS, ORDER_IN_A_CHAIN, RETURNED_SHARD, DROPPED_SHARD];
+    after_each_step(200, &rare, |history, dice, case| {
+        let has_handover = history.shards.layout().moves().any(|task| task.phase != MovePhase::Copying);
+        if !dice.one_in(if has_handover { 4 } else { 24 }) {
+            return;
+        }
+        let loss = Loss::new(history, dice);
+        let recovers = !dice.one_in(3);
+        let restores = !dice.one_in(4);
+        // With dice of its own, a rescue that takes other steps does not change the history.
+        let mut fault_dice = Dice::new(dice.index(1 << 30) as u64);
+        let mut site = Site::new(&loss, &mut fault_dice, case);
+        if recovers {
+            loss.groups.iter().for_each(|group| site.repeat(|shards| loss.recovery(shards, *group)));
+        }
+        if restores {
+            site.repeat(|_| loss.restore());
+        }
+        for group in &loss.groups {
+            site.repeat(|_| vec![Rescue::giving_up(*group, Texts::default(), NOW)]);
+        }
+        site.faults_left = 0;
+        site.tidy(CALLS_MAX);
 
-            for name in NAMES {
-                let recovered = loss.recoverable(name).filter(|_| recovers);
-                let rescued = recovered.or(loss.restorable(name).filter(|_| restores)).unwrap_or(0);
-                let sessions = &history.sessions[name];
-                site.assert_serves(name, if loss.has_key(name) { &sessions[..rescued] } else { sessions });
-                assert_eq!(site.index(name) > NOW.as_micros(), loss.has_key(name), "{case}, key {name}");
-            }
-        },
-    );
+        for name in NAMES {
+            let recovered = loss.recoverable(name).filter(|_| recovers);
+            let rescued = recovered.or(loss.restorable(name).filter(|_| restores)).unwrap_or(0);
+            let sessions = &history.sessions[name];
+            site.assert_serves(name, if loss.has_key(name) { &sessions[..rescued] } else { sessions });
+            assert_eq!(site.index(name) > NOW.as_micros(), loss.has_key(name), "{case}, key {name}");
+        }
+    });
 }
 
 /// The claims after the previous owners have replied.
