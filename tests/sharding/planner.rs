@@ -120,6 +120,24 @@ fn a_group_without_a_majority_delays_no_other_repair() {
     assert_eq!(affected.map(|(id, _)| id).collect::<Vec<_>>(), lost);
 }
 
+/// A recovery takes one move for each shard. The loss of all nodes is the layout that waits for a restore.
+#[test]
+fn the_loss_of_any_replicas_splits_no_shard() {
+    for nodes in 3..=6 {
+        for lost in 1..=u64::from(nodes) {
+            let (mut fixture, goals) = (Fixture::slots(nodes), Goals::default());
+            fixture.settle(&goals);
+            let before = fixture.layout.shard_count();
+            for node in 1..=lost {
+                fixture.kill(node);
+                fixture.join(node + u64::from(nodes), "");
+            }
+            fixture.settle(&goals);
+            assert_eq!(fixture.layout.shard_count(), before, "{lost} of {nodes} nodes are replaced");
+        }
+    }
+}
+
 #[test]
 fn replicas_share_a_rack_only_until_another_one_exists() {
     let racks = ["a", "a", "b", "b"].map(String::from);

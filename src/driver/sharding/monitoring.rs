@@ -11,7 +11,7 @@ use crate::sharding::{Layout, MAP};
 /// Probes and monitors.
 impl<S: Sharded> Node<S> {
     /// The health of the whole node. Its condition, room and damage cover all replicas. Its leader, log and members are those of
-    /// the map, as far as this node has them.
+    /// the map, as far as this node has them. Its version and level are the highest of any replica, so a restart must support them.
     ///
     /// The node is ready once it is a member, no replica with shards hangs or catches up, and at least one of them has a leader. After
     /// its start it also waits for the leaders of the others and of the map, at most for [`stuck_after`](super::Timing::stuck_after).
@@ -66,6 +66,10 @@ fn overall(shared: &Shared, replicas: &[(GroupId, Health)]) -> Health {
     health.group = None;
     health.condition = condition(shared, replicas);
     health.status.leader = shared.map_leader();
+    for (_, replica) in replicas {
+        health.status.version = health.status.version.max(replica.status.version);
+        health.status.level = health.status.level.max(replica.status.level);
+    }
     health.room_bytes = space.map(|space| space.room);
     health.full_disk = space.is_some_and(|space| space.is_full).then_some(health.node);
     health.damage = replicas.iter().flat_map(|(_, replica)| replica.damage.clone()).collect();

@@ -74,6 +74,18 @@ impl Bank {
     }
 }
 
+/// An operator passes these numbers to the next release, as the highest that it may use.
+#[test]
+fn a_node_reports_the_highest_version_and_level_of_its_replicas() {
+    scenario(|_| {
+        // Node 3 holds back the level of the map, but not that of the first group.
+        let bank = Bank::new(1, Terms::default(), |_| {});
+        let overall = |id| bank.fixture.node(id).with(Node::overall_health).status;
+        assert_eq!((overall(3).version, overall(3).level), (1, 1));
+        assert_eq!((overall(2).version, overall(2).level), (0, 2));
+    });
+}
+
 #[test]
 fn values_that_move_into_a_newer_version_are_converted() {
     scenario(|_| {

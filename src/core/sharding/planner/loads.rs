@@ -87,10 +87,6 @@ impl Loads {
         self.domains.len()
     }
 
-    pub(super) const fn mean(&self) -> Weight {
-        self.mean
-    }
-
     pub(super) fn seat(&self, id: NodeId) -> Option<Seat> {
         self.nodes.binary_search_by_key(&id, |node| node.id).ok()
     }

@@ -96,8 +96,13 @@ impl<'a> Placement<'a> {
         placement
     }
 
-    pub(super) const fn mean_load(&self) -> Weight {
-        self.loads.mean()
+    /// The mean load once all groups are repaired. It determines the size of a shard, so it counts lost replicas too: otherwise a
+    /// cluster that waits for a restore would have no load, and would be split into shards of the least weight.
+    pub(super) fn mean_load(&self) -> Weight {
+        let up = self.loads.len().max(1);
+        let total: Weight =
+            self.groups.iter().map(|group| group.weight * count(group.replicas.min(up))).sum();
+        total / count(up)
     }
 
     pub(super) fn lightest_nodes(&self) -> Vec<NodeId> {
