@@ -31,8 +31,15 @@ fn timers_take_virtual_time_and_writes_take_none() {
 async fn write_and_wait() {
     let mut options = Options::new(identity(1));
     options.runtime = Runtime::Tokio(tokio::runtime::Handle::current());
-    let (handle, notices) = driver::start::<Probe, _>(options, (), 0, MemoryStore::new()).unwrap();
+    let store = MemoryStore::new();
+    let (handle, notices) = driver::start::<Probe, _>(options, (), 0, store.clone()).unwrap();
     assert!(matches!(notices.recv_async().await, Some(Observation::Started(..))));
+    // The clock can jump only while the runtime is idle, so the write must last until then.
+    store.pause_writes();
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(300));
+        store.resume_writes();
+    });
     let script = vec![
         Effect::SetTimer { timer: 1, after: Delay::exactly(HOUR) },
         Effect::Persist(Record::Put { cell: CellId(0), value: 1 }),
