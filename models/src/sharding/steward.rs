@@ -262,23 +262,24 @@ impl Office {
         }
     }
 
-    /// Liveness: runs the steward fairly, without further incidents.
-    fn comes_to_rest(&self) -> bool {
+    /// Liveness: runs the steward fairly, without further incidents. A violation of safety on the way has its own name.
+    fn comes_to_rest(&self) -> Checked {
         const ROUNDS_MAX: usize = 16;
         let mut office = self.clone();
-        let is_quiet = (0..ROUNDS_MAX).any(|_| {
+        for _ in 0..ROUNDS_MAX {
             // This outlasts the delay before a repair, and any probation.
             office.tick();
             office.tick();
             let before = (office.layout.epoch(), office.members.clone(), office.joining.clone());
             office.heartbeats();
-            // The search reports a violation of safety where it happens.
-            let _violation = office.work();
+            office.work()?;
             office.heartbeats();
             office.progress();
-            before == (office.layout.epoch(), office.members.clone(), office.joining.clone())
-        });
-        is_quiet && office.is_repaired()
+            if before == (office.layout.epoch(), office.members.clone(), office.joining.clone()) {
+                return ensure(office.is_repaired(), REPAIRS);
+            }
+        }
+        Err(REPAIRS)
     }
 
     fn is_repaired(&self) -> bool {
@@ -320,7 +321,7 @@ impl Model for Office {
     }
 
     fn act(&mut self, action: Action, cx: &mut Client<'_, Self>) {
-        if let Err(property) = self.step(action) {
+        if let Err(property) = self.step(action).and_then(|()| self.comes_to_rest()) {
             cx.ensure(false, property);
         }
     }
@@ -337,9 +338,9 @@ impl Model for Office {
             NO_SILENT_MEMBER,
             REMOVED_DEAD,
             ENOUGH_NODES,
+            REPAIRS,
         ];
         let mut properties = vec![
-            Property::always(REPAIRS, |view: &View<'_, Self>| view.model.comes_to_rest()),
             Property::sometimes(RETURNS, |view: &View<'_, Self>| view.model.has_returned),
             Property::sometimes(NEW_VOTER, |view: &View<'_, Self>| {
                 view.model.voters().any(|it| it == NODES[3])
