@@ -173,6 +173,21 @@ fn the_failures_of_a_slow_disk_add_up_over_leaders() {
 }
 
 #[test]
+fn a_lost_group_without_shards_asks_for_no_recovery() {
+    let mut fixture = Fixture::new();
+    let empty = GroupId(2);
+    fixture.apply([Change::CreateGroup { id: empty, members: vec![SUSPECT, NodeId(2), NodeId(3)] }]);
+    for node in [SUSPECT, NodeId(2)] {
+        fixture.apply([
+            Change::SetDown { node, is_down: true },
+            Change::SetDraining { node, is_draining: true },
+        ]);
+    }
+    assert!(fixture.layout.is_lost(empty));
+    assert_eq!(fixture.agenda().progress().hindrances, [Hindrance::Lost(GROUP)]);
+}
+
+#[test]
 fn a_link_has_time_to_open_after_a_restart() {
     let mut fixture = Fixture::new();
     fixture.pass(3, None);

@@ -307,9 +307,8 @@ impl Steward {
         if awaits_restore(layout) {
             hindrances.push(Hindrance::NotRestored);
         } else {
-            hindrances.extend(
-                layout.groups().map(|(id, _)| id).filter(|id| layout.is_lost(*id)).map(Hindrance::Lost),
-            );
+            let lost = layout.groups().filter(|(id, group)| group.shards > 0 && layout.is_lost(*id));
+            hindrances.extend(lost.map(|(id, _)| Hindrance::Lost(id)));
         }
         hindrances.extend(self.pause.map(|(node, _)| Hindrance::Paused(node)));
         hindrances
