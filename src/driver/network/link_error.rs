@@ -58,6 +58,12 @@ impl LinkError {
     pub(in crate::driver) const fn new(kind: LinkErrorKind, peer: Option<NodeId>, text: String) -> Self {
         Self { kind, peer, text }
     }
+
+    /// Whether to print this. A problem of the own certificate is reported only once an hour, so a dropped line would hide it that long.
+    fn is_due(&self, throttle: &mut Throttle<(LinkErrorKind, Option<NodeId>)>) -> bool {
+        matches!(self.kind, LinkErrorKind::Reload | LinkErrorKind::Expiring)
+            || throttle.admits((self.kind, self.peer))
+    }
 }
 
 impl fmt::Display for LinkError {
@@ -69,6 +75,7 @@ impl fmt::Display for LinkError {
 impl core::error::Error for LinkError {}
 
 /// Receives each [`LinkError`]. The default prints to standard error, at most one line a minute for each kind and peer.
+/// It prints each new problem of this node's own certificate at once.
 #[derive(Clone)]
 pub struct OnLinkError(Arc<dyn Fn(LinkError) + Send + Sync + RefUnwindSafe>);
 
@@ -90,7 +97,7 @@ impl Default for OnLinkError {
     fn default() -> Self {
         let mut throttle = Throttle::new(PRINT_INTERVAL);
         Self::new(move |error| {
-            if throttle.admits((error.kind, error.peer)) {
+            if error.is_due(&mut throttle) {
                 print_problem(&error);
             }
         })
@@ -100,5 +107,21 @@ impl Default for OnLinkError {
 impl fmt::Debug for OnLinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OnLinkError").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_problem_of_the_own_certificate_is_printed() {
+        let mut throttle = Throttle::new(PRINT_INTERVAL);
+        let mut printed = |kind| {
+            ["first", "second"].map(|text| LinkError::new(kind, None, text.into()).is_due(&mut throttle))
+        };
+        assert_eq!(printed(LinkErrorKind::Reload), [true, true]);
+        assert_eq!(printed(LinkErrorKind::Expiring), [true, true]);
+        assert_eq!(printed(LinkErrorKind::Handshake), [true, false]);
     }
 }

@@ -179,7 +179,7 @@ impl Tls {
             LinkError::new(
                 LinkErrorKind::Reload,
                 None,
-                format!("{error}; the last valid files remain in use"),
+                format!("{error}; the last valid files remain in use, and their authorities stay trusted"),
             )
         });
         let expiring = self.credentials().expiry_warning().map(|warning| {
