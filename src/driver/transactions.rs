@@ -167,6 +167,8 @@ impl<W: Work> Transactions<W> {
     /// Writes off a resource that is lost for good, and reports the transactions that waited for it. It is never called
     /// again. Its replacement needs a new node id, or a new name if it is local. Repeating the request repeats the report.
     ///
+    /// If a local resource returns, no event reports its prepared branches. End them by hand, with the outcomes of the report.
+    ///
     /// In an event loop of your own, send `coordinator::Request::WriteOff`.
     pub fn write_off(&self, resource: &str) -> Reply<WriteOff> {
         match &self.node {
