@@ -7,6 +7,7 @@
 //!
 //! Each store has a compacted state, and the offline changes in the log after it.
 
+mod ends;
 mod packed;
 
 use quorate::crdt::{Document, Fields, List, ListOp, LwwRegister, Plain, PnCounter};

@@ -1,4 +1,4 @@
-//! Unpacks the stores of `8ab20df7` and `0423ce6b`, and connects their nodes.
+//! Unpacks the stores of the releases from `8ab20df7` on, and connects their nodes.
 //!
 //! # Rules for the tests
 //! - **The stored types are frozen.** Never change a state machine, a saga or a document of these tests.

@@ -33,6 +33,13 @@
 //! | `transactions-replicated` | three replicas of a coordinator, and two shared resources | `transactions/replicated.rs` |
 //! | `crdt` | two replicas with packed lists in their states and logs | `crdt/packed.rs` |
 //! | `shards` | as above, at level 2, with a backup that was taken during the move | `shards.rs` |
+//!
+//! So have those of `80fbfbd4`.
+//!
+//! | archive | content | tested in |
+//! |---|---|---|
+//! | `transactions`, `transactions-replicated` | as above, with the receipts of unfinished branches | `transactions.rs`, `transactions/replicated.rs` |
+//! | `crdt` | two replicas with the ends of pruned epochs, and a retired one that lacks the prunings | `crdt/ends.rs` |
 #![cfg(all(
     feature = "commit",
     feature = "crdt",

@@ -1,4 +1,4 @@
-//! Two-phase commit continues from the stores of `8ab20df7`.
+//! Two-phase commit continues from the stores of `8ab20df7`, and from those of `80fbfbd4`, whose yes votes have receipts.
 //!
 //! Node 1 is the coordinator, with the local resource `alice`. Node 2 serves the resource `bob`. The archive also has the
 //! files of both resources.
@@ -35,6 +35,9 @@ struct Account {
     /// The amounts whose prepare does not return yet.
     slow_prepares: Mutex<BTreeSet<i64>>,
     failing_commit: Option<i64>,
+    adds_receipts: bool,
+    /// The receipts that commits have received, each with the amount of its commit.
+    received: Mutex<BTreeSet<(i64, String)>>,
 }
 
 impl Account {
@@ -43,7 +46,18 @@ impl Account {
         for state in ["held", "booked"] {
             fs::create_dir_all(directory.join(state)).unwrap();
         }
-        Self { directory, slow_prepares: Mutex::default(), failing_commit: None }
+        Self {
+            directory,
+            slow_prepares: Mutex::default(),
+            failing_commit: None,
+            adds_receipts: false,
+            received: Mutex::default(),
+        }
+    }
+
+    /// Whether the commit of `amount` has received the receipt that its prepare had added.
+    fn has_received_receipt(&self, amount: i64) -> bool {
+        self.received.lock().unwrap().contains(&(amount, receipt(amount)))
     }
 
     fn file(&self, state: &str, id: &str) -> PathBuf {
@@ -80,8 +94,15 @@ impl Account {
     }
 }
 
+fn receipt(amount: i64) -> String {
+    format!("ticket {amount}")
+}
+
 impl Resource<i64> for Account {
     async fn prepare(&self, id: &BranchId, amount: &i64) -> Result<Vote, ResourceError> {
+        if self.adds_receipts {
+            id.add_receipt(&receipt(*amount));
+        }
         fs::write(self.file("held", &id.to_string()), amount.to_string())?;
         wait_until("the end of a slow prepare", || !self.slow_prepares.lock().unwrap().contains(amount));
         Ok(Vote::Yes)
@@ -92,6 +113,7 @@ impl Resource<i64> for Account {
         if self.failing_commit == Some(*amount) {
             return Err("the account is down".into());
         }
+        self.received.lock().unwrap().extend(id.receipts().map(|line| (*amount, line.to_owned())));
         fs::write(self.file("booked", &id.to_string()), amount.to_string())?;
         self.release(id)
     }
@@ -135,15 +157,15 @@ fn is_committed(status: &Status) -> bool {
     matches!(status, Status::Decided { outcome: Outcome::Commit, .. })
 }
 
-fn write(fixture: &Fixture) {
+fn write(fixture: &Fixture, adds_receipts: bool) {
     let network = Network::new();
     for me in [COORDINATOR, SERVER] {
         setup(&network, me).create(fixture.store(me)).unwrap();
     }
     let slow_prepares = Mutex::new([-50, -7].into());
-    let alice =
-        Arc::new(Account { slow_prepares, failing_commit: Some(-50), ..Account::open(fixture, "alice") });
-    let bob = Arc::new(Account::open(fixture, "bob"));
+    let account = |name| Account { adds_receipts, ..Account::open(fixture, name) };
+    let alice = Arc::new(Account { slow_prepares, failing_commit: Some(-50), ..account("alice") });
+    let bob = Arc::new(account("bob"));
     let coordinator = start_coordinator(fixture, &network, &alice);
     let server = start_server(fixture, &network, &bob);
     let [decided, undecided] = [50, 7].map(|amount| {
@@ -170,20 +192,35 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn a_decided_transfer_commits_and_an_undecided_one_aborts() {
-    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/transactions", write);
-    let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Account::open(&fixture, name)));
+    let (_exclusive, fixture) = Fixture::unpack("8ab20df7/transactions", |fixture| write(fixture, false));
+    finish_stored_transfers(&fixture);
+}
+
+#[test]
+fn a_decided_transfer_commits_with_its_stored_receipts() {
+    let (_exclusive, fixture) = Fixture::unpack("80fbfbd4/transactions", |fixture| write(fixture, true));
+    assert!(fixture.store_contains(COORDINATOR, &receipt(-50)));
+    assert!(fixture.store_contains(SERVER, &receipt(50)));
+    let [alice, bob] = finish_stored_transfers(&fixture);
+    assert!(alice.has_received_receipt(-50));
+    assert!(bob.has_received_receipt(50));
+}
+
+/// Returns `alice` and `bob`. They add no receipts, so each one that they have received is from the archive.
+fn finish_stored_transfers(fixture: &Fixture) -> [Arc<Account>; 2] {
+    let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Account::open(fixture, name)));
     assert_eq!((alice.amounts("held"), alice.amounts("booked")), (vec![-50, -7], vec![-10]));
     assert_eq!((bob.amounts("held"), bob.amounts("booked")), (vec![7, 50], vec![10]));
     let decided = bob.transaction_that_holds(50).unwrap();
 
     // The coordinator finishes the local branches alone, and retains its decision for `bob`.
     let network = Network::new();
-    let coordinator = start_coordinator(&fixture, &network, &alice);
+    let coordinator = start_coordinator(fixture, &network, &alice);
     assert!(is_committed(&ok(coordinator.status(decided))));
     wait_until("the end of the local branches", || alice.ids("held").is_empty());
     assert_eq!(alice.amounts("booked"), [-50, -10]);
 
-    let server = start_server(&fixture, &network, &bob);
+    let server = start_server(fixture, &network, &bob);
     wait_until("the end of the remote branches", || bob.ids("held").is_empty());
     assert_eq!(bob.amounts("booked"), [10, 50]);
     wait_until("the end of the transaction", || ok(coordinator.status(decided)) == Status::Unknown);
@@ -198,4 +235,5 @@ fn a_decided_transfer_commits_and_an_undecided_one_aborts() {
     server.shutdown();
     ok(coordinator.join_async());
     ok(server.join_async());
+    [alice, bob]
 }

@@ -1,4 +1,4 @@
-//! A replicated coordinator continues from the stores of `0423ce6b`.
+//! A replicated coordinator continues from the stores of `0423ce6b`, and from those of `80fbfbd4`, which have level 1 and receipts.
 //!
 //! Three replicas share the resources `alice` and `bob`. Work is stored with the names of its fields. The stores have no
 //! snapshot, because a coordinator writes its first one after about 16 MiB of log.
@@ -21,7 +21,7 @@ use quorate::id::NodeId;
 use quorate::time::Delay;
 use serde::{Deserialize, Serialize};
 
-use super::{Account, is_committed};
+use super::{Account, is_committed, receipt};
 use crate::fixture::{CLUSTER, Fixture, NODES, Network, PATIENCE, eventually, ok, reply, wait_until};
 
 const COORDINATOR: NodeId = NodeId(100);
@@ -81,15 +81,23 @@ fn wait_for_end(replica: &Replica, tx: TxId) {
     wait_until("the end of a transaction", || matches!(reply(replica.status(tx)), Ok(Status::Unknown)));
 }
 
-fn write(fixture: &Fixture) {
-    let alice = Arc::new(Account { failing_commit: Some(-50), ..Account::open(fixture, "alice") });
-    let bob = Arc::new(Account { failing_commit: Some(30), ..Account::open(fixture, "bob") });
+fn wait_for_level_1(replicas: &[Replica]) {
+    wait_until("level 1", || replicas.iter().all(|it| it.cluster().unwrap().health().status.level == 1));
+}
+
+fn write(fixture: &Fixture, adds_receipts: bool) {
+    let account = |name| Account { adds_receipts, ..Account::open(fixture, name) };
+    let alice = Arc::new(Account { failing_commit: Some(-50), ..account("alice") });
+    let bob = Arc::new(Account { failing_commit: Some(30), ..account("bob") });
     let network = Network::new();
     let replicas = NODES.map(|me| {
         let setup = setup(&network, me, &alice, &bob);
         setup.create(fixture.store(me)).unwrap();
         setup.open(fixture.store(me)).unwrap()
     });
+    if adds_receipts {
+        wait_for_level_1(&replicas);
+    }
     wait_for_end(&replicas[0], ok(replicas[0].run(transfer(10))));
     let decided = [50, 30].map(|amount| ok(replicas[0].run(transfer(amount))));
     bob.slow_prepares.lock().unwrap().insert(7);
@@ -109,12 +117,28 @@ fn write(fixture: &Fixture) {
 
 #[test]
 fn replicas_commit_decided_transfers_and_abort_the_rest() {
-    let (_exclusive, fixture) = Fixture::unpack("0423ce6b/transactions-replicated", write);
+    let (_exclusive, fixture) =
+        Fixture::unpack("0423ce6b/transactions-replicated", |fixture| write(fixture, false));
+    finish_stored_transfers(&fixture);
+}
+
+#[test]
+fn replicas_commit_decided_transfers_with_their_receipts() {
+    let (_exclusive, fixture) =
+        Fixture::unpack("80fbfbd4/transactions-replicated", |fixture| write(fixture, true));
+    assert!(NODES.iter().all(|node| fixture.store_contains(*node, &receipt(-50))));
+    let [alice, bob] = finish_stored_transfers(&fixture);
+    assert!(alice.has_received_receipt(-50));
+    assert!(bob.has_received_receipt(30));
+}
+
+/// Returns `alice` and `bob`. They add no receipts, so each one that they have received is from the archive.
+fn finish_stored_transfers(fixture: &Fixture) -> [Arc<Account>; 2] {
     assert!(
         NODES.iter().all(|node| fixture.store_contains(*node, "amount")),
         "a replica lacks work with names"
     );
-    let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Account::open(&fixture, name)));
+    let [alice, bob] = ["alice", "bob"].map(|name| Arc::new(Account::open(fixture, name)));
     assert_eq!((alice.amounts("held"), alice.amounts("booked")), (vec![-50, -7], vec![-30, -10]));
     assert_eq!((bob.amounts("held"), bob.amounts("booked")), (vec![7, 30], vec![10, 50]));
     let stored = [(&alice, -50), (&bob, 30), (&bob, 7)]
@@ -131,8 +155,8 @@ fn replicas_commit_decided_transfers_and_abort_the_rest() {
     });
     stored.into_iter().for_each(|tx| wait_for_end(&replicas[0], tx));
 
-    // The stored branches have ended without receipts. New ones get them.
-    wait_until("level 1", || replicas.iter().all(|it| it.cluster().unwrap().health().status.level == 1));
+    // A cluster of `0423ce6b` raises its level too.
+    wait_for_level_1(&replicas);
 
     // An election on a loaded machine aborts a transaction, or hides its outcome.
     let new = eventually("a new transaction", || match reply(replicas[1].run(transfer(1))) {
@@ -146,4 +170,5 @@ fn replicas_commit_decided_transfers_and_abort_the_rest() {
 
     replicas.iter().for_each(Replica::shutdown_now);
     replicas.iter().for_each(|replica| ok(replica.join_async()));
+    [alice, bob]
 }
