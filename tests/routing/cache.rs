@@ -12,6 +12,9 @@ use tokio::task::JoinHandle;
 
 type Answer = Result<Option<u32>, CacheError<&'static str>>;
 
+/// A value whose time to live is 0.
+const UNCACHEABLE: u32 = 99;
+
 /// A storage and a source. The delays are in seconds.
 #[derive(Default)]
 struct Backend {
@@ -54,6 +57,10 @@ impl Storage<u8, u32> for Slow {
 
     async fn clear(&self) -> Result<(), ()> {
         self.remove(&0).await
+    }
+
+    fn fresh_for(&self, _: &u8, value: &u32) -> Option<Duration> {
+        (*value == UNCACHEABLE).then_some(Duration::ZERO)
     }
 }
 
@@ -99,7 +106,10 @@ async fn sleep(seconds: u64) {
 }
 
 fn scenario(test: impl AsyncFnOnce(Fixture)) {
-    let mut config = Config::default();
+    scenario_with(Config::default(), test);
+}
+
+fn scenario_with(mut config: Config, test: impl AsyncFnOnce(Fixture)) {
     (config.stale_for, config.early_refresh_percent, config.max_callers) = (Duration::from_secs(60), 0, 20);
     let backend = Arc::new(Backend { source: 1.into(), ..Backend::default() });
     let cache = Cache::new(config, Slow(Arc::clone(&backend))).unwrap();
@@ -291,4 +301,21 @@ fn failed_refreshes_pause_but_a_miss_loads() {
         it.change(2, false).await;
         assert_eq!(it.value().await, Some(2));
     });
+}
+
+#[test]
+fn a_refresh_that_stores_nothing_ends_the_stale_value() {
+    let mut config = Config::default();
+    config.absent_for = Duration::ZERO;
+    for (source, expected) in [(0, None), (UNCACHEABLE, Some(UNCACHEABLE))] {
+        scenario_with(config, async |it| {
+            it.value().await;
+            it.backend.source.store(source, SeqCst);
+            sleep(61).await;
+            assert_eq!(it.value().await, Some(1));
+            sleep(3).await;
+            assert_eq!(it.value().await, expected);
+            assert!(it.backend.entries.lock().unwrap().is_empty());
+        });
+    }
 }

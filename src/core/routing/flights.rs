@@ -31,6 +31,7 @@
 //! 3. After [`Notice::Load`], **read the storage again**: another flight may have stored the key since step 1. Otherwise load
 //!    from the source. Request [`Loaded`](Request::Loaded).
 //! 4. Write to the storage only after [`Notice::Store`]. Request [`Stored`](Request::Stored) once the write can no longer land.
+//!    If a refresh has a result that must not be cached, its write is the removal of the old entry.
 //!
 //! # To invalidate a key
 //! 1. Request [`Invalidate`](Request::Invalidate). Flights that have begun are no longer joined, and no longer permitted to store.

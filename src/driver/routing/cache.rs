@@ -156,7 +156,8 @@ where
     /// waiter runs its own loader instead.
     ///
     /// If the value is stale or expires soon, it is returned at once, and `loader` may refresh it. An error of that refresh leaves
-    /// the entry as it is, and the first caller after a [pause](Self::set_refresh_pause) tries again.
+    /// the entry as it is, and the first caller after a [pause](Self::set_refresh_pause) tries again. A result whose time
+    /// to live is 0 removes the entry.
     ///
     /// # Errors
     /// [`CacheError`]. Errors are not stored.
@@ -296,7 +297,8 @@ where
         caller
     }
 
-    /// Loads the key, unless the storage now has a fresh entry that expires after `seen`.
+    /// Loads the key, unless the storage now has a fresh entry that expires after `seen`. That is the expiry of the entry to
+    /// refresh, or zero after a miss.
     async fn load<F>(self, key: K, seen: Time, loader: impl FnOnce() -> F) -> Loaded<V, E>
     where
         F: Future<Output = Result<Option<V>, E>>,
@@ -316,10 +318,12 @@ where
             Ok(None) if is_new => cache.config.absent_for,
             _ => Duration::ZERO,
         };
+        // A result that is not stored still outdates the entry, which would otherwise be served until `stale_for` ends.
+        let outdates_entry = is_new && result.is_ok() && seen > Time::ZERO;
         cache.step(Request::Loaded {
             id: self.id,
             value: Arc::new(result.clone()),
-            store: !fresh_for.is_zero(),
+            store: !fresh_for.is_zero() || outdates_entry,
         });
         if let (Some(Notice::Store(_)), Ok(value)) = (self.mailbox.pop().await, &result) {
             let now = cache.now();
@@ -328,7 +332,12 @@ where
             // storage delays the result for at most the timeout.
             let limit = cache.config.load_timeout;
             let write = async move {
-                self.cache.storage.put(key, entry).await;
+                if fresh_for.is_zero() {
+                    // If this fails, the next read refreshes again.
+                    _ = self.cache.storage.remove(&key).await;
+                } else {
+                    self.cache.storage.put(key, entry).await;
+                }
                 drop(self);
             };
             let _ = timeout(limit, detach(write)).await;
