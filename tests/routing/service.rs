@@ -131,3 +131,17 @@ fn an_endpoint_that_panics_is_ejected() {
     let panics = (0..50).filter(|_| std::panic::catch_unwind(std::panic::AssertUnwindSafe(call)).is_err());
     assert_eq!(panics.count(), 5);
 }
+
+#[test]
+fn a_check_that_panics_before_its_future_ends_no_other() {
+    block_on(async {
+        let balancer = shared(&["fails", "live", "panics"]);
+        let second = Duration::from_secs(1);
+        let checks = balancer.run_checks(second, second, |target: Arc<Named>| {
+            assert_ne!(target.0, "panics");
+            async move { target.0 == "live" }
+        });
+        assert!(tokio::time::timeout(10 * second, checks).await.is_err());
+        assert!(balancer.status().iter().map(|it| it.is_up).eq([false, true, false]));
+    });
+}

@@ -108,13 +108,20 @@ impl<T> SharedBalancer<T> {
     ) where
         F: Future<Output = bool> + Send + 'static,
     {
-        use crate::driver::runtime::{catching, on_tokio};
+        use core::panic::AssertUnwindSafe;
+
+        use crate::driver::runtime::{catch_unwind, catching, on_tokio};
 
         loop {
             let targets = lock(&self.0.state).targets.clone();
             let begin = |(endpoint, target)| {
-                let passed = catching(on_tokio::timeout(timeout, check(target)));
-                async move { (endpoint, matches!(passed.await, Ok(Some(true)))) }
+                // A check can panic before it returns its future, and while that future runs.
+                let begun = catch_unwind(AssertUnwindSafe(|| check(target))).ok();
+                async move {
+                    let Some(running) = begun else { return (endpoint, false) };
+                    let ended = catching(on_tokio::timeout(timeout, running)).await;
+                    (endpoint, matches!(ended, Ok(Some(true))))
+                }
             };
             let checks = targets.into_iter().map(begin).collect();
             on_tokio::each(checks, |(endpoint, passed)| self.checked(endpoint, passed)).await;
