@@ -179,7 +179,10 @@ pub mod events {
 
 #[cfg(all(feature = "resilience", feature = "std"))]
 pub mod resilience {
+    use core::time::Duration;
+
     use crate::resilience::retry::{Call, Class};
+    use crate::time::Time;
 
     pub const fn forbid_retries(call: &mut Call) {
         call.forbid_retries();
@@ -191,5 +194,9 @@ pub mod resilience {
 
     pub const fn count_refusal(call: &mut Call, class: Class, is_outage: bool) {
         call.count_refusal(class, is_outage);
+    }
+
+    pub fn report_outage(call: &mut Call, pause: Duration, now: Time, choose: impl FnOnce(u32) -> u32) {
+        call.report_outage(pause, now, choose);
     }
 }

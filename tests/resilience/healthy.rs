@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::driver::admission::{CallError, SharedBreaker, SharedPolicy};
 use quorate::resilience::breaker::{self, Breaker, SlowCalls, State, UntrackedConfig};
 use quorate::resilience::retry::{self, Class};
-use quorate::resilience::{Ratio, policy};
+use quorate::resilience::{Ratio, adaptive, policy};
 use quorate::time::Time;
 use tokio::time::{sleep, timeout};
 
@@ -156,5 +156,33 @@ fn an_attempt_that_panics_has_failed() {
             tokio::spawn(async move { shared.call_within(SECOND, Class::of, broken()).await }).await.is_err()
         );
         assert_eq!(alone.state(), State::Open);
+    });
+}
+
+#[test]
+fn slow_permanent_errors_do_not_lower_an_adaptive_limit() {
+    run(async {
+        let policy =
+            SharedPolicy::adaptive("", policy::Config::default(), adaptive::Config::default()).unwrap();
+        let mut rules = retry::Config::default();
+        rules.timeout = 2 * SECOND;
+        let mut dice = oorandom::Rand32::new(1);
+        let mut calls = Vec::new();
+        for _ in 0..2000 {
+            let is_miss = dice.rand_range(0..100) < 60;
+            let (class, takes) =
+                if is_miss { (Class::Permanent, ms(50)) } else { (Class::Succeeded, ms(10)) };
+            let look_up = move |_| async move {
+                sleep(takes).await;
+                Ok::<_, ()>(())
+            };
+            let policy = policy.clone();
+            calls.push(tokio::spawn(async move { policy.call(rules, |_| class, look_up).await }));
+            sleep(ms(5)).await;
+        }
+        for call in calls {
+            assert_eq!(call.await.unwrap(), Ok(()));
+        }
+        assert!(policy.status().limit >= 16, "{}", policy.status().limit);
     });
 }

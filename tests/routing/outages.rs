@@ -1,10 +1,13 @@
 //! Some servers are dead, hang or decline calls, below a policy with a default breaker. On a paused clock.
 
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::io::ErrorKind::{self, ConnectionRefused, WouldBlock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::Request;
-use quorate::driver::admission::http::HttpRules;
+use http::{Request, Response};
+use quorate::driver::admission::http::{HttpRules, classify};
 use quorate::driver::admission::{PolicyLayer, SharedPolicy};
 use quorate::driver::routing::{BalanceService, SharedBalancer};
 use quorate::resilience::breaker::{self, State};
@@ -39,7 +42,7 @@ fn within(timeout: Duration) -> retry::Config {
 /// Whether any of 600 requests opens the breaker. They are not repeated, so no jitter changes their order.
 async fn opens<S>(servers: S) -> bool
 where
-    S: Service<Request<()>, Response = http::Response<()>, Future: Send> + Clone + Send + 'static,
+    S: Service<Request<()>, Response = Response<()>, Future: Send> + Clone + Send + 'static,
     S::Error: std::error::Error + Send,
 {
     let policy = guarded();
@@ -227,6 +230,80 @@ fn the_policy_of_an_endpoint_obeys_its_pause() {
     block_on(async {
         let endpoints = (0..4).map(|_| layer(&guarded()).layer(Script::of(&[Ok(503), Ok(200)]))).collect();
         let mut client = layer(&guarded()).layer(balanced(RoundRobin, &[1; 4], endpoints));
-        assert_eq!(client.call(post()).await.unwrap().status(), 503);
+        assert_eq!(client.call(Request::new(())).await.unwrap().status(), 503);
+    });
+}
+
+/// A proxy also answers 503 if its backend has died after the work.
+#[test]
+fn only_an_idempotent_request_is_repeated_after_a_503() {
+    block_on(async {
+        let cases = [("POST", false, 503), ("PATCH", false, 503), ("PUT", false, 200), ("POST", true, 200)];
+        for (method, idempotent, status) in cases {
+            let mut rules = within(10 * PAUSE);
+            rules.idempotent = idempotent;
+            let layer = PolicyLayer::new(guarded(), HttpRules::new(rules));
+            let request = Request::builder().method(method).body(()).unwrap();
+
+            let began = Instant::now();
+            let alone = layer.layer(Script::of(&[Ok(503), Ok(200)])).call(request.clone()).await;
+            assert_eq!(alone.unwrap().status(), status, "{method}");
+            assert_eq!(began.elapsed() >= PAUSE, status == 200, "{method}");
+
+            let balanced = layer.layer(in_turn(&[&[Ok(503)], &[Ok(200)]])).call(request).await;
+            assert_eq!(balanced.unwrap().status(), status, "{method}");
+        }
+    });
+}
+
+/// Answers 503 with this `Retry-After`.
+#[derive(Clone)]
+struct Unavailable(&'static str);
+
+impl Service<Request<()>> for Unavailable {
+    type Response = Response<()>;
+    type Error = Infallible;
+    type Future = Ready<Result<Response<()>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Request<()>) -> Self::Future {
+        ready(Ok(Response::builder().status(503).header("retry-after", self.0).body(()).unwrap()))
+    }
+}
+
+#[test]
+fn an_outage_opens_the_breaker_whatever_its_pause() {
+    block_on(async {
+        let open = |seconds: u32| Refusal::Breaker(breaker::Refusal::Open { retry_after: seconds * SECOND });
+        let mut rules = within(SECOND);
+        rules.max_retries = 0;
+        for (header, seconds) in [("0", 60), ("Sun, 06 Nov 1994 08:49:37 GMT", 60), ("soon", 60), ("5", 5)] {
+            let [layered, plain] = [guarded(), guarded()];
+            let mut server = Unavailable(header);
+            let mut client = PolicyLayer::new(layered.clone(), HttpRules::new(rules)).layer(server.clone());
+            let class = |result: &Result<Response<()>, Infallible>| {
+                let response = result.as_ref().unwrap();
+                classify(response.status(), response.headers())
+            };
+            for _ in 0..100 {
+                client.call(post()).await.unwrap();
+                plain.call(rules, class, |_| server.call(post())).await.unwrap();
+            }
+            assert_eq!(layered.try_acquire().err(), Some(open(seconds)), "{header}");
+            assert_eq!(plain.try_acquire().err(), Some(open(60)), "{header}");
+        }
+    });
+}
+
+#[test]
+fn the_503_of_a_post_pauses_other_calls() {
+    block_on(async {
+        let policy = guarded();
+        policy.set_max_pause(10 * PAUSE);
+        layer(&policy).layer(Server(Ok(503))).call(post()).await.unwrap();
+        assert_eq!(policy.try_acquire().err(), Some(Refusal::Limited { retry_after: PAUSE }));
     });
 }

@@ -22,6 +22,7 @@
 //! - **Identity.** Hop-by-hop and identity headers from clients are dropped, in any spelling. The upstream can trust `X-Auth-User`,
 //!   `X-Auth-Roles` and `X-Forwarded-For`.
 //! - **Retries.** Bodies stream. A request that may have reached a server is repeated only if it is idempotent and has no body.
+//!   That includes a 503. The gateway does not wait for its `Retry-After`, but passes the last response on to the client.
 //! - **Cache.** A request with a credential or an unknown header bypasses it. A response with `Set-Cookie`, `Vary`, `private` or
 //!   `no-store` reaches only the client that asked. A client's response serves different clients only if it is `public` or has
 //!   `s-maxage`. Otherwise they share an anonymous load.

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use quorate::driver::admission::http::{classify, classify_error};
+use quorate::driver::admission::http::{HttpRules, classify, classify_error};
 use quorate::driver::admission::{CallRules, PolicyLayer, SharedPolicy};
 use quorate::resilience::rate_limit::Quota;
 use quorate::resilience::retry::{self, Budget, Class};
@@ -53,8 +53,9 @@ impl CallRules<Request<String>, Response<Incoming>, io::Error> for Http {
         request.headers_mut().insert(TIME_LEFT_MS, left.into());
     }
 
-    fn is_outage(&self, result: &io::Result<Response<Incoming>>) -> bool {
-        result.as_ref().is_ok_and(|response| response.status() == StatusCode::SERVICE_UNAVAILABLE)
+    /// The `Retry-After` of a 503, which its class does not hold.
+    fn outage_pause(&self, result: &io::Result<Response<Incoming>>) -> Option<Duration> {
+        CallRules::<Request<String>, _, _>::outage_pause(&HttpRules::default(), result)
     }
 
     fn classify(&self, result: &io::Result<Response<Incoming>>) -> Class {

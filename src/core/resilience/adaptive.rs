@@ -64,7 +64,8 @@ impl Default for Config {
     }
 }
 
-/// How an admitted call ended. A refused call is no signal.
+/// How an admitted call ended. A refused call is no signal. Nor is a permanent error such as "not found", which may be far
+/// faster or slower than a success without any queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

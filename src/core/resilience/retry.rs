@@ -64,7 +64,8 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub failed: Option<Backoff>,
     /// The same after [`Class::Overloaded`], in addition to its `retry_after`. Default: from 1 s, or from 50 ms
-    /// if a balancer sends the retry to another server.
+    /// if a balancer sends the retry to another server. `HttpRules` also uses it for an idempotent call after a 503
+    /// with `Retry-After`.
     #[cfg_attr(feature = "serde", serde(with = "optional"))]
     pub overloaded: Option<Backoff>,
     /// An idempotent call is hedged when its latest attempt has run for this long. Default: never.
@@ -100,7 +101,7 @@ pub enum Class {
     Permanent,
     /// The request certainly did not reach the service: the connection was refused.
     NotSent,
-    /// The attempt failed, and may have taken effect: a timeout, or HTTP 500.
+    /// The attempt failed, and may have taken effect: a timeout, or HTTP 500 or 503.
     Failed,
     /// The service declined the request without effect: HTTP 429.
     Overloaded {
@@ -291,6 +292,15 @@ impl Call {
         if matches!(class, Class::Overloaded { .. }) && !is_outage {
             self.quota_refusals = self.quota_refusals.saturating_add(1);
         }
+    }
+
+    /// Reports an attempt that may have taken effect, and after which the service asks for a pause.
+    #[cfg(feature = "std")]
+    pub(crate) fn report_outage(&mut self, pause: Duration, now: Time, choose: impl FnOnce(u32) -> u32) {
+        // Only for an idempotent call is an attempt with an effect as good as a declined one.
+        let class =
+            if self.config.idempotent { Class::Overloaded { retry_after: pause } } else { Class::Failed };
+        self.report(Report::Ended(class), now, choose);
     }
 
     /// Whether the next attempt evades the servers that have declined this call.

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::{Permit, Retry, Rng, SharedBreaker, SharedPolicy};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{Runtime, timing_out};
-use crate::internal::resilience::{count_refusal, set_alternative};
+use crate::internal::resilience::{count_refusal, report_outage, set_alternative};
 use crate::resilience::policy::Refusal;
 use crate::resilience::retry::{Attempt, Call, Class, Config, End, Next, Report};
 use crate::resilience::{Outcome, breaker};
@@ -252,8 +252,7 @@ impl SharedPolicy {
                 self.finish(running, class, circumstances, &config);
                 let class = class.unwrap_or(Class::Failed);
                 after = Some(class);
-                count_refusal(&mut call, class, circumstances.is_outage);
-                call.report(Report::Ended(class), self.now(), jitter);
+                circumstances.report(class, &mut call, self.now(), jitter);
                 // A failure is never returned while another attempt runs, so it is dropped at once.
                 if in_flight.is_empty() || class.outcome() != Outcome::Failed {
                     last = Some(result.map_or(Err(CallError::TimedOut), |it| it.map_err(CallError::Failed)));
@@ -272,7 +271,7 @@ impl SharedPolicy {
 
     /// Ends an attempt, which has no `class` after a timeout.
     fn finish(&self, running: Running, class: Option<Class>, circumstances: Circumstances, config: &Config) {
-        let Circumstances { is_local, is_outage, is_excused } = circumstances;
+        let Circumstances { is_local, is_outage, outage_pause, is_excused } = circumstances;
         let outcome = match self.outcome(&running, class.unwrap_or(Class::Failed), config) {
             Outcome::Failed if is_excused => Outcome::Ignored,
             outcome => outcome,
@@ -280,15 +279,17 @@ impl SharedPolicy {
         let mut permit = running.permit;
         permit.is_overloaded = class.is_none() && outcome == Outcome::Failed;
         permit.is_permanent = class == Some(Class::Permanent);
-        let outcome = match class {
-            Some(class @ Class::Overloaded { retry_after }) => {
+        let outcome = match (class, outage_pause) {
+            (Some(Class::Overloaded { retry_after }), _) | (Some(Class::Failed), Some(retry_after)) => {
                 // The pause begins while the attempt holds its place, so no waiting call starts in between.
                 self.pause(retry_after);
                 permit.is_overloaded = !is_excused;
-                permit.outage = (is_outage && !is_excused && !retry_after.is_zero()).then_some(retry_after);
-                if permit.outage.is_some() { Outcome::Failed } else { class.availability() }
+                let has_failed = (is_outage || class == Some(Class::Failed)) && !is_excused;
+                // As a limit on the opening, a pause of zero would disable the breaker.
+                permit.outage = (has_failed && !retry_after.is_zero()).then_some(retry_after);
+                if has_failed { Outcome::Failed } else { Outcome::Ignored }
             }
-            Some(class @ Class::Permanent) if !is_local => class.health(),
+            (Some(class @ Class::Permanent), _) if !is_local => class.health(),
             _ => outcome,
         };
         permit.finish(outcome);
@@ -376,8 +377,21 @@ pub(super) struct Circumstances {
     pub(super) is_local: bool,
     /// If it was declined, then so are the calls of all users.
     pub(super) is_outage: bool,
+    /// If it has failed, then the service has asked for this pause.
+    pub(super) outage_pause: Option<Duration>,
     /// Its failure shows nothing about the service, as a balancer below has found.
     pub(super) is_excused: bool,
+}
+
+impl Circumstances {
+    /// Reports the end of the attempt to its call.
+    fn report(self, class: Class, call: &mut Call, now: Time, choose: impl FnOnce(u32) -> u32) {
+        if let (Class::Failed, Some(pause)) = (class, self.outage_pause) {
+            return report_outage(call, pause, now, choose);
+        }
+        count_refusal(call, class, self.is_outage);
+        call.report(Report::Ended(class), now, choose);
+    }
 }
 
 /// Awaits an attempt for at most `limit`. A balancer inside it learns of the timeout.

@@ -31,19 +31,22 @@ pub use rate_limit::{RateLimitLayer, RateLimitService};
 ///
 /// | status | class |
 /// |---|---|
-/// | 429; 503 with `Retry-After` | `Overloaded`: declined without effect, so any method is retried after that time |
+/// | 429 | `Overloaded`: declined without effect, so any method is retried after its `Retry-After` |
 /// | 408; other 5xx except 501 and 505 | `Failed`: it may have taken effect, so only an idempotent call is retried |
 /// | other 4xx; 501, 505 | `Permanent` |
 /// | all others | `Succeeded` |
 ///
 /// `Retry-After` has seconds or a date. A call whose deadline is earlier returns the response at once, unless a balancer has
-/// another server. For a breaker, [`CallRules::is_outage`] distinguishes 503 from 429.
+/// another server.
+///
+/// A 503 is `Failed` even with `Retry-After`, because a proxy also sends it if its backend dies after the work. That class has no
+/// pause. [`HttpRules`] obeys the header through [`CallRules::outage_pause`].
 #[must_use]
 pub fn classify(status: StatusCode, headers: &HeaderMap) -> Class {
-    match (status.as_u16(), requested_pause(headers)) {
-        (429, pause) | (503, pause @ Some(_)) => Class::Overloaded { retry_after: pause.unwrap_or_default() },
-        (400..=407 | 409..=499 | 501 | 505, _) => Class::Permanent,
-        (408 | 500.., _) => Class::Failed,
+    match status.as_u16() {
+        429 => Class::Overloaded { retry_after: requested_pause(headers).unwrap_or_default() },
+        400..=407 | 409..=499 | 501 | 505 => Class::Permanent,
+        408 | 500.. => Class::Failed,
         _ => Class::Succeeded,
     }
 }
@@ -112,6 +115,8 @@ fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
 
 /// The rules of an HTTP client whose bodies can be cloned, with [`classify`] and [`classify_error`].
 ///
+/// After a 503, only an idempotent request is repeated. It waits for the [`Retry-After`](CallRules::outage_pause).
+///
 /// With the feature `routing`, pass them to the `BalanceService` below the policy too. Then a retry goes to another endpoint, and
 /// a response such as 500 counts against its endpoint.
 #[derive(Clone, Copy, Debug, Default)]
@@ -145,6 +150,11 @@ impl<B: Clone, R, E: Error + 'static> CallRules<Request<B>, Response<R>, E> for 
 
     fn is_outage(&self, result: &Result<Response<R>, E>) -> bool {
         result.as_ref().is_ok_and(|response| response.status() == StatusCode::SERVICE_UNAVAILABLE)
+    }
+
+    fn outage_pause(&self, result: &Result<Response<R>, E>) -> Option<Duration> {
+        let response = result.as_ref().ok().filter(|it| it.status() == StatusCode::SERVICE_UNAVAILABLE)?;
+        requested_pause(response.headers())
     }
 
     fn config(&self, request: &Request<B>) -> Config {

@@ -62,14 +62,23 @@ pub trait CallRules<Request, Response, Error> {
         true
     }
 
-    /// Whether an [overloaded](Class::Overloaded) result means that the server is unavailable for everybody, as HTTP 503 does.
-    /// The breaker counts such a result as a failure, but opens for at most its `retry_after`. It ignores any other overloaded
-    /// result, and one whose `retry_after` is zero.
+    /// Whether an [overloaded](Class::Overloaded) result means that the server is unavailable for everybody. The breaker counts
+    /// such a result as a failure, and ignores any other overloaded result. It opens for at most the `retry_after`, unless that is
+    /// zero. A restart of two seconds thus does not stop the calls for a minute.
     ///
-    /// A restart of two seconds thus does not stop the calls for a minute. A plain classifier cannot mark an outage: let it return
-    /// `Class::NotSent` for a refusal that the breaker should count.
+    /// Any call is repeated after an overloaded result. If the request may have taken effect, classify the result as
+    /// [failed](Class::Failed), and implement [`outage_pause`](Self::outage_pause).
     fn is_outage(&self, _result: &Result<Response, Error>) -> bool {
         false
+    }
+
+    /// The pause that a [failed](Class::Failed) result asks for, as HTTP 503 does with `Retry-After`. Other classes ignore it.
+    ///
+    /// A call that is not idempotent ends with that result. In all else the result counts as an overloaded one that
+    /// [is an outage](Self::is_outage): a retry waits for the pause and the backoff [`Config::overloaded`], and the pause limits the
+    /// opening of the breaker.
+    fn outage_pause(&self, _result: &Result<Response, Error>) -> Option<Duration> {
+        None
     }
 
     /// The fallback if this request fails or is refused, as in [`SharedPolicy::call_or`]. It is created before the first
@@ -160,6 +169,7 @@ where
             let explain = |result: Option<&_>| Circumstances {
                 is_local: result.is_some_and(|result| !rules.is_answer(result)),
                 is_outage: result.is_some_and(|result| rules.is_outage(result)),
+                outage_pause: result.and_then(|result| rules.outage_pause(result)),
                 is_excused: tried.as_ref().is_some_and(Tried::take_excuse),
             };
             // The retries of a policy below a balancer return to the same endpoint.

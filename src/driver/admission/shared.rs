@@ -97,7 +97,7 @@ pub struct Permit {
     began: Option<Time>,
     /// Whether the call timed out, or the service declined it.
     pub(super) is_overloaded: bool,
-    /// Whether the result is a permanent error. Such a result is often fast, so an adaptive limit must not learn its latency.
+    /// Whether the result is a permanent error. Its latency may be far from that of a success, so an adaptive limit ignores it.
     pub(super) is_permanent: bool,
     /// The pause with which an unavailable service has refused the call.
     pub(super) outage: Option<Duration>,
@@ -115,6 +115,7 @@ impl SharedPolicy {
     /// Creates a policy whose limit on running calls [adapts](adaptive) to the service, up to the bulkhead's `max_calls`.
     ///
     /// Each overloaded result, such as HTTP 429, counts as overload here. So users with quotas of their own need a policy each.
+    /// A permanent error, such as HTTP 404, neither raises nor lowers the limit, however long it takes.
     ///
     /// # Errors
     /// [`ConfigError`], if a configuration is invalid.
@@ -337,11 +338,12 @@ impl Permit {
         }
     }
 
-    /// The signal for an adaptive limit, and the start of the call. `None` if the call has not run.
+    /// The signal for an adaptive limit, and the start of the call. `None` if the call has not run, or has a permanent error.
     fn signal(&self) -> Option<(Signal, Time)> {
         let signal = match self.outcome {
             _ if self.is_overloaded => Signal::Overloaded,
-            Outcome::Succeeded if !self.is_permanent => Signal::Succeeded,
+            _ if self.is_permanent => return None,
+            Outcome::Succeeded => Signal::Succeeded,
             _ => Signal::Unsuccessful,
         };
         self.began.map(|began| (signal, began))

@@ -65,6 +65,7 @@ async fn compare_calls(dice: &mut Dice) {
             takes: shared.tick * dice.pick(&[0, 1, 1, 1, 2, 2, 3, 5, 8, 30]),
             class: class(dice, shared.tick, step, is_crowded),
             is_outage: is_layered && dice.one_in(2),
+            outage_pause: (is_layered && dice.one_in(3)).then(|| shared.tick * dice.pick(&[0, 1, 2, 6])),
             is_local: is_layered && dice.one_in(2),
         }));
         let mut model = CallModel::new(&mut shared.model, config, &script);
@@ -178,5 +179,9 @@ impl CallRules<Duration, Reply, ()> for Server {
 
     fn is_outage(&self, result: &Result<Reply, ()>) -> bool {
         result.unwrap().is_outage
+    }
+
+    fn outage_pause(&self, result: &Result<Reply, ()>) -> Option<Duration> {
+        result.unwrap().outage_pause
     }
 }

@@ -132,7 +132,7 @@ impl Pure {
                         breaker.limit_open_time(ticket, tick / 2);
                     }
                 }
-                model.finish(call, outcome, Signal::Unsuccessful);
+                model.finish(call, outcome, Some(Signal::Unsuccessful));
                 Request::Finish { token, outcome }
             }
             90..92 => {
@@ -291,12 +291,12 @@ async fn compare_permits(dice: &mut Dice) {
             42..68 => {
                 let Some((call, permit)) = dice.take(&mut permits) else { continue };
                 let (outcome, signal) = end(permit, dice, step);
-                shared.model.finish(call, outcome, signal);
+                shared.model.finish(call, outcome, Some(signal));
             }
             68..72 => {
                 let Some((call, caller)) = dice.take(&mut callers) else { continue };
                 caller.abort();
-                shared.model.finish(call, Outcome::Cancelled, Signal::Unsuccessful);
+                shared.model.finish(call, Outcome::Cancelled, Some(Signal::Unsuccessful));
             }
             72..77 if !permits.is_empty() => {
                 let (call, permit) = &permits[dice.index(permits.len())];

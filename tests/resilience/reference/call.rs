@@ -16,6 +16,7 @@ pub(crate) struct Reply {
     pub(crate) takes: Duration,
     pub(crate) class: Class,
     pub(crate) is_outage: bool,
+    pub(crate) outage_pause: Option<Duration>,
     pub(crate) is_local: bool,
 }
 
@@ -146,14 +147,21 @@ impl<'a> CallModel<'a> {
         self.last = Some((class, attempt.reply.ok_or(CallError::TimedOut)));
         let backoff = match class {
             Class::NotSent => self.config.not_sent,
-            Class::Failed => self.config.failed.filter(|_| self.config.idempotent),
+            Class::Failed if !self.config.idempotent => None,
+            Class::Failed => match attempt.reply.and_then(|reply| reply.outage_pause) {
+                Some(pause) => {
+                    self.paused_until = self.paused_until.max(now + pause);
+                    self.config.overloaded
+                }
+                None => self.config.failed,
+            },
             Class::Overloaded { retry_after } => {
                 self.paused_until = self.paused_until.max(now + retry_after);
                 self.config.overloaded
             }
             _ => {
                 for loser in self.running.drain(..) {
-                    self.policy.finish(loser.permit, Outcome::Cancelled, Signal::Unsuccessful);
+                    self.policy.finish(loser.permit, Outcome::Cancelled, Some(Signal::Unsuccessful));
                 }
                 None
             }
@@ -181,20 +189,29 @@ impl<'a> CallModel<'a> {
         let (outcome, signal) = match reply {
             Some(Reply { class: Class::Succeeded, .. }) => (Outcome::Succeeded, Signal::Succeeded),
             Some(Reply { class: Class::Permanent, is_local, .. }) => {
-                (if is_local { Outcome::Ignored } else { Outcome::Succeeded }, Signal::Unsuccessful)
+                let outcome = if is_local { Outcome::Ignored } else { Outcome::Succeeded };
+                return self.policy.finish(permit, outcome, None);
             }
-            Some(Reply { class: Class::Overloaded { retry_after }, is_outage, .. }) => {
+            Some(Reply { class: Class::Overloaded { retry_after }, is_outage: false, .. }) => {
                 self.policy.pause(retry_after);
-                let has_failed = is_outage && !retry_after.is_zero();
-                if has_failed && let Some((breaker, ticket)) = self.policy.lease_of(permit) {
-                    breaker.limit_open_time(ticket, retry_after);
+                (Outcome::Ignored, Signal::Overloaded)
+            }
+            Some(
+                Reply { class: Class::Overloaded { retry_after: pause }, .. }
+                | Reply { class: Class::Failed, outage_pause: Some(pause), .. },
+            ) => {
+                self.policy.pause(pause);
+                if !pause.is_zero()
+                    && let Some((breaker, ticket)) = self.policy.lease_of(permit)
+                {
+                    breaker.limit_open_time(ticket, pause);
                 }
-                (if has_failed { Outcome::Failed } else { Outcome::Ignored }, Signal::Overloaded)
+                (Outcome::Failed, Signal::Overloaded)
             }
             _ if is_excused => (Outcome::Ignored, Signal::Unsuccessful),
             Some(_) => (Outcome::Failed, Signal::Unsuccessful),
             None => (Outcome::Failed, Signal::Overloaded),
         };
-        self.policy.finish(permit, outcome, signal);
+        self.policy.finish(permit, outcome, Some(signal));
     }
 }

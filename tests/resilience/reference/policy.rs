@@ -96,8 +96,10 @@ impl PolicyModel {
         call
     }
 
-    pub(crate) fn finish(&mut self, call: usize, outcome: Outcome, signal: Signal) {
-        if let (Some(adaptive), Some((began, _))) = (&mut self.adaptive, self.running.get(&call)) {
+    pub(crate) fn finish(&mut self, call: usize, outcome: Outcome, signal: Option<Signal>) {
+        if let (Some(adaptive), Some((began, _))) = (&mut self.adaptive, self.running.get(&call))
+            && let Some(signal) = signal
+        {
             adaptive.record(signal, self.running.len().try_into().unwrap(), *began, self.now);
             self.limit = adaptive.limit;
         }

@@ -39,12 +39,16 @@ fn only_idempotent_requests_without_a_body_are_repeated() {
         if request.header("content-length") == Some("2") {
             read_until(socket, "\r\n");
         }
-        reply(504, "", "").filter(|_| request.target().ends_with("504"))
+        match request.target().rsplit('/').next() {
+            Some("504") => reply(504, "", ""),
+            Some("503") => reply(503, "Retry-After: 5\r\n", ""),
+            _ => None,
+        }
     });
     let gateway = before(&backend, "breaker = { failures = 100 }");
     let body = "Content-Length: 2\r\n\r\n";
     for (method, rest, attempts) in [("GET", "", 3), ("DELETE", "", 3), ("POST", "", 1), ("PUT", body, 1)] {
-        for status in [504, 502] {
+        for status in [504, 503, 502] {
             let path = format!("/{method}/{status}");
             assert_eq!(
                 (gateway.send(method, &path, rest).status(), backend.count(&path)),
