@@ -388,3 +388,26 @@ fn a_rejecting_endpoint_receives_no_overflow() {
         );
     assert!(counts[0].abs_diff(2000) < 300, "{counts:?}");
 }
+
+#[test]
+fn only_the_success_of_a_later_call_ends_an_ejection() {
+    let [first, other] = [0, 1].map(EndpointId);
+    for strategy in ALL {
+        let mut balancer = balancer(strategy, &[1; 2], |config| config.health.eject_after = 1);
+        let retry = |balancer: &mut Balancer| {
+            let token = balancer.pick_for(Some(b"key"), &[other], Time::ZERO, dice()).unwrap();
+            assert_eq!(token.endpoint(), first, "{strategy:?}");
+            token
+        };
+        let earlier = retry(&mut balancer);
+        let failing = retry(&mut balancer);
+        balancer.finish(failing, Outcome::Failed, Time::ZERO);
+        balancer.finish(earlier, Outcome::Succeeded, Time::ZERO);
+        for outcome in [Outcome::Failed, Outcome::Cancelled, Outcome::Succeeded] {
+            assert!(!balancer.is_eligible(first), "{strategy:?}, before {outcome:?}");
+            let token = retry(&mut balancer);
+            balancer.finish(token, outcome, Time::ZERO);
+        }
+        assert!(balancer.is_eligible(first), "{strategy:?}");
+    }
+}

@@ -7,6 +7,8 @@ mod cache;
 mod hashing;
 #[cfg(feature = "http")]
 mod outages;
+#[cfg(feature = "http")]
+mod restarts;
 #[cfg(feature = "tower")]
 mod service;
 #[cfg(feature = "http")]

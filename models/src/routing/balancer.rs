@@ -22,13 +22,28 @@ const GENERATION: &str = "an id names one generation of one endpoint";
 const ISOLATED: &str = "a call affects only the health of its own endpoint";
 const ELIGIBLE: &str = "a pick goes to an eligible endpoint that is not avoided";
 const SPILLS: &str = "a retry that has tried its whole group goes to the next";
+const LAST_RESORT: &str = "a retry that has tried all healthy endpoints goes to an ejected one";
+const READMITTED: &str = "exactly the success of a call that began during an ejection ends it early";
 const REFUSED: &str = "a pick is refused only without endpoints or at the limit";
 const SHARES: &str = "shares stay within one pick of the weights";
 const DRAWS: &str = "equally good endpoints are drawn in proportion to their weights";
 const LOAD: &str = "a pick respects the loads";
 const TRAFFIC: &str = "an endpoint in slow start receives calls";
-pub(super) const ALWAYS: &[&str] =
-    &[IN_FLIGHT, ONCE, GENERATION, ISOLATED, ELIGIBLE, SPILLS, REFUSED, SHARES, DRAWS, LOAD, TRAFFIC];
+pub(super) const ALWAYS: &[&str] = &[
+    IN_FLIGHT,
+    ONCE,
+    GENERATION,
+    ISOLATED,
+    ELIGIBLE,
+    SPILLS,
+    LAST_RESORT,
+    READMITTED,
+    REFUSED,
+    SHARES,
+    DRAWS,
+    LOAD,
+    TRAFFIC,
+];
 
 pub(super) fn sometimes() -> Property<RoutingSpec> {
     Property::sometimes("a call outlives its endpoint", |world| {
@@ -51,6 +66,8 @@ pub(super) struct Setup {
 pub(super) struct History {
     /// The open calls, with the name that their endpoint had at the pick.
     tokens: Vec<(Token, Arc<str>)>,
+    /// The open calls that began during the present ejection of their endpoint.
+    trials: Vec<Token>,
     ended: Option<Token>,
     current: BTreeMap<Arc<str>, EndpointId>,
     highest_id: Option<EndpointId>,
@@ -105,6 +122,7 @@ impl History {
         if eligible(before) != eligible(after) {
             self.shares = None;
         }
+        self.follow_ejections(request, [before, after], reading)?;
         match (request, notice) {
             (Request::Update(endpoints), _) => self.updated(endpoints, &status)?,
             (Request::Pick { avoid, .. }, Some(spec::Notice::Balancer(Notice::Picked { token, .. }))) => {
@@ -145,6 +163,33 @@ impl History {
         ensure(!warms_up || reaches_all(after, reading), TRAFFIC)
     }
 
+    /// Checks which calls end an ejection. This precedes the removal of a finished token.
+    fn follow_ejections(
+        &mut self,
+        request: &Request,
+        [before, after]: [&Balancer; 2],
+        reading: Time,
+    ) -> Result<(), &'static str> {
+        let is_ejected = |balancer: &Balancer, token: &Token| {
+            balancer.status().any(|of| of.id == token.endpoint() && of.is_ejected)
+        };
+        if let Request::Finish { token, outcome } = request
+            && self.tokens.iter().any(|(held, _)| held == token)
+            && is_ejected(before, token)
+        {
+            // An ejection that is due ends before the call, whose failure may then begin another.
+            let mut polled = before.clone();
+            polled.poll(reading);
+            self.trials.retain(|trial| is_ejected(&polled, trial));
+            let has_recovered =
+                self.trials.contains(token) && matches!(outcome, Outcome::Succeeded | Outcome::Rejected);
+            ensure(!is_ejected(&polled, token) || is_ejected(after, token) != has_recovered, READMITTED)?;
+            self.trials.retain(|trial| trial != token);
+        }
+        self.trials.retain(|trial| is_ejected(after, trial));
+        Ok(())
+    }
+
     fn updated(&mut self, endpoints: &[Endpoint], status: &[EndpointStatus]) -> Result<(), &'static str> {
         (self.shares, self.updates) = ((self.picks == 0).then(BTreeMap::new), self.updates + 1);
         let current = status.iter().filter(|of| !of.is_draining);
@@ -168,7 +213,9 @@ impl History {
         status: &[EndpointStatus],
     ) -> Result<(), &'static str> {
         let mut candidates: Vec<_> = status.iter().filter(|of| of.is_eligible && !of.is_draining).collect();
-        let untried = status.iter().filter(|of| of.is_up && !of.is_ejected && !avoid.contains(&of.id));
+        let untried = status.iter().filter(|of| of.is_up && !avoid.contains(&of.id));
+        let is_last_resort = untried.clone().all(|of| of.is_ejected);
+        let untried = untried.filter(|of| is_last_resort || !of.is_ejected);
         let mut next_priority = untried.clone().map(|of| of.endpoint.priority).min();
         if candidates.iter().any(|of| !avoid.contains(&of.id)) {
             candidates.retain(|of| !avoid.contains(&of.id));
@@ -176,9 +223,14 @@ impl History {
         } else if next_priority.is_some() {
             candidates = untried.filter(|of| Some(of.endpoint.priority) == next_priority).collect();
         }
-        let property = if next_priority.is_some() { SPILLS } else { ELIGIBLE };
+        let property = match next_priority {
+            Some(_) if is_last_resort => LAST_RESORT,
+            Some(_) => SPILLS,
+            None => ELIGIBLE,
+        };
         let picked = *candidates.iter().find(|of| of.id == token.endpoint()).ok_or(property)?;
         self.tokens.push((token.clone(), Arc::clone(&picked.endpoint.name)));
+        self.trials.extend(picked.is_ejected.then(|| token.clone()));
         self.picks += 1;
         self.shares = self.shares.take().filter(|_| avoid.is_empty());
         // The remaining properties are those of the strategy among all candidates.

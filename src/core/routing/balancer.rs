@@ -27,6 +27,8 @@
 //! - **Endpoints change while calls are in flight.** An endpoint retains its id, load and health for as long as each update
 //!   names it. A removed endpoint receives no more calls, and is [draining](EndpointStatus::is_draining) until its last call
 //!   ends. If it is added again, it has a new [`EndpointId`], which the old calls do not affect.
+//! - **An ejected endpoint is the last resort of a retry** that has tried all healthy ones. A success ends the ejection, unless
+//!   its call began before the ejection: a server that shuts down still completes its old calls.
 //! - **A pick and its end do not allocate**, except when more calls are in flight than ever before, or the eligible endpoints
 //!   change.
 
@@ -200,6 +202,10 @@ struct Entry {
     has_answered: bool,
     /// Its failed calls in a row, up to [`CONCLUSIVE_FAILURES`]. An ejection does not reset them.
     failures: u8,
+    /// The serial of the first call after its latest ejection began.
+    ejected_from: u64,
+    /// Whether a retry has picked it despite an ejection, and none of its calls has ended since.
+    is_on_trial: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -296,7 +302,8 @@ impl Balancer {
 
     /// Picks the endpoint of a call with a `key` for [`Strategy::Hash`]. The endpoints in `avoid`, such as those of earlier
     /// attempts, are picked last. If it names all eligible endpoints, the call goes to a healthy one of the best remaining
-    /// priority: by its key, or else at random by weight.
+    /// priority: by its key, or else at random by weight. If it names all healthy endpoints, the call goes to an ejected one
+    /// that is up, chosen in the same way.
     ///
     /// # Errors
     /// As [`pick`](Self::pick).
@@ -334,7 +341,7 @@ impl Balancer {
         self.poll(now);
         let has_not_moved = self.entries.get(call.position).is_some_and(|entry| entry.id == token.endpoint);
         match if has_not_moved { Some(call.position) } else { self.position(token.endpoint) } {
-            Some(position) => self.record(position, outcome, call.began),
+            Some(position) => self.record(position, outcome, &call),
             None => self.drain(token.endpoint),
         }
         true
@@ -409,14 +416,18 @@ impl Balancer {
             rejections: 0,
             has_answered: false,
             failures: 0,
+            ejected_from: 0,
+            is_on_trial: false,
         });
         self.entries.len() - 1
     }
 
     #[inline]
-    fn record(&mut self, position: usize, outcome: Outcome, began: Time) {
+    fn record(&mut self, position: usize, outcome: Outcome, call: &Call) {
+        let began = call.began;
         let (now, entry) = (self.health.now(), &mut self.entries[position]);
         entry.in_flight -= 1;
+        entry.is_on_trial = false;
         let has_hung = || self.config.hang_after.is_some_and(|limit| now.since(began) >= limit);
         let outcome = if outcome == Outcome::Cancelled && has_hung() { Outcome::Failed } else { outcome };
         // An endpoint that fails at once must not look fast.
@@ -439,9 +450,26 @@ impl Balancer {
             entry.failures = 0;
             entry.has_answered = true;
         }
-        if outcome != Outcome::Cancelled && self.health.called_at(position, outcome != Outcome::Failed) {
+        if outcome != Outcome::Cancelled
+            && self.judge(position, outcome != Outcome::Failed, call.token.serial)
+        {
             self.adopt_eligible();
         }
+    }
+
+    /// Passes the result of the call `serial` to the health. Returns whether the eligible endpoints have changed.
+    #[inline]
+    fn judge(&mut self, position: usize, succeeded: bool, serial: u64) -> bool {
+        let entry = &mut self.entries[position];
+        if self.health.is_ejected_at(position) {
+            let has_recovered = succeeded && serial >= entry.ejected_from;
+            return has_recovered && self.health.end_ejection_at(position);
+        }
+        let changed = self.health.called_at(position, succeeded);
+        if !succeeded && self.health.is_ejected_at(position) {
+            entry.ejected_from = self.next_serial;
+        }
+        changed
     }
 
     fn drain(&mut self, id: EndpointId) {

@@ -230,6 +230,18 @@ impl Health {
         self.members.get(at).is_some_and(|member| member.failing_until.is_some())
     }
 
+    #[inline]
+    pub(super) fn is_ejected_at(&self, at: usize) -> bool {
+        self.members.get(at).is_some_and(|member| member.is_ejected)
+    }
+
+    /// Ends the ejection of the endpoint at this position early. A repeated ejection still lasts twice as long.
+    pub(super) fn end_ejection_at(&mut self, at: usize) -> bool {
+        let Some(member) = self.members.get_mut(at) else { return false };
+        member.ejection.1 = self.clock.now;
+        self.evaluate()
+    }
+
     /// [`called`](Self::called) for the endpoint at this position in the order of ids.
     #[inline]
     pub(super) fn called_at(&mut self, at: usize, succeeded: bool) -> bool {

@@ -90,7 +90,7 @@ impl TriedEndpoints {
         self.running > 0
     }
 
-    /// Notes whether `balancer` has a healthy endpoint besides those tried. Only the outermost balancer receives every retry, so
+    /// Notes whether `balancer` has an endpoint that is up besides those tried. Only the outermost balancer receives every retry, so
     /// the others are not asked.
     pub fn note_alternative(
         &mut self,

@@ -109,14 +109,16 @@ impl Error for Unsent {}
 ///
 /// # A policy above the balancer
 /// **A `Retry-After` concerns the server that sent it.** The retry goes to another server within 50 ms. A call waits for the
-/// pause once it has tried all healthy servers. After a second 429 it also waits, if its deadline allows that, because that quota
+/// pause once it has tried all servers that are up, even the ejected ones. After a second 429 it also waits, if its deadline allows that, because that quota
 /// is probably the caller's.
 ///
 /// **The breaker judges the service, not one server.** It ignores the failures of an endpoint that receives no more calls, such
-/// as an ejected one. While another endpoint works, it also ignores those of a *dead* one. An endpoint is dead if it refuses the
-/// connection, has failed five times in a row, or has only failed since it joined or returned.
+/// as an ejected one. It also ignores those of a *dead* one while another endpoint works, or while a retry awaits the answer
+/// of an ejected one. An endpoint is dead if it refuses the connection, has failed five times in a row, or has only failed since
+/// it joined or returned.
 ///
-/// A server that begins to hang or to answer 500 adds four failures before it is dead. So a breaker that needs fewer opens first.
+/// A server that begins to hang or to answer 500 adds four failures before it is dead, and more if its older calls still
+/// succeed. So 13 servers that break together can open a default breaker, however many others work.
 /// The breaker ignores a call that has found no endpoint, so the service is in use as soon as discovery finds one.
 ///
 /// # A policy for each endpoint

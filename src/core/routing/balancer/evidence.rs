@@ -5,7 +5,7 @@ use crate::routing::EndpointId;
 use crate::routing::math::decay;
 
 /// Whether a failure, which the balancer has counted, shows nothing about the service. That is so if its endpoint receives no
-/// more calls, or is dead while another one works.
+/// more calls, or is dead while another one works. It is also so while a retry is finding out whether an ejected endpoint works.
 ///
 /// Scattered errors make no endpoint dead, so they count. In a total outage, failures count once no endpoint seems to work.
 #[must_use]
@@ -18,13 +18,15 @@ pub fn is_isolated_failure(balancer: &Balancer, endpoint: EndpointId, is_unsent:
     // Without ejections, failed calls never move to a standby.
     let can_fail_over = balancer.config.health.eject_after > 0;
     let works = |other: &Entry| !only_fails(other) && (other.is_eligible || can_fail_over);
-    is_dead && healthy(balancer).any(|other| other.id != endpoint && works(other))
+    // Under load, the refused connections would open a breaker sooner than a restarted server can answer.
+    let awaits_trial = || balancer.entries.iter().any(|other| other.is_on_trial);
+    is_dead && (healthy(balancer).any(|other| other.id != endpoint && works(other)) || awaits_trial())
 }
 
-/// Whether a pick that avoids `tried` would find a healthy endpoint.
+/// Whether a pick that avoids `tried` would find an endpoint that is up, even an ejected one.
 #[must_use]
 pub fn has_untried(balancer: &Balancer, tried: &[EndpointId]) -> bool {
-    healthy(balancer).any(|entry| !tried.contains(&entry.id))
+    balancer.entries.iter().any(|entry| balancer.health.is_up(entry.id) && !tried.contains(&entry.id))
 }
 
 /// The outcome of a call whose policy has timed it out. The balancer must have been polled.

@@ -31,6 +31,8 @@ impl Balancer {
             if self.scratch.is_empty()
                 && let Some(position) = self.in_another_group(key, avoid, choose)
             {
+                let entry = &mut self.entries[position];
+                entry.is_on_trial |= self.health.is_ejected(entry.id);
                 return Some(position);
             }
         }
@@ -62,24 +64,25 @@ impl Balancer {
         }
     }
 
-    /// For a retry that has tried all eligible endpoints: a healthy one of the best priority that it has not tried.
+    /// For a retry that has tried all eligible endpoints: a healthy one of the best priority that it has not tried, or else
+    /// an ejected one, which may have recovered.
     fn in_another_group(
         &self,
         key: Option<&[u8]>,
         avoid: &[EndpointId],
         choose: &mut impl FnMut(u32) -> u32,
     ) -> Option<usize> {
-        let priority = |at: usize| {
+        let rank = |at: usize| {
             let Entry { id, endpoint, .. } = &self.entries[at];
-            (!avoid.contains(id) && self.health.is_up(*id) && !self.health.is_ejected(*id))
-                .then_some(endpoint.priority)
+            (!avoid.contains(id) && self.health.is_up(*id))
+                .then(|| (self.health.is_ejected(*id), endpoint.priority))
         };
-        let best = Some((0..self.entries.len()).filter_map(priority).min()?);
+        let best = Some((0..self.entries.len()).filter_map(rank).min()?);
         match key.zip(self.ring.as_deref()) {
             Some((key, (ring, positions))) => {
-                ring.first(key, |at| priority(positions[at]) == best).map(|at| positions[at])
+                ring.first(key, |at| rank(positions[at]) == best).map(|at| positions[at])
             }
-            None => self.by_weight((0..self.entries.len()).filter(|at| priority(*at) == best), choose),
+            None => self.by_weight((0..self.entries.len()).filter(|at| rank(*at) == best), choose),
         }
     }
 
