@@ -85,7 +85,9 @@ fn a_commit_and_an_abort_pass_blocked_prepares() {
     let commits = node.run([("busy", QUICK), ("other", BLOCKS)]);
     let aborts = node.run([("busy", QUICK), ("other", BLOCKS_AND_REFUSES)]);
     eventually("both wait for their last vote", || other.gate.arrivals.load(SeqCst) == 2);
-    let _blocked: Vec<_> = (0..2 * PLACES_OF_PREPARES).map(|_| node.run([("busy", BLOCKS)])).collect();
+    // One set of resources gets only three quarters of the places, so two sets fill them.
+    let block = |_| [node.run([("busy", BLOCKS)]), node.run([("busy", BLOCKS), ("other", QUICK)])];
+    let _blocked: Vec<_> = (0..PLACES_OF_PREPARES).map(block).collect();
     eventually("prepares take all their places", || busy.gate.arrivals.load(SeqCst) == PLACES_OF_PREPARES);
 
     other.gate.open();

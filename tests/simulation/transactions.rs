@@ -17,6 +17,8 @@ mod receipts;
 mod remote;
 #[cfg(feature = "raft")]
 mod replicated;
+#[cfg(feature = "raft")]
+mod shares;
 mod workload;
 
 use quorate::testing::simulation::Sim;

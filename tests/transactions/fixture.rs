@@ -31,6 +31,7 @@ pub struct State {
     /// The answer to a prepare, if not yes.
     pub vote: Option<Vote>,
     pub max_prepared: Option<usize>,
+    pub max_concurrent_prepares: Option<usize>,
     /// The receipts that a prepare adds.
     pub receipts: Vec<String>,
 }
@@ -106,6 +107,10 @@ impl Resource<i64> for Account {
 
     fn max_prepared(&self) -> Option<usize> {
         self.state().max_prepared
+    }
+
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        self.state().max_concurrent_prepares
     }
 }
 

@@ -30,6 +30,7 @@ const FINISHES: &str = "a leader with a majority ends every branch";
 const RECEIPT: &str = "a commit gets the receipt of its prepare";
 const BOUNDED: &str = "prepared branches stay within their limit";
 const FAIR: &str = "a slow resource leaves a place for transactions without it";
+const SHARE: &str = "the stalled prepares of one class leave room for another class";
 
 #[derive(Clone, Debug)]
 pub(super) struct SharedSpec {
@@ -40,6 +41,8 @@ pub(super) struct SharedSpec {
     ticks: u8,
     /// The most prepared branches of the first resource.
     limit: Option<usize>,
+    /// The most prepares that the first resource serves at once.
+    concurrency: Option<usize>,
     /// Whether only the first leader begins transactions and ticks, and no leader turns deaf.
     is_narrow: bool,
 }
@@ -50,6 +53,7 @@ pub(super) fn deposed(level: Level) -> (Plain<SharedSpec>, Limits) {
         elections: 1,
         ticks: by_level(level, 1, 2, 3),
         limit: None,
+        concurrency: None,
         is_narrow: false,
     };
     spec.world()
@@ -61,13 +65,34 @@ pub(super) fn reelected(level: Level) -> (Plain<SharedSpec>, Limits) {
         elections: 2,
         ticks: 1,
         limit: None,
+        concurrency: None,
         is_narrow: by_level(level, true, true, false),
     };
     spec.world()
 }
 
 pub(super) fn places(_: Level) -> (Plain<SharedSpec>, Limits) {
-    SharedSpec { widths: &[2, 2, 1], elections: 0, ticks: 0, limit: Some(2), is_narrow: true }.world()
+    SharedSpec {
+        widths: &[2, 2, 1],
+        elections: 0,
+        ticks: 0,
+        limit: Some(2),
+        concurrency: None,
+        is_narrow: true,
+    }
+    .world()
+}
+
+pub(super) fn shares(_: Level) -> (Plain<SharedSpec>, Limits) {
+    SharedSpec {
+        widths: &[1, 1, 2],
+        elections: 0,
+        ticks: 0,
+        limit: None,
+        concurrency: Some(2),
+        is_narrow: true,
+    }
+    .world()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -129,6 +154,9 @@ impl PlainSpec for SharedSpec {
         }));
         if self.limit.is_some() {
             properties.extend([BOUNDED, FAIR].map(Property::observed));
+        }
+        if self.concurrency.is_some() {
+            properties.push(Property::observed(SHARE));
         }
         if self.elections > 0 {
             properties.push(Property::<Plain<Self>>::sometimes("the scan aborts a late prepare", |world| {

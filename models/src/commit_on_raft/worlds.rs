@@ -57,6 +57,7 @@ pub fn protocol() -> Protocol {
             super::shared::reelected,
         )
         .world("places", "three transactions at a resource with two places", super::shared::places)
+        .world("shares", "three transactions at a resource that serves two prepares", super::shared::shares)
         .standard("deposed", "a deposed leader that does not know it yet, beside its successor", deposed)
         .simulated(CommitOnRaftSpec::sampled)
 }

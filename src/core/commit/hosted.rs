@@ -12,6 +12,7 @@
 // | `receipts.rs` | the evidence that a resource stores with its vote |
 // | `survey.rs` | branches that another store has left |
 // | `admission.rs` | the bound on prepared branches |
+// | `prepares.rs` | the bound on running prepares, and the share of each class |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
 
@@ -20,6 +21,7 @@ mod branch;
 mod dispatcher;
 mod finished;
 mod host;
+mod prepares;
 mod receipts;
 mod records;
 mod reports;

@@ -81,6 +81,8 @@ pub struct Replica<W> {
     called: BTreeMap<Slot, (String, Owner)>,
     /// The limits of prepared branches, by the name of the resource.
     max_prepared: BTreeMap<String, usize>,
+    /// The limits of running prepares, by the name of the resource.
+    max_concurrent_prepares: BTreeMap<String, usize>,
     asking: Asking,
     deduplicator: Deduplicator,
     stop: Stop,
@@ -114,6 +116,7 @@ impl<W: Work> Replica<W> {
             leading: None,
             called: BTreeMap::new(),
             max_prepared: BTreeMap::new(),
+            max_concurrent_prepares: BTreeMap::new(),
             deduplicator: Deduplicator::default(),
             stop: Stop::NotRequested,
             is_ticking: false,
@@ -131,6 +134,11 @@ impl<W: Work> Replica<W> {
             leading.limit_prepared(&resource, limit);
         }
         self.max_prepared.insert(resource, limit);
+    }
+
+    /// States how many prepares a shared resource serves at once. Call it before the start.
+    pub fn limit_concurrent_prepares(&mut self, resource: String, limit: usize) {
+        self.max_concurrent_prepares.insert(resource, limit);
     }
 
     fn on_request(&mut self, request: Request, cx: &mut impl Context<Self>) {

@@ -68,6 +68,26 @@ pub trait Resource<W>: Send + Sync + 'static {
     fn max_prepared(&self) -> Option<usize> {
         None
     }
+
+    /// The most calls of [`prepare`](Self::prepare) that this resource can serve at once, such as the size of its connection pool. It is read
+    /// once, at the start. By default, only [`Setup::max_calls`](super::Setup::max_calls) applies. **A resource that wraps another one
+    /// should forward this method**, and [`max_prepared`](Self::max_prepared).
+    ///
+    /// Prepares may stall, for example at a locked row. So transactions over one set of resources run at most three quarters of the
+    /// lower limit, and the rest remain for other sets. Several stalled sets can fill the resource. Further prepares wait, and that wait
+    /// counts against their timeouts. Commits and aborts have a limit of their own, so the resource must serve them beside these prepares.
+    ///
+    /// | limit | 1 | 2 | 3 | 4 | 8 | 32 |
+    /// |---|---|---|---|---|---|---|
+    /// | prepares of one set of resources | 1 | 1 | 2 | 3 | 6 | 24 |
+    ///
+    /// A limit of 0 counts as 1. Without a limit from this method, the share is rounded up: one set can use all of a `max_calls` below 4.
+    ///
+    /// The node that calls the resource applies the limit, so it also holds for a served resource. A new leader does not count the calls
+    /// of earlier leaderships.
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl<W, R: Resource<W>> Resource<W> for Arc<R> {
@@ -90,6 +110,10 @@ impl<W, R: Resource<W>> Resource<W> for Arc<R> {
     fn max_prepared(&self) -> Option<usize> {
         R::max_prepared(self)
     }
+
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        R::max_concurrent_prepares(self)
+    }
 }
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceError>> + Send + 'a>>;
@@ -101,6 +125,7 @@ pub(super) trait DynResource<W>: Send + Sync {
     fn call_abort<'a>(&'a self, id: &'a BranchId) -> Pending<'a, ()>;
     fn call_prepared<'a>(&'a self, prefix: &'a str) -> Pending<'a, Vec<String>>;
     fn limit(&self) -> Option<usize>;
+    fn concurrency(&self) -> Option<usize>;
 }
 
 impl<W: 'static, R: Resource<W>> DynResource<W> for R {
@@ -122,5 +147,9 @@ impl<W: 'static, R: Resource<W>> DynResource<W> for R {
 
     fn limit(&self) -> Option<usize> {
         self.max_prepared()
+    }
+
+    fn concurrency(&self) -> Option<usize> {
+        self.max_concurrent_prepares()
     }
 }

@@ -46,6 +46,7 @@ pub struct Setup<W> {
     /// The presumption for remote resources; presumed abort by default.
     pub mode: Mode,
     /// The most prepares that run at one resource at the same time, and the most commits and aborts; 32 by default.
+    /// Transactions over one set of resources get [three quarters](Resource::max_concurrent_prepares) of the prepares.
     pub max_calls: usize,
     /// The pause between two calls of [`Resource::prepared`]; 5 s by default.
     ///
@@ -319,6 +320,9 @@ impl<W: Work> Setup<W> {
         for (slot, resource) in slots.iter().zip(&resources) {
             if let Some(limit) = resource.limit() {
                 dispatcher.limit_prepared(*slot, limit);
+            }
+            if let Some(limit) = resource.concurrency() {
+                dispatcher.limit_concurrent_prepares(*slot, limit);
             }
         }
         let waiters = Arc::new(Waiters::new(dispatcher, config.max_transactions));

@@ -50,7 +50,12 @@ impl Databases {
     }
 
     pub fn get(&self, name: &'static str) -> Database {
-        Database { name, all: self.clone(), max_prepared: self.sim.vary("max_prepared", None, &[Some(6)]) }
+        Database {
+            name,
+            all: self.clone(),
+            max_prepared: self.sim.vary("max_prepared", None, &[Some(6)]),
+            max_concurrent_prepares: self.sim.vary("max_concurrent_prepares", None, &[Some(2), Some(4)]),
+        }
     }
 
     pub fn branches_of(&self, transfer: Transfer) -> Vec<Branch> {
@@ -122,6 +127,7 @@ pub struct Database {
     name: &'static str,
     all: Databases,
     max_prepared: Option<usize>,
+    max_concurrent_prepares: Option<usize>,
 }
 
 /// Two of three transfers have receipts.
@@ -204,5 +210,9 @@ impl Resource<Transfer> for Database {
 
     fn max_prepared(&self) -> Option<usize> {
         self.max_prepared
+    }
+
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        self.max_concurrent_prepares
     }
 }

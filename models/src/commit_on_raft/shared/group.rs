@@ -34,8 +34,9 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Replicas that have registered with each other, and have not started. `limit` bounds the branches of the first resource.
-    pub(super) fn new(limit: Option<usize>) -> Self {
+    /// Replicas that have registered with each other, and have not started. `limit` bounds the branches of the first resource,
+    /// and `concurrency` its running prepares.
+    pub(super) fn new(limit: Option<usize>, concurrency: Option<usize>) -> Self {
         let recover = |me| {
             let member = member(me);
             let mut disk = Image::default();
@@ -45,6 +46,9 @@ impl Group {
             let mut replica = Node::recover(member, &disk).ok()?;
             if let Some(limit) = limit {
                 replica.limit_prepared(RESOURCES[0].into(), limit);
+            }
+            if let Some(limit) = concurrency {
+                replica.limit_concurrent_prepares(RESOURCES[0].into(), limit);
             }
             Some((me, Arc::new(replica)))
         };

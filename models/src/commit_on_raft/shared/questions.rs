@@ -33,7 +33,7 @@ const ROUNDS_TO_FINISH: usize = 4;
 /// The violated property.
 #[inline]
 pub fn questions(bytes: &[u8]) -> Outcome {
-    let mut callers = Callers { group: Group::new(None), ..Callers::default() };
+    let mut callers = Callers { group: Group::new(None, None), ..Callers::default() };
     NODES.into_iter().try_for_each(|node| callers.step(node, Input::Start))?;
     callers.step(NODES[0], raft_timer(raft::Timer::Election))?;
     for &[act, choice] in bytes.as_chunks().0.iter().take(24) {

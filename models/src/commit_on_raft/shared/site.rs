@@ -13,7 +13,9 @@ use quorate::{on_raft, raft};
 use quorate_check::spec::ensure;
 
 use super::group::{Group, NODES, Node, Partition, RESOURCES, raft_timer};
-use super::{ATOMIC, Act, BARRED, BOUNDED, FAIR, FINISHES, ONCE, ORPHANS, RECEIPT, SharedSpec, TRUE_ANSWER};
+use super::{
+    ATOMIC, Act, BARRED, BOUNDED, FAIR, FINISHES, ONCE, ORPHANS, RECEIPT, SHARE, SharedSpec, TRUE_ANSWER,
+};
 
 type Checked = Result<(), &'static str>;
 
@@ -67,7 +69,7 @@ pub(in crate::commit_on_raft) struct Site {
 
 impl Site {
     pub(super) fn start(&mut self, spec: &SharedSpec) -> Checked {
-        self.group = Group::new(spec.limit);
+        self.group = Group::new(spec.limit, spec.concurrency);
         self.is_running = true;
         NODES.into_iter().try_for_each(|node| self.step(node, Input::Start))?;
         self.step(self.leader(), raft_timer(raft::Timer::Election))?;
@@ -109,8 +111,10 @@ impl Site {
         let width = spec.widths[usize::from(run)];
         let branches = RESOURCES[..width].iter().map(|name| ((*name).to_owned(), vec![run])).collect();
         self.step(NODES[2], Input::Request(Request::Ask(RequestId(run.into()), Question::Run(branches))))?;
-        let is_first_of_class = spec.limit.is_some() && !spec.widths[..usize::from(run)].contains(&width);
-        ensure(!is_first_of_class || self.branches.values().any(|branch| branch.run == run), FAIR)
+        let is_first_of_class = !spec.widths[..usize::from(run)].contains(&width);
+        let is_waiting = is_first_of_class && self.branches.values().all(|branch| branch.run != run);
+        ensure(spec.limit.is_none() || !is_waiting, FAIR)?;
+        ensure(spec.concurrency.is_none() || !is_waiting, SHARE)
     }
 
     /// All calls return, and the leader scans once more. A deposed leader remains cut off until no branch is left.

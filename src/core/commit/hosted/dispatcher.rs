@@ -16,7 +16,7 @@ use super::{
     Roster, Slot, Work,
 };
 use crate::commit::participant::{self, Phase, Refusal};
-use crate::commit::{TxId, Vote, coordinator};
+use crate::commit::{Nodes, TxId, Vote, coordinator};
 use crate::id::{NodeId, RequestId};
 use crate::time::Time;
 
@@ -168,12 +168,20 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
+    /// States how many prepares a resource serves at once. Call it before the first notice.
+    pub fn limit_concurrent_prepares(&mut self, slot: Slot, limit: usize) {
+        if let Some(Attached { worker: Some(worker), .. }) = self.attached.get_mut(&slot) {
+            worker.limit_prepares(limit);
+        }
+    }
+
     /// Takes a notice that the ledger has released.
     pub fn on_notice(&mut self, notice: Notice<W>, now: Time, out: &mut Vec<Action<W>>) {
         // In the middle of a step's notices, `unfinished` may lack a transaction that has just begun.
         let ends_step = matches!(notice, Notice::Unfinished(_) | Notice::Tick);
         match notice {
             Notice::Participant(slot, notice) => self.on_participant(slot, notice, out),
+            Notice::Prepare { slot, tx, work, class } => self.on_prepare(slot, tx, work, class, out),
             Notice::Coordinator(notice) => self.on_coordinator(notice, now, out),
             Notice::Tick => self.on_tick(now, out),
             Notice::Handled(id) => {
@@ -207,15 +215,20 @@ impl<W: Work> Dispatcher<W> {
         self.admission.release(tx, |slot| worker(slot).is_some_and(|worker| worker.knows(tx)));
     }
 
+    fn on_prepare(&mut self, slot: Slot, tx: TxId, work: W, class: Nodes, out: &mut Vec<Action<W>>) {
+        let Some(Attached { worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
+        self.waiters.wait_for_resource(tx, slot);
+        worker.push_prepare(tx, Arc::new(work), class);
+        self.begin_calls(slot, out);
+    }
+
     fn on_participant(&mut self, slot: Slot, notice: participant::Notice<W>, out: &mut Vec<Action<W>>) {
         use participant::Notice;
 
         let Some(Attached { name, worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
         match notice {
-            Notice::Prepare { tx, work } => {
-                self.waiters.wait_for_resource(tx, slot);
-                worker.push(tx, Call::Prepare(Arc::new(work)));
-            }
+            // The host replaces it by a notice with the class.
+            Notice::Prepare { .. } => {}
             Notice::Commit { tx, work, .. } => worker.push(tx, Call::Commit(Arc::new(work))),
             Notice::Abort { tx, .. } => worker.push(tx, Call::Abort),
             // The answer to a scan: the branch has no open yes vote, so it aborts in every mode.

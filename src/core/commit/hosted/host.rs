@@ -22,7 +22,7 @@ use super::records::{AdapterCell, CATALOG, Catalog, MISPLACED, Part, RECEIPTS, S
 use super::shape::{ShapeError, ShapeTracker};
 use crate::Payload;
 use crate::commit::{
-    Config, Coordinator, Member, Message, Participant, TxId, Vote, coordinator, participant,
+    Config, Coordinator, Member, Message, Nodes, Participant, TxId, Vote, coordinator, participant,
 };
 use crate::durable::{DurableState, Record, Recover, RecoverError, replay};
 use crate::id::{NodeId, RequestId};
@@ -73,6 +73,32 @@ pub enum Notice<W> {
     },
     /// The transaction is about to abort, because this participant has not voted yes.
     LacksVote(TxId, NodeId),
+    /// Replaces [`participant::Notice::Prepare`], and adds the participants of the transaction, ascending.
+    Prepare {
+        slot: Slot,
+        tx: TxId,
+        work: W,
+        class: Nodes,
+    },
+}
+
+impl<W> Notice<W> {
+    fn with_class(self, class: &Nodes) -> Self {
+        match self {
+            Self::Participant(slot, participant::Notice::Prepare { tx, work }) => {
+                Self::Prepare { slot, tx, work, class: class.clone() }
+            }
+            other => other,
+        }
+    }
+}
+
+/// The participants that a prepare names. The list is empty for the only participant of a one-phase commit, and for other inputs.
+fn class_of<W, M: Machine<Message = Message<W>>>(input: &InputOf<M>) -> Nodes {
+    match input {
+        Input::Message { message: Message::Prepare { peers, .. }, .. } => peers.clone(),
+        _ => Nodes::new(),
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -429,6 +455,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         for (tx, node) in self.main.lacking_votes(&input) {
             cx.notify(Notice::LacksVote(tx, node));
         }
+        let class = class_of::<W, M>(&input);
         let replicas = &self.replicas;
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
@@ -448,7 +475,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Main(timer), after),
             Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Main(timer)),
             Effect::Notify { notice, release } => {
-                cx.emit(Effect::Notify { notice: M::host_notice(notice), release });
+                cx.emit(Effect::Notify { notice: M::host_notice(notice).with_class(&class), release });
             }
             // No machine of two-phase commit reads its journal back.
             Effect::Load { .. } => {}
@@ -461,6 +488,7 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     /// Steps a local participant. An input for one that does not run is lost, as for a node that is down.
     fn step_local<C: Context<Self>>(&mut self, slot: Slot, input: InputOf<Participant<W>>, cx: &mut C) {
         let Some(local) = self.locals.get_mut(&slot) else { return };
+        let class = class_of::<W, Participant<W>>(&input);
         let me = self.me;
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<Participant<W>>, cx: &mut C| match effect {
@@ -475,7 +503,10 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::SetTimer { timer, after } => cx.set_timer(Timer::Local(slot, timer), after),
             Effect::CancelTimer(timer) => cx.cancel_timer(Timer::Local(slot, timer)),
             Effect::Notify { notice, release } => {
-                cx.emit(Effect::Notify { notice: Notice::Participant(slot, notice), release });
+                cx.emit(Effect::Notify {
+                    notice: Notice::Participant(slot, notice).with_class(&class),
+                    release,
+                });
             }
             // Its coordinator is never down while it runs, so it needs no peers.
             Effect::Send { .. } | Effect::Load { .. } => {}

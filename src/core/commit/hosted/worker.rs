@@ -2,11 +2,13 @@
 //!
 //! Prepares have a limit of their own. They may wait for locks that only a commit or an abort releases.
 
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 
-use crate::commit::{TxId, Vote};
+use super::prepares::Prepares;
+use crate::commit::{Nodes, TxId, Vote};
 
 /// A call of a resource for one branch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -44,13 +46,25 @@ struct Lane {
     running: usize,
 }
 
+impl Lane {
+    /// The next call, if fewer than `limit` run. It counts as running.
+    fn pop(&mut self, limit: usize) -> Option<TxId> {
+        if self.running >= limit {
+            return None;
+        }
+        let tx = self.waiting.pop_first()?;
+        self.running += 1;
+        Some(tx)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Worker<W> {
     /// Bounded by the participant's `max_transactions`, and by what a scan finds.
     branches: BTreeMap<TxId, Branch<W>>,
     /// The receipts of the branches that have not ended.
     pub(super) receipts: BTreeMap<TxId, String>,
-    prepares: Lane,
+    prepares: Prepares,
     endings: Lane,
     /// The branches whose commit or abort has failed, the longest waiting first.
     failed: VecDeque<TxId>,
@@ -63,7 +77,7 @@ impl<W> Worker<W> {
         Self {
             branches,
             receipts: BTreeMap::new(),
-            prepares: Lane::default(),
+            prepares: Prepares::new(max_calls),
             endings: Lane::default(),
             failed: VecDeque::new(),
             max_calls,
@@ -74,36 +88,45 @@ impl<W> Worker<W> {
         self.branches.contains_key(&tx)
     }
 
-    /// Queues a call. An abort replaces a prepare that has not begun. A repeated instruction is ignored.
+    pub(super) fn limit_prepares(&mut self, limit: usize) {
+        self.prepares.limit(limit);
+    }
+
+    /// Queues the prepare of a transaction with the participants `class`, unless its branch has an instruction already.
+    pub(super) fn push_prepare(&mut self, tx: TxId, work: Arc<W>, class: Nodes) {
+        if let Entry::Vacant(entry) = self.branches.entry(tx) {
+            entry.insert(Branch { next: Some(Call::Prepare(work)), ..Branch::IDLE });
+            self.prepares.push(tx, class);
+        }
+    }
+
+    /// Queues a commit or an abort. An abort replaces a prepare that has not begun. A repeated instruction is ignored.
     pub(super) fn push(&mut self, tx: TxId, call: Call<W>) {
         let branch = self.branches.entry(tx).or_insert(Branch::IDLE);
         if branch.is_ending {
             return;
         }
-        branch.is_ending = !matches!(call, Call::Prepare(_));
-        branch.next = Some(call);
-        self.prepares.waiting.remove(&tx);
+        branch.is_ending = true;
+        if matches!(branch.next.replace(call), Some(Call::Prepare(_))) {
+            self.prepares.cancel(tx);
+        }
         if !branch.is_running {
-            let lane = if branch.is_ending { &mut self.endings } else { &mut self.prepares };
-            lane.waiting.insert(tx);
+            self.endings.waiting.insert(tx);
         }
     }
 
     /// The next call that may begin.
     pub(super) fn pop(&mut self) -> Option<(TxId, Call<W>)> {
-        let is_ready = |lane: &&mut Lane| lane.running < self.max_calls && !lane.waiting.is_empty();
-        let lane = [&mut self.endings, &mut self.prepares].into_iter().find(is_ready)?;
-        let tx = lane.waiting.pop_first()?;
+        let tx = self.endings.pop(self.max_calls).or_else(|| self.prepares.pop())?;
         let branch = self.branches.get_mut(&tx)?;
         let call = branch.next.take()?;
         branch.is_running = true;
-        lane.running += 1;
         Some((tx, call))
     }
 
     /// A prepare has returned. `is_finished` if it has left nothing behind. Returns whether its vote is still wanted.
     pub(super) fn prepare_returned(&mut self, tx: TxId, is_finished: bool) -> bool {
-        self.prepares.running = self.prepares.running.saturating_sub(1);
+        self.prepares.returned(tx);
         let Some(branch) = self.branches.get_mut(&tx) else { return false };
         branch.is_running = false;
         if branch.is_ending {

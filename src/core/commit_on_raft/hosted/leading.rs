@@ -96,6 +96,11 @@ impl<W: Work> Replica<W> {
         for (resource, limit) in &self.max_prepared {
             leading.limit_prepared(resource, *limit);
         }
+        for (name, slot) in catalog.slots() {
+            if let Some(limit) = self.max_concurrent_prepares.get(name) {
+                leading.dispatcher.limit_concurrent_prepares(slot, *limit);
+            }
+        }
         self.leader_epoch = LeaderEpoch(self.leader_epoch.0.wrapping_add(1));
         self.yielding.forget_failures();
         self.leading = Some(leading);

@@ -133,6 +133,9 @@ impl<W: Work> Setup<W> {
             if let Some(limit) = resource.limit() {
                 replica.limit_prepared(name.clone(), limit);
             }
+            if let Some(limit) = resource.concurrency() {
+                replica.limit_concurrent_prepares(name.clone(), limit);
+            }
             resources.insert(name, resource.into());
         }
         self.own.listen(&mut self.options)?;
