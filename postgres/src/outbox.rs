@@ -88,8 +88,9 @@ impl Outbox for PostgresOutbox<'_> {
     }
 
     async fn unsent_except(&mut self, limit: usize, held: &[String]) -> Result<Vec<OutboxRow>, Error> {
+        // Statistics from before a backlog show few unsent rows. With a limit that it knows, the planner would read and sort them all.
         let select = "SELECT uuid_send(id), key, kind, data FROM quorate_outbox
-            WHERE sent_at IS NULL AND key <> ALL ($2) ORDER BY number LIMIT $1";
+            WHERE sent_at IS NULL AND key <> ALL ($2) ORDER BY number LIMIT (SELECT $1)";
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         // One round trip, without a named statement: a pooler may change the session between two of them.
         let rows = self.0.query_typed(select, &[(&limit, Type::INT8), (&held, Type::TEXT_ARRAY)]).await?;
@@ -106,8 +107,12 @@ impl Outbox for PostgresOutbox<'_> {
 
     async fn mark_sent(&mut self, ids: &[EventId]) -> Result<(), Error> {
         // Two relays lock their rows in the same order, so they cannot deadlock.
-        let update = "UPDATE quorate_outbox SET sent_at = now() WHERE id IN (
-            SELECT id FROM quorate_outbox WHERE id = ANY ($1::text[]::uuid[]) AND sent_at IS NULL ORDER BY id FOR UPDATE)";
+        //
+        // Both scans must use the primary key. `sent_at IS NULL` would let the planner read the whole index of unsent rows, and a list
+        // of known length the whole table.
+        let update = "UPDATE quorate_outbox SET sent_at = now() WHERE id = ANY (ARRAY(
+            SELECT id FROM quorate_outbox WHERE id = ANY (ARRAY(SELECT unnest($1::text[]::uuid[]))) AND num_nulls(sent_at) = 1
+            ORDER BY id FOR UPDATE))";
         let ids: Vec<_> = ids.iter().map(EventId::to_string).collect();
         self.0.execute_typed(update, &[(&ids, Type::TEXT_ARRAY)]).await.map(drop)
     }

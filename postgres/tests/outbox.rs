@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate::driver::events::relay;
 use quorate::events::EventId;
 use quorate::events::inbox::{InboxKey, handle_once};
+use quorate::events::outbox::Outbox;
 use quorate_postgres::outbox::{PostgresInbox, PostgresOutbox, SCHEMA, enqueue};
 use quorate_postgres::testing::{Installation, Server};
 use quorate_postgres::tokio_postgres::{self, Client, Error, NoTls};
@@ -123,6 +124,32 @@ async fn a_bulk_change_fits_and_locks_only_its_keys(server: &Server) {
     assert_eq!(count(&admin, "SELECT count(*) FROM quorate_outbox_lock").await, 0);
 }
 
+/// The planner's statistics are missing, or they date from before the backlog.
+async fn a_round_does_not_read_the_whole_backlog(server: &Server) {
+    let insert = |count: u32, sent_at: &str| {
+        format!(
+            "INSERT INTO quorate_outbox (key, kind, data, sent_at) SELECT n, '', '', {sent_at} FROM generate_series(1, {count}) n"
+        )
+    };
+    let rows_read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int8 FROM pg_class
+        WHERE relname IN ('quorate_outbox', 'quorate_outbox_pkey', 'quorate_outbox_unsent')";
+    let client = connect(server).await;
+    for history in [String::new(), format!("{}; ANALYZE quorate_outbox", insert(10_000, "now()"))] {
+        // The server's counters are exact within one transaction.
+        let backlog = insert(5000, "NULL");
+        let fill = format!("BEGIN; DROP TABLE quorate_outbox; {SCHEMA}; {history}; {backlog}");
+        client.batch_execute(&fill).await.unwrap();
+        let before = count(&client, rows_read).await;
+        let mut outbox = PostgresOutbox::new(&client);
+        let ids = Vec::from_iter(outbox.unsent(100).await.unwrap().iter().map(|row| row.id));
+        outbox.mark_sent(&ids).await.unwrap();
+        let read = count(&client, rows_read).await - before;
+        assert!((100..1000).contains(&read), "{read} rows were read to send 100");
+        assert_eq!(count(&client, "SELECT count(*) FROM quorate_outbox WHERE sent_at IS NULL").await, 4900);
+        client.batch_execute("ROLLBACK").await.unwrap();
+    }
+}
+
 #[test]
 fn outbox_and_inbox_keep_their_promises() {
     let Some(installation) = Installation::for_test() else { return };
@@ -134,6 +161,7 @@ fn outbox_and_inbox_keep_their_promises() {
         a_message_takes_effect_once_at_each_consumer(&server).await;
         a_row_that_fails_holds_back_only_its_key(&server).await;
         a_bulk_change_fits_and_locks_only_its_keys(&server).await;
+        a_round_does_not_read_the_whole_backlog(&server).await;
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), cases).await }).unwrap();
