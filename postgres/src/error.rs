@@ -161,3 +161,18 @@ impl std::error::Error for Error {
         }
     }
 }
+
+/// The error with which the function of a branch votes no, for a refusal that no retry can change: `return Err(VoteNo.into())`.
+///
+/// The statements are rolled back. The caller gets `Aborted` with the name of the resource and without a cause, which is not transient.
+/// Return this value itself: an error that wraps it is an ordinary error. So is this value in [`transaction`](crate::Postgres::transaction).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VoteNo;
+
+impl fmt::Display for VoteNo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the function with the statements has refused the work")
+    }
+}
+
+impl std::error::Error for VoteNo {}

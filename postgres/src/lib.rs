@@ -5,7 +5,6 @@ mod durability;
 mod ending;
 mod error;
 mod hosts;
-mod locks;
 #[cfg(feature = "events")]
 pub mod outbox;
 mod pool;
@@ -26,13 +25,12 @@ use tokio_postgres::{Client, Config, NoTls, Socket};
 
 use durability::barrier;
 use ending::{Branches, Evidence};
-pub use error::Error;
-use locks::{Attempt, run_once, run_prepare};
+pub use error::{Error, VoteNo};
 pub use pool::Call;
 use pool::{Lane, Pool};
 use receipt::Receipt;
 use server::Profile;
-use session::{Session, literal};
+use session::literal;
 pub use tokio_postgres;
 
 /// The limit of prepared branches until the server has answered once.
@@ -44,7 +42,9 @@ const FIRST_MAX_PREPARED: usize = 2;
 pub struct Options {
     /// The server, the database and the user. All of it is used as it is. Without an `application_name`, that is `quorate`.
     pub config: Config,
-    /// The most connections for work; half of them may [wait for locks](crate#a-locked-row). As many are for commits and aborts. 8 by default.
+    /// The most connections for work. As many are for commits and aborts. 8 by default.
+    ///
+    /// Transactions over one set of resources get [three quarters](Resource::max_concurrent_prepares) of those for work.
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.
@@ -79,12 +79,13 @@ impl Options {
 /// must not block. Lost connections are replaced. A session with `synchronous_commit = off` is switched to `on`.
 ///
 /// Your statements may change their role. The role, the session's user and a lowered `synchronous_commit` are restored
-/// before the transaction ends.
+/// before the transaction ends. Any other plain `SET` reaches later calls on that connection, so use `SET LOCAL`.
 pub struct Postgres<W> {
     pool: Pool,
     apply: Arc<dyn Apply<W>>,
     profile: Arc<Profile>,
     max_prepared: Option<usize>,
+    connections: usize,
     branches: Arc<Branches>,
 }
 
@@ -97,8 +98,8 @@ impl<W> fmt::Debug for Postgres<W> {
 impl<W: Work> Postgres<W> {
     /// Connects without TLS. `config` is a connection string or URL, as for psql. Blocks until the server has answered.
     ///
-    /// `apply` runs the statements of one branch in an open transaction, which it must not end. An error aborts the
-    /// distributed transaction. After a [wait for a lock](crate#a-locked-row), the statements may be rolled back and run again.
+    /// `apply` runs the statements of one branch in an open transaction, which it must not end. It runs at most once for a branch.
+    /// An error aborts the distributed transaction, and counts as transient. For a refusal that no retry can change, return [`VoteNo`].
     ///
     /// # Errors
     /// The text is invalid, the server is down or refuses, it cannot prepare transactions, or a pooler shares its sessions.
@@ -162,8 +163,9 @@ impl<W: Work> Postgres<W> {
             return Err(Error::ZeroLimit("max_prepared"));
         }
         let branches = Arc::new(Branches::new(options.accepted_server.clone()));
+        let connections = options.connections;
         let pool = Pool::start(options, tls)?;
-        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, branches })
+        Ok(Self { pool, apply, profile: Arc::default(), max_prepared, connections, branches })
     }
 
     /// Checks the server now. If that fails, the first prepare repeats it.
@@ -182,11 +184,10 @@ impl<W: Work> Postgres<W> {
         &self,
         statements: impl AsyncFnOnce(&Client) -> Result<T, ResourceError> + Send + 'static,
     ) -> Call<T> {
-        let once = async |session: &Session| {
-            let (value, []) = session.in_transaction("", statements(&session.client), "", "COMMIT").await?;
+        self.pool.call_ordinary(async move |session| {
+            let (value, []) = session.in_transaction(statements(&session.client), "", "COMMIT").await?;
             Ok(value)
-        };
-        self.pool.submit(async move |connections| run_once(connections, once).await)
+        })
     }
 
     /// Commits or rolls back the prepared transaction `name` by hand, for example by the report of a
@@ -220,15 +221,18 @@ impl<W: Work> Resource<W> for Postgres<W> {
         let profile = Arc::clone(&self.profile);
         let branches = Arc::clone(&self.branches);
         let end = format!("PREPARE TRANSACTION {}", literal(&id.to_string()));
-        let once = async move |session: &Session, attempt: &Attempt| {
+        let prepare = self.pool.call(Lane::Work, async move |session| {
             branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
-            let statements = attempt.watch(session, apply.apply(&session.client, &branch, &work));
-            let ((), row) = session.in_transaction(&attempt.settings(), statements, query, &end).await?;
+            let statements = apply.apply(&session.client, &branch, &work);
+            let ((), row) = session.in_transaction(statements, query, &end).await?;
             Ok(Receipt::new(&session.server, row))
+        });
+        let receipt = match prepare.await {
+            // The statements are rolled back, so no abort is needed.
+            Err(Error::Application(error)) if error.is::<VoteNo>() => return Ok(Vote::No),
+            result => result.map_err(Error::into_resource_error)?,
         };
-        let prepare = self.pool.submit(async move |connections| run_prepare(connections, once).await);
-        let receipt = prepare.await.map_err(Error::into_resource_error)?;
         self.branches.prepared(id, receipt);
         Ok(Vote::Yes)
     }
@@ -269,6 +273,10 @@ impl<W: Work> Resource<W> for Postgres<W> {
     fn max_prepared(&self) -> Option<usize> {
         let share = self.profile.slots().map_or(FIRST_MAX_PREPARED, |slots| slots.div_ceil(2));
         Some(self.max_prepared.unwrap_or(share))
+    }
+
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        Some(self.connections)
     }
 }
 

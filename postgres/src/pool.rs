@@ -17,7 +17,6 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{CancelToken, Socket};
 
 use crate::abandon::abandon;
-use crate::locks::LockWaits;
 use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options, hosts};
@@ -46,7 +45,8 @@ pub(crate) struct Connections {
     /// Each with the end of its last call.
     idle: RefCell<Vec<(Session, Instant)>>,
     lanes: [Arc<Semaphore>; 2],
-    pub(crate) lock_waits: LockWaits,
+    /// Ordinary transactions may wait for locks, so they leave a quarter of the connections for work to prepares.
+    ordinary: Semaphore,
     pub(crate) timeout: Duration,
 }
 
@@ -86,7 +86,7 @@ impl Pool {
                 has_own_sessions: OnceCell::new(),
                 idle: RefCell::default(),
                 lanes,
-                lock_waits: LockWaits::new(connections),
+                ordinary: Semaphore::new(connections - connections / 4),
                 timeout,
             });
             LocalSet::new().block_on(&runtime, async {
@@ -112,8 +112,20 @@ impl Pool {
         self.submit(async move |connections| connections.run(lane, Instant::now(), call).await)
     }
 
+    /// As [`call`](Self::call), for an ordinary transaction.
+    pub(crate) fn call_ordinary<T: Send + 'static>(
+        &self,
+        call: impl AsyncFnOnce(&Session) -> Result<T, Error> + Send + 'static,
+    ) -> Call<T> {
+        self.submit(async move |connections| {
+            let begun = Instant::now();
+            let _place = connections.in_time(begun, connections.ordinary.acquire()).await?;
+            connections.run(Lane::Work, begun, call).await
+        })
+    }
+
     /// Runs `job` on the thread of the connections.
-    pub(crate) fn submit<T: Send + 'static>(
+    fn submit<T: Send + 'static>(
         &self,
         job: impl AsyncFnOnce(&Rc<Connections>) -> Result<T, Error> + Send + 'static,
     ) -> Call<T> {
@@ -130,7 +142,7 @@ impl Pool {
 
 impl Connections {
     /// After a timeout or a panic the session is abandoned, so its state never reaches another call.
-    pub(crate) async fn run<T>(
+    async fn run<T>(
         self: &Rc<Self>,
         lane: Lane,
         begun: Instant,
@@ -170,7 +182,7 @@ impl Connections {
     }
 
     /// Limits a part of the call that has `begun` at this time.
-    pub(crate) async fn in_time<T>(&self, begun: Instant, part: impl Future<Output = T>) -> Result<T, Error> {
+    async fn in_time<T>(&self, begun: Instant, part: impl Future<Output = T>) -> Result<T, Error> {
         let remaining = self.timeout.saturating_sub(begun.elapsed());
         tokio::time::timeout(remaining, part).await.map_err(|_| Error::Timeout(self.timeout))
     }

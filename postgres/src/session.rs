@@ -51,8 +51,6 @@ pub(crate) struct Session {
     pub(crate) timeout_millis: i32,
     /// The shorter of that timeout and the session's own `idle_in_transaction_session_timeout`.
     max_silence_millis: i32,
-    /// The session's own `lock_timeout`; the longest duration if it has none.
-    pub(crate) lock_timeout: Duration,
     has_cancelled_wait: Rc<Cell<bool>>,
     is_reusable: Cell<bool>,
     /// Such a session serves one call. The next connection may reach the primary again.
@@ -88,7 +86,6 @@ impl Session {
             user: String::new(),
             timeout_millis,
             max_silence_millis: timeout_millis,
-            lock_timeout: Duration::MAX,
             has_cancelled_wait,
             is_reusable: Cell::new(true),
             is_on_standby: false,
@@ -100,16 +97,13 @@ impl Session {
         let timeout_millis = self.timeout_millis;
         // Without a limit, the statement of a caller that gave up could wait for ever.
         let settings = format!(
-            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS},
-                (SELECT nullif(setting, '0') FROM pg_settings WHERE name = 'lock_timeout')
+            "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS}
             FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'; {DURABLE};
             SELECT set_config('statement_timeout', '{timeout_millis}', false) WHERE current_setting('statement_timeout') = '0'"
         );
-        let [user, is_in_recovery, max_silence, process, lock_timeout] =
-            first_row(&self.client, &settings).await?;
+        let [user, is_in_recovery, max_silence, process] = first_row(&self.client, &settings).await?;
         self.server = identity(&self.client).await?;
         self.user = user;
-        self.lock_timeout = lock_timeout.parse().map_or(Duration::MAX, Duration::from_millis);
         self.process = process;
         self.max_silence_millis = max_silence.parse().unwrap_or(timeout_millis);
         self.is_on_standby = is_in_recovery == "t";
@@ -135,11 +129,10 @@ impl Session {
         self.is_reusable.set(is_reusable);
     }
 
-    /// Runs `settings` and `body` in a transaction, then `query`, and then the statement `end`. Also returns the row of `query`, which
+    /// Runs `body` in a transaction, then `query`, and then the statement `end`. Also returns the row of `query`, which
     /// may be empty.
     pub(crate) async fn in_transaction<T, const N: usize>(
         &self,
-        settings: &str,
         body: impl Future<Output = Result<T, ResourceError>>,
         query: &str,
         end: &str,
@@ -148,9 +141,7 @@ impl Session {
         // server must release the locks by itself.
         let limit = format!("SET LOCAL idle_in_transaction_session_timeout = {}", self.max_silence_millis);
         // No query may precede `body`, or it could not set the isolation level.
-        self.client
-            .batch_execute(&format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}; {settings}"))
-            .await?;
+        self.client.batch_execute(&format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}")).await?;
         let attempt = async {
             let value = body.await.map_err(Error::from_statements)?;
             let restore = self.before_end().await?;

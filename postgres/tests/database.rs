@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use quorate::driver::transactions::{BranchId, Outcome, Resource, ResourceError, Setup};
+use quorate::retryable::Retryable;
 use quorate::time::Delay;
 use quorate_postgres::testing::{Installation, Server};
 use quorate_postgres::tokio_postgres::{Client, NoTls};
-use quorate_postgres::{Error, Options, Postgres};
+use quorate_postgres::{Error, Options, Postgres, VoteNo};
 
 /// The work is a statement. Its error is ignored if it begins with a comment.
 #[allow(clippy::ptr_arg, reason = "the type of the work")]
@@ -62,6 +63,7 @@ fn a_database_is_a_resource() {
     let mut server = Server::create(&installation, &dir.path().join("server")).unwrap();
     admin(&server, "CREATE DATABASE other");
     two_databases_of_one_server_commit_together(&server, dir.path());
+    a_function_can_vote_no(&server, dir.path());
     statements_that_break_their_transaction_are_not_prepared(&server);
     errors_name_their_cause(&server);
     options_are_kept_and_commits_are_synchronous(&server);
@@ -102,6 +104,24 @@ fn two_databases_of_one_server_commit_together(server: &Server, dir: &Path) {
     );
     (0..2).for_each(|_| block_on(b.abort(&branch(1))).unwrap());
     assert_eq!(prepared(server), [""; 0]);
+}
+
+fn a_function_can_vote_no(server: &Server, dir: &Path) {
+    let refuse = async |client: &Client, _: &BranchId, is_final: &i64| -> Result<(), ResourceError> {
+        client.batch_execute("UPDATE account SET balance = 0").await?;
+        Err(if *is_final == 1 { VoteNo.into() } else { "try again".into() })
+    };
+    let mut setup = Setup::new().resource("a", Postgres::connect(&server.database(), refuse).unwrap());
+    setup.config.vote_timeout = Delay::exactly(Duration::from_secs(120));
+    setup.config.prepare_timeout = setup.config.vote_timeout;
+    let transactions = setup.open(dir.join("refusing")).unwrap();
+    let [transient, refusal] = [0, 1].map(|is_final| transactions.run([("a", is_final)]).wait().unwrap_err());
+    assert!(transient.may_retry(false), "{transient}");
+    assert!(!refusal.may_retry(false) && refusal.to_string().contains("\"a\" voted no"), "{refusal}");
+
+    // No abort follows a vote of no, so the lock must be free already.
+    let balance = text(&connect(server, "").unwrap(), "SELECT balance::text FROM account FOR UPDATE NOWAIT");
+    assert_eq!((balance.as_str(), prepared(server).len()), ("40", 0));
 }
 
 fn statements_that_break_their_transaction_are_not_prepared(server: &Server) {

@@ -145,7 +145,10 @@ impl Bank {
 
 impl Resource<Branch> for Bank {
     async fn prepare(&self, id: &BranchId, branch: &Branch) -> Result<Vote, ResourceError> {
-        let Err(error) = self.database.prepare(id, branch).await else { return Ok(Vote::Yes) };
+        let error = match self.database.prepare(id, branch).await {
+            Ok(vote) => return Ok(vote),
+            Err(error) => error,
+        };
         self.settle(branch.transfer.clone(), error.downcast::<Refusal>()?.0).await?;
         Ok(Vote::No)
     }
@@ -174,6 +177,10 @@ impl Resource<Branch> for Bank {
             format!("{prefix}{}-{}", tx.coordinator.0, tx.number)
         };
         Ok(self.database.prepared("quorate-").await?.into_iter().map(rename).collect())
+    }
+
+    fn max_concurrent_prepares(&self) -> Option<usize> {
+        self.database.max_concurrent_prepares()
     }
 }
 
