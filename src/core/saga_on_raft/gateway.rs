@@ -11,9 +11,11 @@
 // | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
 // | `leader.rs` | passes attempts to the engine, and its replies back |
 // | `handover.rs` | the leadership moves, on request or because a step keeps failing |
+// | `failing.rs` | which failed calls count towards that |
 // | `survival.rs` | a deposed leader reports that its calls have not crashed it |
 
 mod api;
+mod failing;
 mod handover;
 mod leader;
 mod origin;
@@ -83,7 +85,10 @@ pub struct Gateway {
 
     drain_time: Duration,
     handover: Option<handover::Handover>,
+    may_yield: bool,
     yielding: Yielding<handover::Callee>,
+    /// The results of each step in the present leadership.
+    results: BTreeMap<handover::Callee, failing::Results>,
     /// The last yield for each step that has not succeeded here since.
     yields: BTreeMap<handover::Callee, handover::LastYield>,
     /// Before this time, a yield does not wait for calls that run at most once.
@@ -365,6 +370,8 @@ impl Recover for Gateway {
             subscribers: BTreeMap::new(),
             drain_time: config.drain_time,
             handover: None,
+            may_yield: config.may_yield,
+            results: BTreeMap::new(),
             yields: BTreeMap::new(),
             waits_again_at: Time::ZERO,
             survival: survival::Survival::default(),

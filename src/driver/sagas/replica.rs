@@ -45,8 +45,15 @@ impl Setup {
     /// reports that it has lived on for 5 s. That is too late for a step that has reached the limit with this restart. The restart also
     /// remains if the report is lost, and after 1,000 calls of one step.
     ///
-    /// When a step has only failed for 30 s, the leader hands over to the next node, whose route may work. The service may be
-    /// down for all nodes, so each node then waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
+    /// When three different sagas have failed in one step, the leader *yields*: it hands over to the next node, whose route may work. It
+    /// does so no earlier than 30 s after the second of them has failed, and only if no call of the step has succeeded or was refused
+    /// since the first. A saga that had failed before this leader's last such call does not count. A new leader has made none yet, so it counts
+    /// each saga. A compensation counts as a step of its own. [`yields_leadership`](Self::yields_leadership) turns the rule off.
+    ///
+    /// The leader first holds the new calls of the failing steps, and waits up to 90 s for their running calls. A failing
+    /// compensation skips this wait. Then it does the same for all steps that run at most once. If such a call is still running, the leader stays.
+    ///
+    /// The service may be down for all nodes, so each node waits 10 minutes before it yields again. That pause doubles, up to 160 minutes,
     /// while the step keeps failing.
     ///
     /// A running node repairs damage to a few bytes of its store: it writes a new snapshot from its memory. A node that finds the
@@ -180,6 +187,7 @@ impl Setup {
             request_timeout: self.request_timeout,
             forwards: self.forwards_requests,
             drain_time,
+            may_yield: self.yields_leadership,
         };
         let (watched, monitor) =
             Watched::new(Gateway::recover(config, &store, 0)?, self.nodes, &self.options);

@@ -79,6 +79,10 @@ pub struct Setup {
     /// [`Error::NotLeader`].
     #[cfg(feature = "raft")]
     pub forwards_requests: bool,
+    /// Whether the leader [hands over](Self::replicated) when a step fails in several sagas, which is the default. Turn it off if all
+    /// nodes share one route to your services, or if a long step must not be repeated. An operator can still move the leadership.
+    #[cfg(feature = "raft")]
+    pub yields_leadership: bool,
     #[cfg(feature = "raft")]
     pub(super) nodes: std::collections::BTreeMap<NodeId, Location>,
     #[cfg(feature = "raft")]
@@ -109,6 +113,8 @@ impl Setup {
             request_timeout: core::time::Duration::from_secs(5),
             #[cfg(feature = "raft")]
             forwards_requests: true,
+            #[cfg(feature = "raft")]
+            yields_leadership: true,
             #[cfg(feature = "raft")]
             nodes: std::collections::BTreeMap::new(),
             #[cfg(feature = "raft")]

@@ -156,7 +156,8 @@ impl<I: Value> Step<I> {
     /// # Errors
     /// This step does not depend on `name`, or `name` has no result of type `T`. No retry would help, so a function that fails or panics
     /// with the text of this error [pauses](super::Status::Paused) its saga. The same holds for the other methods that read results.
-    /// Its deadline and `cancel` still compensate such a saga.
+    /// Before the pivot, its deadline and `cancel` still compensate such a saga. Once the pivot is called, only a corrected release
+    /// continues it.
     pub fn result<T: Value>(&self, name: &str) -> Result<T, Error> {
         self.optional_result(name)?.ok_or_else(|| self.invocation.no_result(name))
     }

@@ -3,7 +3,7 @@
 use std::future::{pending, ready};
 use std::net::IpAddr;
 
-use quorate::driver::sagas::{Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
+use quorate::driver::sagas::{Error, Failure, Resolution, Saga, Sagas, Setup, Status, Step, Value};
 use quorate::driver::service::Event;
 use quorate::retryable::Retryable;
 
@@ -104,6 +104,29 @@ fn a_mistake_holds_up_no_compensation() {
         needs_operator(sagas.run(&late, "late", &()));
         sim.block_on(sim.sleep(6 * SECOND));
         assert_eq!(ok(sagas.get("late")).status(), Status::Compensated);
+    });
+}
+
+#[test]
+fn a_mistake_in_the_pivot_waits_for_a_correction() {
+    once(|sim| {
+        let with_pivot = |pivot: Function| {
+            let saga = Saga::new("s").deadline(5 * SECOND).blocking_step("first", |_| Ok(7_u32), undone);
+            saga.blocking_pivot("charge", pivot)
+        };
+        let saga = with_pivot(|step| Ok(step.result("frist")?));
+        let sagas = open(&saga);
+        needs_operator(sagas.run(&saga, "a", &()));
+        sim.block_on(sim.sleep(6 * SECOND));
+        assert!(matches!(sagas.cancel("a").wait(), Err(Error::Refused(_))));
+        assert!(matches!(
+            sagas.resolve("a", "charge", Resolution::WithoutEffect).wait(),
+            Err(Error::Refused(_))
+        ));
+        assert_eq!(ok(sagas.get("a")).status(), Status::Paused);
+        stop(sagas);
+        let sagas = open(&with_pivot(|step| Ok(step.result("first")?)));
+        assert_eq!(ok(sagas.wait("a")).status(), Status::Completed);
     });
 }
 

@@ -1,9 +1,10 @@
 //! The leadership moves away from a failing step, or on request.
 
-use std::future::ready;
+use std::future::{pending, ready};
+use std::ops::Range;
 use std::time::Duration;
 
-use quorate::driver::sagas::{Delay, Failure, Saga, Sagas, Setup, Status, Step};
+use quorate::driver::sagas::{Delay, Failure, Filter, Saga, Sagas, Setup, Status, Step};
 use quorate::id::NodeId;
 use quorate::raft::Refusal;
 use quorate::replicated::{Cause, Error};
@@ -21,10 +22,20 @@ fn long_run() -> Simulation {
 
 /// Three nodes, of which the first has `priority`. Rare heartbeats make minutes cheap.
 fn start_nodes(sim: Sim, definitions: &[&Saga<u32>], priority: u8) -> SimNodes<Sagas> {
+    start_configured(sim, definitions, priority, |_| ())
+}
+
+fn start_configured(
+    sim: Sim,
+    definitions: &[&Saga<u32>],
+    priority: u8,
+    configure: fn(&mut Setup),
+) -> SimNodes<Sagas> {
     let definitions: Vec<_> = definitions.iter().copied().cloned().collect();
     sim.nodes(3, move |boot| {
         let setup = definitions.iter().fold(Setup::new(), Setup::with);
         let mut setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
+        configure(&mut setup);
         let raft = setup.raft.as_mut().unwrap();
         raft.priority = if boot.me() == NodeId(1) { priority } else { 0 };
         raft.heartbeat_interval = SECOND / 3;
@@ -33,6 +44,27 @@ fn start_nodes(sim: Sim, definitions: &[&Saga<u32>], priority: u8) -> SimNodes<S
         }
         Ok(setup.open(boot.directory())?)
     })
+}
+
+/// Starts a saga for each input, which is also its key.
+async fn start_each(nodes: &SimNodes<Sagas>, saga: &Saga<u32>, inputs: Range<u32>) {
+    for input in inputs {
+        nodes.retry(async |sagas| sagas.start(saga, &input.to_string(), &input).await).await;
+    }
+}
+
+/// The inputs from here on fail on every host.
+const BAD: u32 = 100;
+
+/// A saga whose step fails for bad inputs, and on the host `broken`. It logs the host of each call.
+fn choosy(sim: Sim, broken: &'static str, log: &Log) -> Saga<u32> {
+    let log = log.clone();
+    let charge = move |step: Step<u32>| {
+        log.add(sim.host());
+        let fails = step.input >= BAD || sim.host().to_string() == broken;
+        ready(if fails { Err(Failure::from("no answer")) } else { Ok(()) })
+    };
+    Saga::new("choosy").pivot("charge", charge).policy(|policy| policy.max_backoff = 4 * SECOND)
 }
 
 /// A saga whose step succeeds only on the host `healthy`. It logs the host of each call.
@@ -69,11 +101,133 @@ fn the_leadership_reaches_the_node_with_a_route() {
         let saga = routed(sim, "n3", &log);
         let nodes = start_nodes(sim, &[&saga], 1);
         sim.sleep(5 * SECOND).await;
-        nodes.retry(async |sagas| sagas.start(&saga, "a", &0).await).await;
+        start_each(&nodes, &saga, 1..4).await;
         sim.sleep(25 * SECOND).await;
         assert_eq!(leaders(&log), ["n1"]);
         sim.sleep(55 * SECOND).await;
         assert_eq!(leaders(&log), ["n1", "n2", "n3"]);
+    });
+}
+
+#[test]
+fn two_bad_sagas_cause_no_yield() {
+    long_run().run(async |sim| {
+        let log = Log::default();
+        let saga = choosy(sim, "none", &log);
+        let nodes = start_nodes(sim, &[&saga], 0);
+        start_each(&nodes, &saga, BAD..BAD + 2).await;
+        sim.sleep(45 * SECOND).await;
+        assert_eq!(leaders(&log).len(), 1);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn only_failures_that_begin_after_a_success_count() {
+    long_run().run(async |sim| {
+        let log = Log::default();
+        let saga = choosy(sim, "none", &log);
+        let nodes = start_nodes(sim, &[&saga], 0);
+        start_each(&nodes, &saga, BAD..BAD + 4).await;
+        sim.sleep(SECOND).await;
+        start_each(&nodes, &saga, 0..1).await;
+        sim.sleep(45 * SECOND).await;
+        assert_eq!(leaders(&log).len(), 1);
+        start_each(&nodes, &saga, BAD + 4..BAD + 7).await;
+        sim.sleep(45 * SECOND).await;
+        assert_eq!(leaders(&log).len(), 2);
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_bad_saga_does_not_return_the_lead_to_a_broken_node() {
+    long_run().run(async |sim| {
+        let log = Log::default();
+        let saga = choosy(sim, "n1", &log);
+        let nodes = start_nodes(sim, &[&saga], 1);
+        sim.sleep(5 * SECOND).await;
+        start_each(&nodes, &saga, 0..3).await;
+        sim.sleep(45 * SECOND).await;
+        start_each(&nodes, &saga, BAD..BAD + 1).await;
+        sim.sleep(90 * SECOND).await;
+        assert_eq!(leaders(&log), ["n1", "n2"]);
+    });
+}
+
+#[test]
+fn a_setting_turns_yielding_off() {
+    long_run().run(async |sim| {
+        let log = Log::default();
+        let saga = routed(sim, "none", &log);
+        let nodes = start_configured(sim, &[&saga], 0, |setup| setup.yields_leadership = false);
+        start_each(&nodes, &saga, 1..4).await;
+        sim.sleep(45 * SECOND).await;
+        assert_eq!(leaders(&log).len(), 1);
+    });
+}
+
+/// Each order has 10 s to reach its pivot. The steps `texts` behind it hang for 25 s, and run at most once.
+fn orders_beside_a_hung_service(texts: &'static [&'static str]) {
+    long_run().run(async move |sim| {
+        let log = Log::default();
+        let hosts = log.clone();
+        let charge = move |_: Step<u32>| {
+            hosts.add(sim.host());
+            ready(Ok::<_, Failure>(()))
+        };
+        let mut saga = Saga::new("order").deadline(10 * SECOND).pivot("charge", charge).at_most_once();
+        for text in texts {
+            let hang = |_: Step<u32>| pending::<Result<(), Failure>>();
+            saga = saga.retriable(text, hang).after(&["charge"]).at_most_once();
+            saga = saga.policy(|policy| policy.timeout = Delay::exactly(25 * SECOND));
+        }
+        let nodes = start_nodes(sim, &[&saga], 0);
+        for order in 0..25 {
+            start_each(&nodes, &saga, order..order + 1).await;
+            sim.sleep(4 * SECOND).await;
+        }
+        let orders = nodes.retry(async |sagas| sagas.list(Filter::All, None, 100).await).await;
+        let cancelled = orders.iter().filter(|order| order.cause().is_some()).count();
+        assert_eq!((cancelled, log.lines().len(), leaders(&log).len()), (0, 25, 2));
+        let steps = orders.iter().flat_map(|order| order.state().steps.iter());
+        let mut errors = steps.filter_map(|step| step.error.as_deref());
+        let timeout = errors.next().unwrap();
+        assert!(errors.all(|error| error == timeout), "the hand-over has interrupted a call");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_hung_service_cancels_no_order_through_a_yield() {
+    orders_beside_a_hung_service(&["text"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_yield_first_waits_for_all_failing_steps() {
+    orders_beside_a_hung_service(&["text the customer", "text the courier"]);
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn earlier_errors_of_a_step_do_not_hold_it_in_a_yield() {
+    long_run().run(async |sim| {
+        let hang = |_: Step<u32>| pending::<Result<(), Failure>>();
+        let text = Saga::new("text").pivot("send", hang).at_most_once();
+        let text = text.policy(|policy| policy.timeout = Delay::exactly(40 * SECOND));
+        let order = choosy(sim, "none", &Log::default()).at_most_once();
+        let nodes = start_nodes(sim, &[&text, &order], 0);
+        start_each(&nodes, &order, BAD..BAD + 3).await;
+        for key in 1..18 {
+            start_each(&nodes, &text, key..key + 1).await;
+            sim.sleep(5 * SECOND).await;
+        }
+        start_each(&nodes, &order, 0..1).await;
+        start_each(&nodes, &text, 18..19).await;
+        sim.sleep(2 * SECOND).await;
+        assert_eq!(nodes.retry(async |sagas| sagas.get("18").await).await.steps()[0].calls, 0);
+        assert_eq!(nodes.retry(async |sagas| sagas.get("0").await).await.status(), Status::Completed);
     });
 }
 
@@ -84,7 +238,7 @@ fn an_outage_for_all_causes_ever_rarer_hand_overs() {
         let log = Log::default();
         let saga = routed(sim, "none", &log).policy(|policy| policy.max_backoff = 30 * SECOND);
         let nodes = start_nodes(sim, &[&saga], 0);
-        nodes.retry(async |sagas| sagas.start(&saga, "a", &0).await).await;
+        start_each(&nodes, &saga, 1..4).await;
         sim.sleep(25 * MINUTE).await;
         assert_eq!(leaders(&log).len(), 1 + 2 * 3, "one round at once, and one after ten minutes");
     });
@@ -101,7 +255,7 @@ fn a_yield_waits_for_a_call_that_runs_at_most_once() {
         let nodes = start_nodes(sim, &[&failing, &wire], 1);
         sim.sleep(5 * SECOND).await;
         nodes.retry(async |sagas| sagas.start(&wire, "long", &150).await).await;
-        nodes.retry(async |sagas| sagas.start(&failing, "a", &0).await).await;
+        start_each(&nodes, &failing, 1..4).await;
         sim.sleep(40 * SECOND).await;
 
         // Further calls of this kind wait, but not for as long as the first one takes.
@@ -114,7 +268,7 @@ fn a_yield_waits_for_a_call_that_runs_at_most_once() {
         assert_eq!((calls.lines().len(), leaders(&hosts).len()), (3, 1));
 
         sim.sleep(25 * SECOND).await;
-        for key in ["long", "short", "later", "a"] {
+        for key in ["long", "short", "later", "1"] {
             assert_eq!(nodes.retry(async |sagas| sagas.get(key).await).await.status(), Status::Completed);
         }
     });

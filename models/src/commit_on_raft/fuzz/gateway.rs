@@ -190,6 +190,7 @@ impl Workload for Callers {
             request_timeout: TIMEOUT,
             forwards: !(is_set(6) && is_set(7)),
             drain_time: TIMEOUT,
+            may_yield: true,
         })
     }
 

@@ -81,6 +81,8 @@ struct Lane {
     calls: usize,
     /// Whether its step runs at most once in any version.
     is_at_most_once: bool,
+    /// Whether its new calls wait for a hand-over.
+    is_held: bool,
     /// The number of sagas that retry its step.
     retrying: usize,
     /// The times of the last calls: as many as the rate allows in one period.
@@ -139,6 +141,29 @@ impl Lanes {
         self.lanes.entry(id).and_modify(|lane| lane.retrying = lane.retrying.saturating_add_signed(sagas));
     }
 
+    /// Withholds the new calls of exactly these lanes.
+    pub(super) fn hold(&mut self, held: &[LaneId]) {
+        for (id, lane) in &mut self.lanes {
+            lane.is_held = held.contains(id);
+        }
+    }
+
+    pub(super) fn is_held(&self, id: LaneId) -> bool {
+        self.lanes.get(&id).is_some_and(|lane| lane.is_held)
+    }
+
+    pub(super) fn runs_call_in(&self, id: LaneId) -> bool {
+        self.lanes.get(&id).is_some_and(|lane| lane.calls > 0)
+    }
+
+    pub(super) fn runs_held_call(&self) -> bool {
+        self.lanes.values().any(|lane| lane.is_held && lane.calls > 0)
+    }
+
+    pub(super) fn runs_held_single_call(&self) -> bool {
+        self.lanes.values().any(|lane| lane.is_held && lane.calls > 0 && lane.is_at_most_once)
+    }
+
     /// The calls without an answer.
     pub(super) fn running(&self) -> impl ExactSizeIterator<Item = Key> {
         self.running.keys().copied()
@@ -190,7 +215,7 @@ impl Lanes {
             self.probations.values().map(|probation| probation.limit).fold(usize::MAX, usize::min);
         let (turn, id, waiting) = self.turns.iter().enumerate().find_map(|(turn, id)| {
             let lane = self.lanes.get_mut(id).filter(|lane| has_room(lane))?;
-            if self.holds_single_calls && lane.is_at_most_once {
+            if lane.is_held || self.holds_single_calls && lane.is_at_most_once {
                 return None;
             }
             // The limit also holds for later lanes. Otherwise their suspects could keep this one from ever running alone.

@@ -3,6 +3,7 @@
 
 use alloc::sync::Arc;
 
+use super::lanes::LaneId;
 use super::{Drain, Engine, WallTime};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId};
@@ -15,9 +16,11 @@ pub(crate) type SurvivedCall = (SagaId, StepId, Action);
 
 /// The calls that an engine withholds before a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum Hold<'a> {
     Nothing,
-    /// New calls of steps that run at most once.
+    /// New calls in these lanes.
+    Lanes(&'a [LaneId]),
+    /// New calls of steps that run at most once. The lanes that were held remain so.
     SingleCalls,
     NewCalls,
     /// The running calls too: they end as those that outlast a graceful stop.
@@ -26,10 +29,15 @@ pub(crate) enum Hold {
 
 impl Engine {
     /// Replaces any earlier hold, and any drain.
-    pub(crate) const fn hold(&mut self, hold: Hold) {
+    pub(crate) fn hold(&mut self, hold: Hold<'_>) {
+        match hold {
+            Hold::Lanes(lanes) => self.lanes.hold(lanes),
+            Hold::SingleCalls => {}
+            Hold::Nothing | Hold::NewCalls | Hold::AllCalls => self.lanes.hold(&[]),
+        }
         self.lanes.holds_single_calls = matches!(hold, Hold::SingleCalls);
         self.drain = match hold {
-            Hold::Nothing | Hold::SingleCalls => Drain::NotRequested,
+            Hold::Nothing | Hold::Lanes(_) | Hold::SingleCalls => Drain::NotRequested,
             Hold::NewCalls => Drain::AwaitsCalls { until: None },
             Hold::AllCalls => Drain::AwaitsCalls { until: Some(WallTime(0)) },
         };
@@ -41,6 +49,36 @@ impl Engine {
             let action = self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running);
             action == Some(Action::Do) && self.is_at_most_once(id, step)
         })
+    }
+
+    pub(crate) fn holds_lane(&self, lane: LaneId) -> bool {
+        self.lanes.is_held(lane)
+    }
+
+    pub(crate) fn runs_call_in(&self, lane: LaneId) -> bool {
+        self.lanes.runs_call_in(lane)
+    }
+
+    /// Whether a call runs in a [held lane](Hold::Lanes).
+    pub(crate) fn runs_held_call(&self) -> bool {
+        self.lanes.runs_held_call()
+    }
+
+    /// Whether a call runs in a held lane whose step runs at most once.
+    pub(crate) fn runs_held_single_call(&self) -> bool {
+        self.lanes.runs_held_single_call()
+    }
+
+    /// Whether the running call of `step` follows no failure of its saga in the same lane. All items of a step share one lane.
+    pub(crate) fn is_first_attempt(&self, id: SagaId, step: StepId) -> bool {
+        let Some((saga, _)) = self.planned(id) else { return false };
+        // An operator's retry resets the failed attempts, but not the calls.
+        if saga.step(step).is_some_and(|step| step.running == Some(Action::Do) && step.calls > 1) {
+            return false;
+        }
+        let lane = LaneId::of(&self.config, saga, step);
+        let mut attempts = saga.progress.failed_attempts.iter().zip((0..).map(StepId));
+        !attempts.any(|(failed, other)| failed > 0 && LaneId::of(&self.config, saga, other) == lane)
     }
 
     /// Takes back the restart that each of these calls has counted. Their outcomes stay unknown.

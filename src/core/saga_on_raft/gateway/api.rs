@@ -32,6 +32,8 @@ pub struct Config {
     pub forwards: bool,
     /// How long a hand-over waits for running steps.
     pub drain_time: Duration,
+    /// Whether a leader hands over because a step keeps failing.
+    pub may_yield: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -3,6 +3,7 @@
 //! **A hand-over never interrupts a call that runs at most once.** Other calls get the time of a graceful stop. After that their
 //! outcome is unknown, which costs no attempt and no restart.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Gateway, ReplicaNotice, Stop};
@@ -11,17 +12,18 @@ use crate::machine::{Context, Input, Release};
 use crate::on_raft::yielding::{PAUSE, YIELD};
 use crate::on_raft::{self, Notice};
 use crate::raft::{self, Refusal, Term};
-use crate::saga::Action;
 use crate::saga::workflow::lanes::LaneId;
 use crate::saga::workflow::succession::Hold;
 use crate::saga::workflow::{Engine, Returned};
+use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
 
-/// How long the calls of a step must only fail before the leader yields.
+/// How long the calls of a step must only fail before the leader yields. It begins when a second saga fails.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// The longest pause between two yields of one replica for one step.
 const PAUSE_MAX: Duration = PAUSE.saturating_mul(16);
-/// How long a yield waits for calls that run at most once. It exceeds the default timeout of a step.
+/// How long a yield waits for the calls of failing steps, and again for those that run at most once.
+/// It exceeds the default timeout of a step.
 const YIELD_WAIT: Duration = Duration::from_secs(90);
 /// The same for an operator, who waits for the reply.
 const ORDER_WAIT: Duration = Duration::from_secs(30);
@@ -47,6 +49,8 @@ enum Motive {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
+    /// The calls of the failing steps finish. They may hang until their timeout, so no other step waits for them.
+    FailingCalls,
     /// The calls that run at most once finish. That may take long, so all other steps continue.
     SingleCalls,
     OtherCalls,
@@ -88,28 +92,60 @@ impl Handover {
 }
 
 impl Gateway {
-    /// Begins to yield once `callee` has only failed for too long.
-    pub(super) fn note_result(&mut self, callee: Callee, returned: &Returned, cx: &mut impl Context<Self>) {
+    /// Begins to yield once `callee` has only failed for too long, in [several sagas](super::failing). The engine has not had this result yet.
+    pub(super) fn note_result(
+        &mut self,
+        (saga, step): (SagaId, StepId),
+        callee: Callee,
+        returned: &Returned,
+        cx: &mut impl Context<Self>,
+    ) {
+        let Some(engine) = self.replica.node().machine().filter(|_| self.may_yield) else { return };
         let has_failed = match returned {
             Returned::Failed(_) => true,
             Returned::Done(_) | Returned::Refused(_) | Returned::Unstorable(_) => false,
             Returned::Unreadable { .. } | Returned::NotBegun(_) | Returned::Mistaken(_) => return,
         };
         let now = cx.now();
-        let is_due = self.yielding.note(callee, has_failed, now);
-        if !has_failed {
+        let results = self.results.entry(callee).or_default();
+        if has_failed {
+            results.note_failure(saga, engine.is_first_attempt(saga, step));
+            if !results.is_doubtful() {
+                return;
+            }
+        } else {
+            results.note_success();
             self.yields.remove(&callee);
         }
-        let motive = Motive::Failing(callee);
+        let is_due = self.yielding.note(callee, has_failed, now) && results.is_failing();
         if let Some(handover) = self.handover {
-            if !has_failed && handover.motive == motive && handover.stage == Stage::SingleCalls {
+            let is_held = callee.1 == Action::Do && engine.holds_lane(callee.0);
+            let is_awaited = is_held || handover.motive == Motive::Failing(callee);
+            if !has_failed && is_awaited && handover.stage <= Stage::SingleCalls {
                 self.resume_calls(cx);
             }
         } else if is_due && self.stop == Stop::NotRequested && self.successor(callee, now).is_some() {
-            // One very long call must not hold up all others of its kind again and again.
-            let wait = if now < self.waits_again_at { Duration::ZERO } else { YIELD_WAIT };
-            self.begin_handover(motive, now.after(wait));
+            self.begin_yield(callee, now);
         }
+    }
+
+    /// Holds the step of `callee`. One hung service may serve several steps, so it also holds the other failing ones that have running calls.
+    /// A failing compensation holds nothing: its step may work.
+    fn begin_yield(&mut self, callee: Callee, now: Time) {
+        let Some(engine) = self.replica.node().machine() else { return };
+        let failing =
+            self.results.iter().filter(|((_, action), it)| *action == Action::Do && it.is_failing());
+        let awaited = failing.filter(|(step, _)| **step == callee || engine.runs_call_in(step.0));
+        let lanes: Vec<LaneId> = awaited.map(|((lane, _), _)| *lane).collect();
+        let motive = Motive::Failing(callee);
+        let until = now.after(self.yield_wait(now));
+        self.handover = Some(Handover { motive, stage: Stage::FailingCalls, until });
+        self.hold(Hold::Lanes(&lanes));
+    }
+
+    /// One very long call must not hold up all others of its kind again and again.
+    fn yield_wait(&self, now: Time) -> Duration {
+        if now < self.waits_again_at { Duration::ZERO } else { YIELD_WAIT }
     }
 
     pub(super) fn on_order(&mut self, id: RequestId, to: NodeId, cx: &mut impl Context<Self>) {
@@ -119,14 +155,14 @@ impl Gateway {
         if self.handover.is_some() || self.stop != Stop::NotRequested {
             self.refuse_order(id, Refusal::Transferring);
         } else if is_other_voter && self.replica().machine().is_some() {
-            self.begin_handover(Motive::Order { id, to }, cx.now().after(ORDER_WAIT));
+            self.await_single_calls(Motive::Order { id, to }, cx.now().after(ORDER_WAIT));
         } else {
             // No step is affected, and Raft knows the answer.
             self.step_replica(Input::Request(on_raft::Request::TransferLeadership { id, to }), cx);
         }
     }
 
-    fn begin_handover(&mut self, motive: Motive, until: Time) {
+    fn await_single_calls(&mut self, motive: Motive, until: Time) {
         self.handover = Some(Handover { motive, stage: Stage::SingleCalls, until });
         self.hold(Hold::SingleCalls);
     }
@@ -139,11 +175,14 @@ impl Gateway {
         let is_late = now >= handover.until;
         let next = |stage, time| Some(Handover { stage, until: now.after(time), ..handover });
         match handover.stage {
+            Stage::FailingCalls if !engine.runs_held_call() || is_late && !engine.runs_held_single_call() => {
+                self.await_single_calls(handover.motive, now.after(self.yield_wait(now)));
+            }
             Stage::SingleCalls if !engine.runs_single_call() => {
                 self.hold(Hold::NewCalls);
                 self.handover = next(Stage::OtherCalls, self.drain_time);
             }
-            Stage::SingleCalls if is_late => {
+            Stage::FailingCalls | Stage::SingleCalls if is_late => {
                 if handover.id() == YIELD && now >= self.waits_again_at {
                     self.waits_again_at = now.after(PAUSE);
                 }
@@ -184,6 +223,7 @@ impl Gateway {
         match *notice {
             Notice::LeadershipLost { .. } => {
                 self.yielding.forget_failures();
+                self.results.clear();
                 self.abandon_handover(Refusal::NotLeader { leader: self.other_leader() });
             }
             Notice::Refused { id, .. } if self.handover.is_some_and(|handover| handover.id() == id) => {
@@ -212,7 +252,7 @@ impl Gateway {
         self.tick_engine(cx);
     }
 
-    fn hold(&mut self, hold: Hold) {
+    fn hold(&mut self, hold: Hold<'_>) {
         if let Some(engine) = self.replica.machine_mut() {
             engine.hold(hold);
         }

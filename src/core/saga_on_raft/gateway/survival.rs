@@ -86,7 +86,7 @@ impl Gateway {
             self.survival.calls.remove(&key);
             let index = self.replica().raft().next_proposed();
             self.survival.answered.push_back((index, (*saga, *step, callee.1)));
-            self.note_result(callee, returned, cx);
+            self.note_result(key, callee, returned, cx);
         }
     }
 
