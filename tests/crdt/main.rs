@@ -19,6 +19,8 @@ mod epoch_ends;
 #[cfg(feature = "wire")]
 mod fan_out;
 mod garbage;
+#[cfg(feature = "wire")]
+mod growth;
 mod history;
 #[cfg(feature = "wire")]
 mod list_garbage;

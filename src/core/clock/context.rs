@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use super::{Actor, Dot};
+use crate::id::NodeId;
 
 /// Consecutive events of one actor: `first..=last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,7 +107,18 @@ impl CausalContext {
     #[inline]
     #[must_use]
     pub fn is_superset(&self, other: &Self) -> bool {
-        other.runs.iter().all(|run| self.run_before(run.start()).is_some_and(|mine| run.last <= mine.last))
+        let runs = self.runs.as_slice();
+        let mut next = 0;
+        other.runs.iter().all(|run| {
+            // Two replicas share most runs, which need no search.
+            if runs.get(next) == Some(run) {
+                next += 1;
+                return true;
+            }
+            next = self.starting_upto(run.start());
+            let before = next.checked_sub(1).and_then(|at| runs.get(at));
+            before.is_some_and(|mine| mine.actor == run.actor && run.last <= mine.last)
+        })
     }
 
     /// Adds an event. The number 0 belongs to no event, and is ignored.
@@ -195,6 +207,20 @@ impl CausalContext {
         Self { runs: self.runs.iter().filter(|run| select(run.actor)).copied().collect() }
     }
 
+    /// The runs of all actors of `node`.
+    pub(crate) fn runs_of_node(&self, node: NodeId) -> &[DotRange] {
+        let from = self.runs.partition_point(|run| run.actor.node < node);
+        let upto = self.runs.partition_point(|run| run.actor.node <= node);
+        self.runs.get(from..upto).unwrap_or_default()
+    }
+
+    /// The runs of `actor`.
+    pub(crate) fn runs_of(&self, actor: Actor) -> &[DotRange] {
+        let from = self.runs.partition_point(|run| run.actor < actor);
+        let upto = self.runs.partition_point(|run| run.actor <= actor);
+        self.runs.get(from..upto).unwrap_or_default()
+    }
+
     /// The events that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
@@ -205,11 +231,18 @@ impl CausalContext {
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         let mut rest = Self::default();
+        let cuts = other.runs.as_slice();
+        let mut next = 0;
         for run in &self.runs {
+            // Two replicas share most runs, which need no search.
+            if cuts.get(next) == Some(run) {
+                next += 1;
+                continue;
+            }
             let mut run = *run;
+            next = other.starting_upto(run.start());
             // Starts with the run of `other` that may contain the beginning of this one.
-            let at = other.starting_upto(run.start()).saturating_sub(1);
-            for cut in other.runs.iter().skip(at) {
+            for cut in cuts.iter().skip(next.saturating_sub(1)) {
                 if cut.actor > run.actor || cut.actor == run.actor && cut.first > run.last {
                     break;
                 }

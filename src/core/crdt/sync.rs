@@ -64,13 +64,16 @@
 //! |---|---|---|
 //! | tombstones | after [`Config::collect_after_events`] | those of two-phase sets; one in each nested set or map; [some of lists](super::List#tombstones) |
 //! | epochs in the causal context, 32 bytes each | after [`Config::prune_after_epochs`] runs of their node | those that wrote an entry which still exists; the [ends](#backups) of the latest others |
-//! | the entries of these epochs in counters | at the same time | one for each node |
+//! | the entries of these epochs in counters | at the same time, which [many such entries](Config::ADAPTIVE_PRUNING) bring forward | one for each node |
 //!
 //! The member with the lowest id collects for all. A replica with lists asks it once whether its release
 //! [seals](super::List#tombstones) tombstones, and stores the reply. Until then, it places items as older releases do.
 //! The collecting member [compacts](Crdt::compact) queues and moved items once every member has shown that its release supports that.
 //!
-//! So, apart from these, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
+//! A replica collects and prunes only once each member has sent it a digest directly. So replicas that meet only at a server never prune,
+//! and only that server can collect, if it has the lowest id.
+//!
+//! Apart from what the table lists, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
 //! Because of pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
 //!
 //! # Members
@@ -80,6 +83,7 @@
 //! If a retired replica returns after all, it exchanges changes with the members, however much they have collected. Each of its
 //! unsent changes takes effect exactly once, and removed entries do not reappear. Towards collected data, these changes count as
 //! new ones: an addition survives a removal whose tombstone is gone. The removal of a counter cancels all or nothing of a node's sum.
+//! **Admit it again if it stays.** The members push no changes to a retired replica, so it receives them only when it starts or writes.
 //!
 //! Its items in a [list](super::List) return to their place, even if the position beside them is collected: the replica moves them
 //! when it receives that collection. Until these moves arrive, the members may show the items at the end of the list. The moves win over
@@ -101,8 +105,8 @@
 //! - A change or a pruning was lost with the disk and had reached no member, but appears after the node's next pruning, from
 //!   a retired replica for example. It may be dropped, and removals of the node's entries that are concurrent with this pruning may be undone.
 //! - The restored node prunes before it reaches a replica that was admitted after the backup: twice as a sole member, which takes
-//!   [`Config::prune_after_epochs`] runs, or once with members that are as old. Its changes since the backup may then be dropped on
-//!   all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
+//!   the runs [between two prunings](Config::prune_after_epochs), or once with members that are as old. Its changes since the backup may then be
+//!   dropped on all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
 //!
 //! **A replica that drops such a change reports it**: [`Notice::Outdated`] has the state before. A change that was sent, and later
 //! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has two limits:
@@ -120,12 +124,14 @@
 // | `api.rs` | requests, notices and messages |
 // | `config.rs` | the configuration, with all limits |
 // | `digest.rs`, `exchange.rs` | what is sent to whom |
+// | `recent.rs` | the deltas that are retained for other nodes |
 // | `short.rs` | long digests as hashes |
 // | `copies.rs` | two processes with one id |
 // | `relay.rs` | bounded fan-out in large groups |
 // | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
 // | `members.rs` | admitting and retiring replicas |
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
+// | `summing.rs` | when counters cause an early pruning |
 // | `ends.rs` | what a pruning has forgotten, for the report of lost changes |
 // | `collector.rs` | lists during a rolling upgrade |
 // | `packing.rs` | lists as runs, for the disk and for peers that read them |
@@ -143,13 +149,15 @@ mod log_size;
 mod members;
 mod packing;
 mod prune;
+mod recent;
 mod recovery;
 mod relay;
 mod short;
 mod stability;
+mod summing;
 mod transfer;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::replica::OwnReplica;
 use super::{Crdt, Delta, DotStore, Refusal};
@@ -188,6 +196,7 @@ pub struct AntiEntropy<S> {
     /// The nodes that were admitted or retired.
     decisions: BTreeMap<NodeId, Membership>,
     round: Option<stability::Round>,
+    summing: summing::Summing,
     /// The number of events that were stable at the last collection.
     collected_at: u64,
     /// In a state with lists, the number of entries that were removed since the events of the last collection.
@@ -200,8 +209,7 @@ pub struct AntiEntropy<S> {
     sealing_collector: Option<NodeId>,
     /// The nodes that have sent [`Message::Bridges`] in this run.
     bridge_readers: BTreeSet<NodeId>,
-    /// The latest changes, own and received, oldest first: what other nodes are most likely to lack.
-    recent: VecDeque<Delta<S>>,
+    recent: recent::Recent<S>,
     /// The own changes that were not pushed yet.
     unsent: Delta<S>,
     /// The latest digest of each other node.

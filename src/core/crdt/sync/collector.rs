@@ -71,7 +71,7 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    pub(super) fn on_ask_collector(&self, from: NodeId, cx: &mut impl Context<Self>) {
+    pub(super) fn on_ask_collector(&mut self, from: NodeId, cx: &mut impl Context<Self>) {
         let reply = self.shortened(Body::Collector(self.actor()), self.digest(), cx);
         // The receiver discards nothing because of this digest, and the events of earlier runs are durable.
         cx.send_immediate(from, reply);

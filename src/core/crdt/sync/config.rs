@@ -8,9 +8,6 @@ use crate::config::{ConfigError, require};
 use crate::id::{ClusterId, NodeId};
 use crate::time::Delay;
 
-/// The default of [`Config::prune_after_epochs`]. It is no round number, so that it differs from the values that users set.
-pub(super) const DEFAULT_EPOCHS: usize = 1021;
-
 /// One run of a node, from its start to its end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -37,7 +34,8 @@ pub struct Config {
     /// message of an earlier run can hide what a restored disk lacks. With `None`, only the next change or start repairs this.
     pub max_message_delay: Option<Duration>,
     /// The most deltas that are retained for nodes that lack them. A node that lacks earlier ones gets a patch, whose computation
-    /// takes time in proportion to the state.
+    /// takes time in proportion to the state. With the [codec](crate::machine::Context::codec) of a driver, the retained deltas also have
+    /// at most 8 MiB, in their encoded form.
     pub max_recent_deltas: usize,
     /// The most changes that wait for the disk. Further ones of the application are refused, and those of other nodes are requested
     /// again later.
@@ -54,8 +52,7 @@ pub struct Config {
     /// A node prunes its epochs after so many runs with changes. Each member then receives the whole state. A
     /// [backup](super#backups) is recent for at least so many runs.
     ///
-    /// The default of 1,021 adapts itself, and any other value holds as it is. In a group of more than 8 members, the default stands for
-    /// 8,192 divided by their number, but at least 32. While a member's release lacks [short digests](super#short-digests), it stands for 32.
+    /// The default is [`ADAPTIVE_PRUNING`](Self::ADAPTIVE_PRUNING), which stands for 32 to 1,021 runs. Any other value holds as it is.
     pub prune_after_epochs: usize,
     /// What a node lacks is sent again only after so many sync intervals; after repeated losses, up to four times as many. With 0,
     /// each request is answered in full.
@@ -85,6 +82,19 @@ const fn fan_out() -> usize {
 }
 
 impl Config {
+    /// The default of [`prune_after_epochs`](Self::prune_after_epochs), with which a node chooses the time itself. The value is no round
+    /// number, so that it differs from those that users set.
+    ///
+    /// A node prunes after 1,021 runs with changes, and earlier in three cases, but never before 32 runs:
+    /// - The group has more than 8 members: after 8,192 runs divided by their number.
+    /// - A member's release lacks [short digests](super#short-digests): after 32 runs.
+    /// - Summing the node's entries in counters would halve the number of its entries, and save 64 KiB. An entry counts as 16 bytes. The
+    ///   node checks this at the first change of each run. A sole member sums only the runs before its previous pruning, so its first one
+    ///   saves nothing yet.
+    ///
+    /// [Backups](super#backups) age with each pruning, so they age sooner in these cases.
+    pub const ADAPTIVE_PRUNING: usize = 1021;
+
     /// Replicas that ask each other once per second. They retain 1,024 deltas, and write the whole state after 65,536
     /// changes. They collect after 4,096 events, prune after up to 1,021 epochs, and are at most 1,024. Messages take at most two minutes.
     /// Changes are sent again after 2 intervals, and each pruning discards the log. The fan-out is 8.
@@ -103,7 +113,7 @@ impl Config {
             max_log_entries: 1 << 16,
             max_replicas: 1024,
             collect_after_events: 4096,
-            prune_after_epochs: DEFAULT_EPOCHS,
+            prune_after_epochs: Self::ADAPTIVE_PRUNING,
             resend_after_intervals: resend_after_intervals(),
             discard_after_prunings: discard_after_prunings(),
             fan_out: fan_out(),

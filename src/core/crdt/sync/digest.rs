@@ -1,9 +1,10 @@
 //! The summary of a replica that each message contains.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use super::{Generation, Membership};
-use crate::clock::CausalContext;
+use crate::clock::{CausalContext, DotRange};
 use crate::id::NodeId;
 
 /// A digest with more epochs beyond one for each node is long.
@@ -45,32 +46,65 @@ impl Digest {
 
     /// Replaces the events of the epochs that `events` names.
     pub(super) fn with_epochs(mut self, events: &CausalContext) -> Self {
-        self.seen = self.seen.of_actors(|actor| events.last(actor) == 0);
+        // Usually the epochs have only grown, and the union replaces them in place.
+        if !events.runs().iter().all(|run| run.first == 1 && self.seen.last(run.actor) <= run.last) {
+            self.seen = self.seen.of_actors(|actor| events.last(actor) == 0);
+        }
         self.seen.union(events);
         self
     }
+}
 
-    /// This function is part of the wire format. It is no protection against an attacker: replicas trust each other.
-    pub(super) fn to_hash(&self) -> DigestHash {
-        let mut hash = MULTIPLIER;
-        let mut absorb = |words: &[u64]| {
-            for word in words {
-                hash = (hash ^ u128::from(*word)).wrapping_mul(MULTIPLIER);
-                hash = (hash ^ (hash >> 64)).wrapping_mul(MULTIPLIER);
-            }
-        };
-        absorb(&[self.seen.runs().len(), self.generations.len(), self.decisions.len()].map(|len| len as u64));
-        for run in self.seen.runs() {
-            absorb(&[run.actor.node.0, run.actor.epoch.0, run.first, run.last]);
+/// Hashes digests, and reuses its work on the runs that precede the first difference from the last digest.
+///
+/// It compares each digest with the runs that it has hashed. So its content never changes a result, and nothing has to invalidate it.
+/// The hash is a chain over the sorted runs, so those behind a changed one are hashed again.
+#[derive(Clone, Default)]
+pub(super) struct DigestHasher {
+    /// The numbers of runs, generations and decisions, with which the chain begins.
+    lengths: [u64; 3],
+    runs: Vec<DotRange>,
+    /// The value of the chain after each of these runs.
+    chain: Vec<u128>,
+}
+
+impl DigestHasher {
+    /// The result is part of the wire format. It is no protection against an attacker: replicas trust each other.
+    pub(super) fn hash(&mut self, digest: &Digest) -> DigestHash {
+        let runs = digest.seen.runs();
+        let lengths = [runs.len(), digest.generations.len(), digest.decisions.len()].map(|len| len as u64);
+        if self.lengths != lengths {
+            *self = Self { lengths, ..Self::default() };
         }
-        for (node, generation) in &self.generations {
-            absorb(&[node.0, generation.number(), generation.stable_events, generation.author.0]);
+        let shared = self.runs.iter().zip(runs).take_while(|(hashed, run)| hashed == run).count();
+        let rest = runs.get(shared..).unwrap_or_default();
+        self.runs.truncate(shared);
+        self.runs.extend_from_slice(rest);
+        self.chain.truncate(shared);
+
+        let mut hash = self.chain.last().copied().unwrap_or_else(|| absorb(MULTIPLIER, &lengths));
+        for run in rest {
+            hash = absorb(hash, &[run.actor.node.0, run.actor.epoch.0, run.first, run.last]);
+            self.chain.push(hash);
         }
-        for (node, decision) in &self.decisions {
-            absorb(&[node.0, decision.version, decision.is_member.into()]);
+        for (node, generation) in &digest.generations {
+            hash =
+                absorb(hash, &[node.0, generation.number(), generation.stable_events, generation.author.0]);
+        }
+        for (node, decision) in &digest.decisions {
+            hash = absorb(hash, &[node.0, decision.version, decision.is_member.into()]);
         }
         hash.to_le_bytes()
     }
+}
+
+#[inline]
+fn absorb(mut hash: u128, words: &[u64]) -> u128 {
+    for word in words {
+        hash = (hash ^ u128::from(*word)).wrapping_mul(MULTIPLIER);
+        hash = (hash ^ (hash >> 64)).wrapping_mul(MULTIPLIER);
+    }
+    hash
 }
 
 /// Whether a digest with these events, and so many generations and decisions, is long.

@@ -67,7 +67,7 @@ impl<S: DotStore> AntiEntropy<S> {
             Changes::State(snapshot) => return self.join_snapshot(snapshot, ends, cx),
             // Causal delivery: the delta will arrive again, together with the changes before it.
             Changes::Delta(ref delta) => {
-                !self.state().seen().is_superset(&digest.seen.difference(delta.events()))
+                !delta.events().is_superset(&digest.seen.difference(self.state().seen()))
             }
             Changes::None | Changes::Patch(_) => false,
         };

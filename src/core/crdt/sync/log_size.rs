@@ -2,8 +2,9 @@
 //!
 //! Sizes are measured with the [codec](Context::codec) of the driver. Without one, only the entries count.
 
-use core::mem::take;
+use core::mem::{replace, take};
 
+use super::recent::{Recent, retained_bytes};
 use super::short::encoded_len;
 use super::{AntiEntropy, Changes, Digest, Message, Purpose};
 use crate::crdt::DotStore;
@@ -25,26 +26,32 @@ crate::id::no_nodes_inside!(LogSize);
 
 impl<S: DotStore> AntiEntropy<S> {
     /// Estimates the log of earlier runs, since recovery has no codec. The retained deltas are a sample of its entries. A patch counts
-    /// as a whole state, and takes as long to replay.
+    /// as a whole state, and takes as long to replay. Those deltas get their own sizes too.
     pub(super) fn estimate_log(&mut self, cx: &impl Context<Self>) {
         let patches = take(&mut self.log_size.replayed_patches);
         if cx.codec().is_none() {
             return;
         }
-        let sample = self.recent.iter().map(|delta| self.entry_for_disk(&Changes::Delta(delta.clone())));
-        let sample_bytes: u64 = sample.map(|entry| bytes_of(entry, cx)).sum();
-        let mean = sample_bytes.checked_div(self.recent.len() as u64).unwrap_or(0);
+        let sample = replace(&mut self.recent, Recent::new()).into_deltas();
+        let sample_len = sample.len() as u64;
+        let mut sample_bytes = 0_u64;
+        for delta in sample {
+            let entry = self.entry_for_disk(&Changes::Delta(delta.clone()));
+            let bytes = entry_bytes(&entry, cx);
+            sample_bytes = sample_bytes.saturating_add(bytes);
+            self.recent.push(delta, retained_bytes(&entry, bytes), self.config.max_recent_deltas);
+        }
+        let mean = sample_bytes.checked_div(sample_len).unwrap_or(0);
         let patch_bytes = if patches > 0 { patches.saturating_mul(self.measure_state(cx)) } else { 0 };
         self.log_size.bytes = mean.saturating_mul(self.log_entries).saturating_add(patch_bytes);
     }
 
     /// Counts a new entry. Returns whether the log has outgrown the state.
-    pub(super) fn count_entry(&mut self, entry: &Changes<S>, cx: &impl Context<Self>) -> bool {
-        // Whole states have a limit of their own.
-        if cx.codec().is_none() || matches!(entry, Changes::State(_)) {
+    pub(super) fn count_entry(&mut self, entry_bytes: u64, cx: &impl Context<Self>) -> bool {
+        if entry_bytes == 0 {
             return false;
         }
-        let bytes = self.log_size.bytes.saturating_add(bytes_of(entry.clone(), cx));
+        let bytes = self.log_size.bytes.saturating_add(entry_bytes);
         self.log_size.bytes = bytes;
         // The two factors differ, so a growing state is measured again only once its log has grown by half.
         bytes > MIN_LOG_BYTES && bytes / 3 > self.log_size.state_bytes && bytes / 2 > self.measure_state(cx)
@@ -54,6 +61,11 @@ impl<S: DotStore> AntiEntropy<S> {
         self.log_size.state_bytes = bytes_of(Changes::State(self.data.for_disk()), cx);
         self.log_size.state_bytes
     }
+}
+
+/// 0 without a codec, and for a whole state: those have a limit of their own.
+pub(super) fn entry_bytes<S: DotStore>(entry: &Changes<S>, cx: &impl Context<AntiEntropy<S>>) -> u64 {
+    if cx.codec().is_none() || matches!(entry, Changes::State(_)) { 0 } else { bytes_of(entry.clone(), cx) }
 }
 
 fn bytes_of<S: DotStore>(changes: Changes<S>, cx: &impl Context<AntiEntropy<S>>) -> u64 {

@@ -19,10 +19,10 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::config::DEFAULT_EPOCHS;
 use super::recovery::DEFERRED;
-use super::{AntiEntropy, Cell, Changes, EpochEnds, Notice};
-use crate::clock::{Actor, CausalContext, Epoch};
+use super::summing::Summing;
+use super::{AntiEntropy, Cell, Changes, Config, EpochEnds, Notice};
+use crate::clock::{Actor, CausalContext, DotRange, Epoch};
 use crate::crdt::kernel::Part;
 use crate::crdt::{Change, Crdt, Delta, DotStore, Scope};
 use crate::durable::Record;
@@ -30,7 +30,7 @@ use crate::id::NodeId;
 use crate::machine::Context;
 
 /// The fewest runs between two prunings of a node, unless they are configured.
-const MIN_EPOCHS: usize = 32;
+pub(super) const MIN_EPOCHS: usize = 32;
 /// The members of a large group share so many epochs. A replica holds them in memory once for each member.
 const GROUP_EPOCHS: usize = 8192;
 
@@ -166,32 +166,47 @@ impl<S: DotStore> AntiEntropy<S> {
         self.data.is_closed(actor) || deferred.is_some_and(|(_, epochs)| epochs.contains(&actor.epoch))
     }
 
+    /// The events of each epoch of this node.
+    pub(super) fn own_epochs(&self) -> &[DotRange] {
+        self.state().seen().runs_of_node(self.me)
+    }
+
+    /// The events of this node's earlier runs.
+    pub(super) fn ended_events(&self) -> CausalContext {
+        let me = self.actor();
+        self.state().seen().of_actors(|actor| actor.node == me.node && actor != me)
+    }
+
     /// Whether this run has an event, and enough runs have ended since the latest pruning.
     pub(super) fn has_enough_epochs(&self) -> bool {
-        let seen = self.state().seen();
-        let since =
-            seen.runs().iter().filter(|run| run.actor.node == self.me && !self.is_before_pruning(run.actor));
-        seen.last(self.actor()) > 0 && since.count() > self.epochs_between_prunings()
+        self.summing.is_due || self.has_more_epochs_than(self.epochs_between_prunings())
+    }
+
+    /// Whether this run has an event, and `count` runs have ended since the latest pruning.
+    pub(super) fn has_more_epochs_than(&self, count: usize) -> bool {
+        let own = self.own_epochs();
+        let since = own.iter().filter(|run| !self.is_before_pruning(run.actor));
+        own.len() > count && self.state().seen().last(self.actor()) > 0 && since.count() > count
     }
 
     /// Each pruning endangers the changes of a backup, so it is rare unless some member lists all epochs in each message.
     fn epochs_between_prunings(&self) -> usize {
         match self.config.prune_after_epochs {
-            DEFAULT_EPOCHS if self.has_older_member() => MIN_EPOCHS,
-            DEFAULT_EPOCHS => self.epochs_of_a_member(),
+            Config::ADAPTIVE_PRUNING if self.has_older_member() => MIN_EPOCHS,
+            Config::ADAPTIVE_PRUNING => self.epochs_of_a_member(),
             configured => configured,
         }
     }
 
     /// One member's share of the epochs that a group retains.
     pub(super) fn epochs_of_a_member(&self) -> usize {
-        (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, DEFAULT_EPOCHS)
+        (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, Config::ADAPTIVE_PRUNING)
     }
 
     /// Closes earlier epochs of this node. Returns false, and changes nothing, if they are not stable.
     pub(super) fn prune(&mut self, stable: &CausalContext, cx: &mut impl Context<Self>) -> bool {
         let me = self.actor();
-        let ended = self.state().seen().of_actors(|actor| actor.node == me.node && actor != me);
+        let ended = self.ended_events();
         // An event of this run proves that the digests are not older than the run, which may have begun from a backup.
         if stable.last(me) == 0 || !stable.is_superset(&ended) {
             return false;
@@ -249,6 +264,7 @@ impl<S: DotStore> AntiEntropy<S> {
         self.relay.news.clear();
         self.flights.clear();
         self.round = None;
+        self.summing = Summing::default();
         self.collected_at = 0;
         self.record(Changes::State(self.data.clone()), cx);
         self.persist_ends(cx);

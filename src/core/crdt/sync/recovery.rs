@@ -1,10 +1,12 @@
 //! The durable state of a replica: the changes in a log, and now and then the whole state in a cell.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::log_size::LogSize;
+use super::log_size::{LogSize, entry_bytes};
+use super::recent::{Recent, retained_bytes};
 use super::relay::{Echo, Relay};
 use super::short::Shortening;
+use super::summing::Summing;
 use super::{
     AntiEntropy, Changes, EpochEnds, Generation, Incarnation, Membership, Message, Notice, Snapshot,
 };
@@ -70,13 +72,14 @@ impl<S: DotStore> AntiEntropy<S> {
             ends: EpochEnds::default(),
             decisions: BTreeMap::new(),
             round: None,
+            summing: Summing::default(),
             collected_at: 0,
             removed: 0,
             repeats: 0,
             has_lists: false,
             sealing_collector: None,
             bridge_readers: BTreeSet::new(),
-            recent: VecDeque::new(),
+            recent: Recent::new(),
             unsent: Delta::default(),
             known: BTreeMap::new(),
             relay: Relay::default(),
@@ -118,14 +121,15 @@ impl<S: DotStore> AntiEntropy<S> {
             cx.persist(Record::Put { cell: IDENTITY, value });
         }
         self.relay.echo = Echo::default();
-        self.remember(&changes);
         self.note_epochs(&changes);
         self.note_lists(&changes);
         self.count_removed(&changes);
         self.log_end = self.log_end.saturating_add(1);
         self.log_entries = self.log_entries.saturating_add(1);
         let entry = self.entry_for_disk(&changes);
-        let has_outgrown_state = self.count_entry(&entry, cx);
+        let bytes = entry_bytes(&entry, cx);
+        self.remember(&changes, retained_bytes(&entry, bytes));
+        let has_outgrown_state = self.count_entry(bytes, cx);
         cx.persist(Record::append(LOG, self.log_end, entry));
         let is_whole = matches!(changes, Changes::State(_));
         if self.log_entries > self.config.max_log_entries
@@ -152,14 +156,12 @@ impl<S: DotStore> AntiEntropy<S> {
         self.unwritten = self.unwritten.saturating_add(1);
     }
 
-    fn remember(&mut self, changes: &Changes<S>) {
+    fn remember(&mut self, changes: &Changes<S>, bytes: u64) {
         if let Changes::Delta(delta) = changes {
-            self.recent.push_back(delta.clone());
-            let excess = self.recent.len().saturating_sub(self.config.max_recent_deltas);
-            self.recent.drain(..excess);
+            self.recent.push(delta.clone(), bytes, self.config.max_recent_deltas);
         } else if let Changes::State(_) = changes {
             // Deltas of earlier generations may contain pruned events.
-            self.recent.clear();
+            self.recent = Recent::new();
             self.log_prunings = self.log_prunings.saturating_add(1);
         }
     }
@@ -169,7 +171,9 @@ impl<S: DotStore> AntiEntropy<S> {
             Changes::State(snapshot) => self.data.clone_from(snapshot),
             _ => _ = changes.join_into(&mut self.data.state),
         }
-        self.remember(changes);
+        // Recovery has no codec, so the start measures the deltas.
+        let unmeasured = 0;
+        self.remember(changes, unmeasured);
         self.log_size.replayed_patches += u64::from(matches!(changes, Changes::Patch(_)));
     }
 }

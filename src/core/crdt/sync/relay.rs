@@ -130,14 +130,14 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Adds the holders to an answer, if they are of use to `peer`.
-    pub(super) fn share_holders(&self, peer: NodeId, cx: &mut impl Context<Self>) {
+    pub(super) fn share_holders(&mut self, peer: NodeId, cx: &mut impl Context<Self>) {
         let holders = &self.relay.echo.holders;
         if holders.len() > 1 && holders.contains(&peer) {
             self.send_holders(peer, cx);
         }
     }
 
-    fn send_holders(&self, to: NodeId, cx: &mut impl Context<Self>) {
+    fn send_holders(&mut self, to: NodeId, cx: &mut impl Context<Self>) {
         let report = self.shortened(Body::Holders(self.relay.echo.holders.clone()), self.digest(), cx);
         cx.send(to, report);
     }

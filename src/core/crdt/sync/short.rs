@@ -11,7 +11,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::digest::DigestHash;
+use super::digest::{DigestHash, DigestHasher};
 use super::{AntiEntropy, Changes, Digest, Message, Purpose, TransferMessage};
 use crate::clock::{Actor, CausalContext, Epoch};
 use crate::crdt::DotStore;
@@ -91,7 +91,8 @@ impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for
         };
         // A random hash would match no digest.
         let digest: Digest = u.arbitrary()?;
-        Ok(Self { hash: digest.to_hash(), latest: digest.seen, body, whole: Derived(None) })
+        let hash = DigestHasher::default().hash(&digest);
+        Ok(Self { hash, latest: digest.seen, body, whole: Derived(None) })
     }
 }
 
@@ -107,22 +108,24 @@ pub(super) struct Shortening {
     older: BTreeSet<NodeId>,
     /// The peers that wait for the whole digest.
     pub(super) asking: BTreeSet<NodeId>,
+    #[cfg_attr(feature = "check", permute(skip))]
+    hasher: Derived<DigestHasher>,
 }
 
 impl<S: DotStore> AntiEntropy<S> {
     /// The message with this body and digest. It is short if the digest is long.
-    pub(super) fn shortened(&self, body: Body<S>, digest: Digest, cx: &impl Context<Self>) -> Message<S> {
+    pub(super) fn shortened(&mut self, body: Body<S>, digest: Digest, cx: &impl Context<Self>) -> Message<S> {
         if !digest.is_long() {
             return body.with(digest);
         }
         let latest = self.latest_events(&digest, cx);
-        let hash = digest.to_hash();
+        let hash = self.short.hasher.0.hash(&digest);
         Message::Short(ShortMessage { hash, latest, body, whole: Derived(Some(Box::new(digest))) })
     }
 
     /// An exchange as one short message. `None` if it needs the whole digest, or chunks.
     pub(super) fn short_exchange(
-        &self,
+        &mut self,
         to: NodeId,
         purpose: Purpose,
         changes: &Changes<S>,
@@ -160,7 +163,11 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn latest_events(&self, digest: &Digest, cx: &impl Context<Self>) -> CausalContext {
-        let events = digest.seen.of_actors(|actor| self.is_latest(actor));
+        let latest = self.short.latest.iter().map(|(&node, &epoch)| Actor { node, epoch });
+        let mut events = CausalContext::default();
+        for actor in latest.chain([self.actor()]) {
+            digest.seen.runs_of(actor).iter().for_each(|run| events.insert_run(*run));
+        }
         if events.runs().len() <= Self::chunk_bytes(cx) / EPOCH_BYTES {
             events
         } else {
@@ -211,17 +218,20 @@ impl<S: DotStore> AntiEntropy<S> {
         None
     }
 
-    fn guess(&self, from: NodeId, message: &ShortMessage<S>) -> Option<Digest> {
-        let completed = |guess: Digest| {
-            Some(guess.with_epochs(&message.latest)).filter(|digest| digest.to_hash() == message.hash)
-        };
-        // After a start, the sender may lack the newest epochs altogether.
-        let earlier = || {
+    fn guess(&mut self, from: NodeId, message: &ShortMessage<S>) -> Option<Digest> {
+        let previous = self.known.get(&from).cloned();
+        let from_previous = previous.and_then(|previous| self.complete(previous, message));
+        from_previous.or_else(|| self.complete(self.digest(), message)).or_else(|| {
+            // After a start, the sender may lack the newest epochs altogether.
             let seen = self.state().seen().of_actors(|actor| !self.is_latest(actor));
-            Digest { seen, ..self.digest() }
-        };
-        let from_previous = self.known.get(&from).cloned().and_then(completed);
-        from_previous.or_else(|| completed(self.digest())).or_else(|| completed(earlier()))
+            self.complete(Digest { seen, ..self.digest() }, message)
+        })
+    }
+
+    /// The sender's digest, if `guess` differs from it only in the epochs that the message names.
+    fn complete(&mut self, guess: Digest, message: &ShortMessage<S>) -> Option<Digest> {
+        let digest = guess.with_epochs(&message.latest);
+        (self.short.hasher.0.hash(&digest) == message.hash).then_some(digest)
     }
 
     /// Notes that `from` has sent an exchange with its whole digest.

@@ -31,12 +31,14 @@ pub(super) struct Round {
 impl<S: DotStore> AntiEntropy<S> {
     /// Collects tombstones and prunes epochs, if either is due and the members allow it.
     pub(super) fn collect_garbage(&mut self, cx: &mut impl Context<Self>) {
+        self.review_summing();
         // The second round covers the changes that were made during the first.
         for _ in 0..2 {
             let Some(stable) = self.advance_round() else { return };
             if self.is_collection_due() {
                 self.collect_tombstones(&stable, cx);
             }
+            self.confirm_summing();
             if self.is_pruning_due() && self.prune(&stable.events, cx) {
                 let others: BTreeSet<NodeId> = self.others().collect();
                 self.owed.extend(others.into_iter().map(|peer| (peer, Purpose::Ask)));

@@ -249,7 +249,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn offer(
-        &self,
+        &mut self,
         outgoing: &Outgoing,
         digest: Digest,
         whole: Option<Box<Changes<S>>>,
@@ -405,7 +405,9 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// Counts one sync interval: repeats the offers, and drops abandoned transfers.
     pub(super) fn age_transfers(&mut self, cx: &mut impl Context<Self>) {
-        for (peer, flight) in &self.flights {
+        // An offer changes the cache of hashes, and reads no flight.
+        let flights = take(&mut self.flights);
+        for (peer, flight) in &flights {
             if let Some(outgoing) = &flight.transfer
                 && (outgoing.is_answered || self.unwritten == 0)
             {
@@ -413,6 +415,7 @@ impl<S: DotStore> AntiEntropy<S> {
                 cx.send_immediate(*peer, offer);
             }
         }
+        self.flights = flights;
         self.incoming.retain(|_, incoming| {
             incoming.idle += u32::from(incoming.is_open());
             incoming.idle < ABANDONED_INTERVALS
