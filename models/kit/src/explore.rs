@@ -8,8 +8,12 @@
 //! order of visits. In both engines, a run is exhaustive only if every state found was expanded.
 //!
 //! The built-in search skips a state that it has already visited with fewer faults. Stateright cannot, so it explores more states
-//! (3 times as many in `tcc`), at a similar cost for each. It needs less memory, because the built-in search stores the states that
-//! wait for further faults.
+//! (3 times as many in `tcc`), at a similar cost for each. It usually needs less memory, because the built-in search stores the states
+//! that wait for further faults. But each state that waits in stateright has a copy of its path, so paths of thousands of steps take
+//! gigabytes.
+//!
+//! Both engines search depth first, so a counter without a bound can lead them away from a violation for ever. A check therefore
+//! begins with 1,024 states in breadth-first order, and reports a violation among them at once. [`Waiver::Repetition`] skips this.
 //!
 //! # Why the explored actions are sufficient
 //! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
@@ -35,7 +39,7 @@
 // | `visited.rs` | the visited states |
 // | `counts.rs`, `reached.rs` | counters, and which `sometimes` properties were reached |
 // | `shortest.rs` | replaces the first trace found by a shortest one, by stateright's breadth-first search |
-// | `purity.rs` | repeats the first steps, and compares their results |
+// | `purity.rs` | repeats the first steps breadth first, and compares their results |
 // | `model.rs`, `engine.rs` | a world as a stateright model, and runs of stateright |
 
 mod counts;
@@ -66,8 +70,10 @@ use crate::world::{Limits, Rules, bounds};
 
 use counts::Count;
 pub use model::StaterightModel;
+use purity::{Repeated, repeat_first_steps};
 use search::Search;
 use shortest::shortest_violation;
+pub(crate) use shortest::violation_at_end;
 
 /// The search that explores a world.
 #[derive(Clone, Copy)]
@@ -243,14 +249,14 @@ fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
     let report = Progress::printed(|progress| {
-        let search = || search_report(rules.clone(), explorer, &header, &RunOptions::default(), progress);
-        impurity_report(&*rules, explorer.name(), &header).unwrap_or_else(search)
+        repeat_and_search(rules.clone(), explorer, &header, &RunOptions::default(), progress)
     });
     let report = judged_alone(report, rules.waives(Waiver::UnmetPremises));
     crate::assertion::assert_holds(&report, Some(&*rules));
 }
 
-/// Repeats the first steps, and then explores everything within the rules. `header` becomes the header of a trace.
+/// Repeats the first steps unless the spec waives that, and then explores everything within the rules. `header` becomes the header
+/// of a trace.
 fn run_search(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,
@@ -258,23 +264,46 @@ fn run_search(
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
-    let impure = impurity_unless_waived(&*rules, explorer.name(), header);
-    impure.unwrap_or_else(|| search_report(rules, explorer, header, options, progress))
+    if rules.waives(Waiver::Repetition) {
+        search_report(rules, explorer, header, options, progress)
+    } else {
+        repeat_and_search(rules, explorer, header, options, progress)
+    }
 }
 
-/// The report of a step that is not deterministic, if there is one and the spec wants its steps repeated.
+fn repeat_and_search(
+    rules: Arc<dyn AnyRules>,
+    explorer: Explorer,
+    header: &Header,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Report {
+    let start = (Instant::now(), Usage::now());
+    match repeat_first_steps(&*rules, header, progress) {
+        Repeated::Pure => search_report(rules, explorer, header, options, progress),
+        // A search would mean nothing.
+        Repeated::Impure(violation) => {
+            Report::of_violation(violation, explorer.name(), rules.bounds(), start.0.elapsed())
+        }
+        Repeated::Ended(replica, explored) => {
+            report_of(replica.into(), explorer, *explored, start, header, options, progress)
+        }
+    }
+}
+
+/// The report of a step that is not deterministic, if there is one and the spec wants its steps repeated. The caller's own search
+/// must be breadth first, and must end at once if `progress` is stopped.
 pub(crate) fn impurity_unless_waived(
     rules: &dyn AnyRules,
     explorer: &'static str,
     header: &Header,
+    progress: &Progress,
 ) -> Option<Report> {
-    if rules.waives(Waiver::Repetition) { None } else { impurity_report(rules, explorer, header) }
-}
-
-/// The report of a step that is not deterministic, if there is one. A search would mean nothing then.
-fn impurity_report(rules: &dyn AnyRules, explorer: &'static str, header: &Header) -> Option<Report> {
+    if rules.waives(Waiver::Repetition) {
+        return None;
+    }
     let began = Instant::now();
-    let violation = purity::impure_step(rules, header)?;
+    let Repeated::Impure(violation) = repeat_first_steps(rules, header, progress) else { return None };
     Some(Report::of_violation(violation, explorer, rules.bounds(), began.elapsed()))
 }
 
@@ -286,12 +315,26 @@ fn search_report(
     options: &RunOptions,
     progress: &Progress,
 ) -> Report {
-    let (began, usage) = (Instant::now(), Usage::now());
-    let bounds = rules.bounds();
-    let Explored { counts, stopped, coverage, reached, violating_path, usage: used } = match explorer {
+    let start = (Instant::now(), Usage::now());
+    let explored = match explorer {
         Explorer::Builtin => explore(&*rules, options, progress),
         Explorer::Stateright => engine::explore(rules.clone(), options, progress),
     };
+    report_of(rules, explorer, explored, start, header, options, progress)
+}
+
+/// The report of what was `explored` under these rules, with a shortest trace to its violation. `began` and `usage` date from before.
+fn report_of(
+    rules: Arc<dyn AnyRules>,
+    explorer: Explorer,
+    explored: Explored,
+    (began, usage): (Instant, Usage),
+    header: &Header,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Report {
+    let bounds = rules.bounds();
+    let Explored { counts, stopped, coverage, reached, violating_path, usage: used } = explored;
     let (cpu_seconds, memory_bytes) = usage.until(used);
     let (depth, met) = (counts.depth(), premises_met(&*rules));
     let violation = violating_path.map(|path| shortest_violation(&rules, &path, header, options, progress));

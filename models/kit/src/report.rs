@@ -93,6 +93,15 @@ impl Report {
         spent: Duration,
     ) -> Self {
         Self {
+            properties: vec![failed(violation.property, Kind::Always)],
+            violation: Some(violation),
+            ..Self::empty(explorer, bounds, spent)
+        }
+    }
+
+    /// An incomplete report without names, states and properties.
+    pub(crate) fn empty(explorer: &'static str, bounds: Bounds, spent: Duration) -> Self {
+        Self {
             protocol: "",
             name: "",
             explorer,
@@ -106,9 +115,9 @@ impl Report {
             seconds: spent.as_secs_f64(),
             cpu_seconds: 0.0,
             memory_bytes: 0,
-            properties: vec![failed(violation.property, Kind::Always)],
+            properties: Vec::new(),
             coverage: Coverage::default(),
-            violation: Some(violation),
+            violation: None,
             expected_violation: None,
         }
     }

@@ -61,13 +61,19 @@ pub(super) fn shortest_path(
     rules: &Arc<dyn AnyRules>,
     property: &'static str,
     max_memory_bytes: Option<u64>,
+    progress: &Progress,
 ) -> Option<Vec<u32>> {
     let (timeout, max_states) = (Some(SHORTEST_TIME), Some(SHORTEST_STATES));
     let limits = RunOptions { timeout, max_states, max_memory_bytes, ..RunOptions::default() };
     let (began, watch) = (Instant::now(), Arc::new(Watch::default()));
     let model = StaterightModel::of(Arc::clone(rules)).targeting(property).watched(&watch);
     let mut checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs();
-    join(checker.handles(), &watch, &mut || limits.is_exceeded(began, checker.unique_state_count() as u64));
+    let earlier = progress.states.load(Ordering::Relaxed);
+    join(checker.handles(), &watch, &mut || {
+        // The command line abandons a check whose counters stand still after its timeout.
+        progress.states.store(earlier + checker.state_count() as u64, Ordering::Relaxed);
+        limits.is_exceeded(began, checker.unique_state_count() as u64)
+    });
     indices(&**rules, &checker.discovery(SAFE)?.into_vec())
 }
 

@@ -1,16 +1,22 @@
-//! Checks that the steps of a machine are deterministic.
+//! Checks that the steps of a machine are deterministic, and finds the violations among the first states.
 //!
 //! A search computes each step once, and caches it. If a step reads a clock or depends on the order of a `HashMap`, the search
 //! explores only one of its results. So several replicas explore the first states, and must agree. Each has its own caches and
 //! builds its own states: a clone would retain the order of a `HashMap` that a machine stores.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 
+use super::Explored;
+use super::counts::Count;
+use super::reached::ReachedProperties;
 use super::search::follow;
 use super::shortest::{untraced, violation_at_end};
+use crate::engine::Progress;
 use crate::erased::{AnyRules, AnyWorld};
 use crate::replay::Header;
 use crate::report::Violation;
+use crate::usage::Usage;
 use crate::world::Withheld;
 
 /// A property. A clock, a random number or the order of a `HashMap` violates it.
@@ -29,31 +35,87 @@ struct Reached {
     path: Vec<u32>,
 }
 
-/// A shortest trace whose last step has another result when it is repeated, if there is one among the first states.
-pub(super) fn impure_step(rules: &dyn AnyRules, header: &Header) -> Option<Violation> {
-    let replicas: Vec<_> = (0..=REPETITIONS).map(|_| rules.with_empty_caches()).collect();
-    let path = divergent_path(&replicas).err()?;
-    let first = &*replicas[0];
-    let Some(followed) = follow(first, &path) else { return Some(untraced(REPEATABLE)) };
-    let trace = first.path_to_trace(followed.origin, &followed.moves).ok();
-    let is_shortest = true;
-    Some(violation_at_end(first, REPEATABLE, trace, is_shortest, header))
+/// The result of repeating the first steps.
+pub(super) enum Repeated {
+    /// The replicas agree, and the search may begin.
+    Pure,
+    /// A shortest trace whose last step has another result when it is repeated.
+    Impure(Violation),
+    /// The check needs no search: one of the first states violates a property, or the check was stopped. The rules are those of
+    /// the first replica, which know what its steps did.
+    Ended(Box<dyn AnyRules>, Box<Explored>),
 }
 
-/// Fails with the indices that lead to the first state on which the replicas disagree.
-fn divergent_path(replicas: &[Box<dyn AnyRules>]) -> Result<(), Vec<u32>> {
+/// Why the replicas have not expanded all of the first states.
+enum Interruption {
+    /// They disagree on the state to which these indices lead.
+    Divergent(Vec<u32>),
+    /// They agree that this state violates a property. A depth-first search could descend for ever beside it.
+    Violating(Vec<u32>),
+    Stopped,
+}
+
+/// Expands the first states on several replicas, and evaluates the properties in each.
+pub(super) fn repeat_first_steps(rules: &dyn AnyRules, header: &Header, progress: &Progress) -> Repeated {
+    let mut replicas: Vec<_> = (0..=REPETITIONS).map(|_| rules.with_empty_caches()).collect();
+    let first = &*replicas[0];
+    let mut counts = Count::default();
+    let reached = ReachedProperties::of(rules);
+    let violating_path = match compare_replicas(&replicas, &mut counts, &reached, progress) {
+        Ok(()) => return Repeated::Pure,
+        Err(Interruption::Divergent(path)) => return Repeated::Impure(impure_step(first, &path, header)),
+        Err(Interruption::Violating(path)) => Some(path),
+        Err(Interruption::Stopped) => None,
+    };
+    let explored = Explored {
+        counts,
+        stopped: true,
+        coverage: first.coverage(),
+        reached: (0..rules.properties().count()).map(|index| reached.is_reached(index)).collect(),
+        violating_path,
+        usage: Usage::now(),
+    };
+    Repeated::Ended(replicas.swap_remove(0), Box::new(explored))
+}
+
+fn impure_step(rules: &dyn AnyRules, path: &[u32], header: &Header) -> Violation {
+    let Some(followed) = follow(rules, path) else { return untraced(REPEATABLE) };
+    let trace = rules.path_to_trace(followed.origin, &followed.moves).ok();
+    let is_shortest = true;
+    violation_at_end(rules, REPEATABLE, trace, is_shortest, header)
+}
+
+/// `counts` and `reached` receive what the first replica has explored.
+fn compare_replicas(
+    replicas: &[Box<dyn AnyRules>],
+    counts: &mut Count,
+    reached: &ReachedProperties,
+    progress: &Progress,
+) -> Result<(), Interruption> {
     let mut frontier = Frontier::default();
-    frontier.extend(&[], replicas.iter().map(|rules| rules.initial_worlds()).collect())?;
+    let initial = replicas.iter().map(|rules| rules.initial_worlds()).collect();
+    frontier.extend(&[], initial).map_err(Interruption::Divergent)?;
+    counts.states = frontier.queue.len() as u64;
     while let Some(Reached { copies, path }) = frontier.queue.pop_front() {
         let own = || replicas.iter().zip(&copies);
         let verdicts: BTreeSet<_> = own().map(|(rules, world)| rules.violated(world)).collect();
         if verdicts.len() > 1 {
-            return Err(path);
+            return Err(Interruption::Divergent(path));
         }
-        // As in the search, a violation ends a path.
-        if verdicts.contains(&None) {
-            frontier.extend(&path, own().map(|(rules, world)| successors(&**rules, world)).collect())?;
+        if !verdicts.contains(&None) {
+            return Err(Interruption::Violating(path));
         }
+        if progress.is_stopped() {
+            return Err(Interruption::Stopped);
+        }
+        let mut lists = vec![successors(&*replicas[0], &copies[0], &mut counts.withheld, progress)];
+        for (rules, world) in own().skip(1) {
+            lists.push(successors(&**rules, world, &mut Withheld::new(), progress));
+        }
+        reached.note(&*replicas[0], &copies[0]);
+        counts.count_expanded(u32::try_from(path.len() - 1).unwrap_or(u32::MAX));
+        counts.states += lists[0].len() as u64;
+        frontier.extend(&path, lists).map_err(Interruption::Divergent)?;
     }
     Ok(())
 }
@@ -89,8 +151,14 @@ impl Frontier {
     }
 }
 
-fn successors(rules: &dyn AnyRules, world: &AnyWorld) -> Vec<AnyWorld> {
+fn successors(
+    rules: &dyn AnyRules,
+    world: &AnyWorld,
+    withheld: &mut Withheld,
+    progress: &Progress,
+) -> Vec<AnyWorld> {
     let mut successors = Vec::new();
-    rules.successors(world, &mut successors, &mut Withheld::new());
+    rules.successors(world, &mut successors, withheld);
+    progress.states.fetch_add(successors.len() as u64, Ordering::Relaxed);
     successors
 }

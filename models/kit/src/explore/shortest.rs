@@ -11,7 +11,7 @@ use crate::replay::{Header, RecordedTrace};
 use crate::report::Violation;
 
 /// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
-/// search for the shortest was stopped.
+/// search for the shortest has reached its limits. A check that was stopped has no time for either.
 pub(super) fn shortest_violation(
     rules: &Arc<dyn AnyRules>,
     path: &[u32],
@@ -27,11 +27,14 @@ pub(super) fn shortest_violation(
     let shortest = if progress.is_stopped() {
         None
     } else {
-        shortest_path(rules, property, options.max_memory_bytes).and_then(|path| follow(&**rules, &path))
+        let path = shortest_path(rules, property, options.max_memory_bytes, progress);
+        path.and_then(|path| follow(&**rules, &path))
     };
     let is_shortest = shortest.is_some();
     let trace = match shortest {
         Some(path) => rules.path_to_trace(path.origin, &path.moves).ok(),
+        // Minimisation cannot be stopped, and the violation would be lost if the command line abandoned the check meanwhile.
+        None if progress.is_stopped() => rules.path_to_trace(first.origin, &first.moves).ok(),
         None => {
             rules.path_to_trace(first.origin, &first.moves).ok().map(|trace| rules.minimise(&trace, property))
         }
@@ -40,7 +43,7 @@ pub(super) fn shortest_violation(
 }
 
 /// Describes a trace that violates `property`. If its path could not be reproduced, the property was violated all the same.
-pub(super) fn violation_at_end(
+pub(crate) fn violation_at_end(
     rules: &dyn AnyRules,
     property: &'static str,
     trace: Option<AnyTrace>,
