@@ -170,7 +170,7 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         "the spec has {} `LeadsTo`, and a world checks at most {CLAIMS_MAX}: divide them among several worlds",
         claims.len()
     );
-    if let Some(report) = impurity_unless_waived(rules, EXPLORER, header) {
+    if let Some(report) = impurity_unless_waived(rules, EXPLORER, header, progress) {
         return report;
     }
     let graph = Graph::build(rules, &claims, options, progress);
