@@ -58,6 +58,7 @@ mod table;
 mod trace;
 pub(crate) mod verdict;
 mod violation_files;
+mod watch;
 
 pub use crate::registry::{MutantConfig, Registry};
 use engines::Engine;
@@ -170,6 +171,8 @@ struct ReplayArgs {
     /// The trace file, as written by `check --trace`.
     #[arg(value_name = "TRACE")]
     file: PathBuf,
+    #[command(flatten)]
+    place: PlaceArgs,
     /// Print a Rust regression test that replays the trace, instead of replaying it.
     #[arg(long)]
     rust: bool,
@@ -180,6 +183,8 @@ struct MinimiseArgs {
     /// The trace file, as written by `check --trace`.
     #[arg(value_name = "TRACE")]
     file: PathBuf,
+    #[command(flatten)]
+    place: PlaceArgs,
     /// The file for the shortened trace; standard output if not given.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
@@ -190,9 +195,21 @@ struct DrawArgs {
     /// The trace file, as written by `check --trace`.
     #[arg(value_name = "TRACE")]
     file: PathBuf,
+    #[command(flatten)]
+    place: PlaceArgs,
     /// The output file: `.svg` for a picture, `.html` for a page with the picture, `.mmd` for a Mermaid diagram.
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
+}
+
+#[derive(Debug, clap::Args)]
+struct PlaceArgs {
+    /// The protocol of a trace that names none, such as a fuzzer's; default: the only one.
+    #[arg(long, value_name = "NAME")]
+    protocol: Option<String>,
+    /// The world of a trace that names none; default: the only one of its protocol.
+    #[arg(long, value_name = "NAME")]
+    world: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -218,7 +235,8 @@ struct Limits {
     /// The number of worker threads; default: the number of processors, but 1 for the search for a mutant.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     threads: Option<u16>,
-    /// Stop a check as incomplete after this many seconds; default for mutants: 300.
+    /// Stop a check as incomplete after this many seconds; default for mutants: 300. If a step never returns, the whole command
+    /// ends a little later.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Stop a check as incomplete at this many distinct states; default for mutants: 50 million.
@@ -416,6 +434,9 @@ pub fn main(registry: &Registry) -> ExitCode {
 }
 
 /// Runs a command line and returns the exit status. `args` starts with the program's name; output goes to `screen`.
+///
+/// A step that never returns cannot be interrupted. So if a check was stopped, for example by `--timeout`, and then stands still for
+/// 5 s and a tenth of its duration, this function writes the results so far and **ends the process** with their exit status.
 pub fn run(registry: &Registry, args: impl IntoIterator<Item = OsString>, screen: &mut Screen<'_>) -> u8 {
     let clap = Args::command().name("quorate-models").bin_name(registry.command);
     let args = match clap.try_get_matches_from(args).and_then(|matches| Args::from_arg_matches(&matches)) {

@@ -14,8 +14,8 @@ use crate::usage::resident_bytes;
 use crate::world::Limits;
 
 /// A search that ends within this time prints nothing. The pause doubles after each line.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+pub(crate) const FIRST_PAUSE: Duration = Duration::from_secs(2);
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
 
 /// A world with its bounds, ready to be explored.
 pub trait Check: Send + Sync {
@@ -159,14 +159,16 @@ impl Progress {
         let began = Instant::now();
         let mut pause = FIRST_PAUSE;
         while end.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            let states = self.unique.load(Ordering::Relaxed);
-            let seconds = began.elapsed().as_secs();
-            let memory = resident_bytes().map(|bytes| format!(", {} MiB in this process", bytes >> 20));
-            let memory = memory.unwrap_or_default();
             // A closed stream must not fail the check.
-            let _ =
-                writeln!(io::stderr(), "{name}: still searching after {seconds} s: {states} states{memory}");
+            let _ = writeln!(io::stderr(), "{name}: {}", self.log_text(began.elapsed()));
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+
+    /// What a log says about a search that has run for this time.
+    pub(crate) fn log_text(&self, spent: Duration) -> String {
+        let states = self.unique.load(Ordering::Relaxed);
+        let memory = resident_bytes().map(|bytes| format!(", {} MiB in this process", bytes >> 20));
+        format!("still searching after {} s: {states} states{}", spent.as_secs(), memory.unwrap_or_default())
     }
 }

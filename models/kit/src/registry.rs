@@ -29,15 +29,16 @@ impl Registry {
     }
 
     /// A registry of one protocol with one world, which has the same limits at every [`Level`](crate::check::Level). In hints, the command
-    /// is the path of this program.
+    /// is the path of this program. A generated test calls this function too, with the name of the spec's type as its spec.
     #[must_use]
     pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
+        let test_path = expression_of_world(protocol, std::any::type_name::<S>(), &limits);
         let setup = move |_| (spec.clone(), limits);
         let protocol =
             Protocol::new(protocol, "this program").world("world", "everything within the limits", setup);
-        // Leaked once per process: `command` must be `&'static str`, and this path is only known at run time.
+        // Leaked once per process: both texts must be `&'static str`, and are only known at run time.
         let program = std::env::args().next().unwrap_or_default();
-        Self::new(program.leak(), vec![protocol])
+        Self { test_path: test_path.leak(), ..Self::new(program.leak(), vec![protocol]) }
     }
 
     /// Simulates a protocol on one thread, up to the first failing one of `seeds`. The report has the
@@ -63,6 +64,20 @@ impl Registry {
         let stop = std::sync::atomic::AtomicBool::new(false);
         Some(crate::simulate::campaign(&**simulation, &plan, &std::sync::atomic::AtomicU64::new(0), &stop))
     }
+}
+
+/// The code with which a generated test builds the protocol of [`Registry::of_world`]. It is complete if the spec is a unit struct.
+fn expression_of_world(protocol: &str, spec_type: &str, limits: &world::Limits) -> String {
+    let path = spec_type.split('<').next().unwrap_or_default();
+    let spec = path.rsplit("::").next().unwrap_or_default();
+    let lines = [
+        "quorate_check::cli::Registry::of_world(".to_owned(),
+        format!("    {protocol:?},"),
+        format!("    {spec}, // the spec: add its fields, if `main` passes any"),
+        format!("    quorate_check::world::{limits:?},"),
+        ").protocols[0]".to_owned(),
+    ];
+    lines.join("\n    ")
 }
 
 /// Where the mutants of a workspace are, and how they are applied. The default is the layout of this workspace.

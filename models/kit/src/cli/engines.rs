@@ -72,7 +72,7 @@ impl CrossCheck {
         check: &dyn Check,
         args: &CheckArgs,
         report: &mut Report,
-        run: &dyn Fn(&dyn Check, &RunOptions) -> Report,
+        run: &mut dyn FnMut(&dyn Check, &RunOptions) -> Report,
     ) -> Option<Self> {
         // A marked world is known to be small only at its own quick bounds.
         let by_default = check.is_cross_checked()

@@ -38,8 +38,8 @@ use serde::Serialize;
 use crate::check::Protocol;
 
 use super::progress::ProgressLine;
-use super::run::NEVER_PANICS;
 use super::table::{count, count_noun};
+use super::watch::NEVER_PANICS;
 use super::{Engine, Explorers, HOLDS, MutantsArgs, Registry, Screen, VIOLATED, json, select};
 
 mod bodies;

@@ -1,4 +1,4 @@
-//! The live progress line of a running check.
+//! The progress of a running check: a live line on a terminal, and occasional lines in a log.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::check::Progress;
+use crate::engine::{FIRST_PAUSE, LONGEST_PAUSE};
 use crate::usage::Usage;
 
+use super::Screen;
 use super::table::{bytes, short_count};
 
 /// A line on standard error that is redrawn while a check runs; hidden if standard error is not a terminal.
@@ -16,6 +18,10 @@ pub(super) struct ProgressLine {
     bar: ProgressBar,
     title: String,
     started: Instant,
+    /// The time of the last line in the log, or the start.
+    logged: Instant,
+    /// The time between that line and the next.
+    pause: Duration,
 }
 
 impl ProgressLine {
@@ -29,7 +35,17 @@ impl ProgressLine {
         );
         bar.set_message(title.clone());
         bar.enable_steady_tick(Duration::from_millis(200));
-        Self { bar, title, started: Instant::now() }
+        let started = Instant::now();
+        Self { bar, title, started, logged: started, pause: FIRST_PAUSE }
+    }
+
+    /// Prints `text` behind the title if a line is due, and the screen has no live line. A job that is killed then leaves a log.
+    pub(super) fn log(&mut self, screen: &mut Screen<'_>, text: impl FnOnce() -> String) {
+        if self.logged.elapsed() >= self.pause {
+            screen.print_progress(format_args!("{}: {}", self.title, text()));
+            self.logged = Instant::now();
+            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        }
     }
 
     /// Shows `text` behind the title.

@@ -3,10 +3,10 @@
 use crate::check::{Check, Reductions, Report, RunOptions};
 
 use super::engines::is_decided;
-use super::progress::ProgressLine;
 use super::table::{Column, Row, count, seconds, table};
 use super::verdict::Verdict;
-use super::{HOLDS, ReductionsArgs, Registry, Screen, UNDECIDED, VIOLATED, run, select};
+use super::watch::run_watched;
+use super::{HOLDS, ReductionsArgs, Registry, Screen, UNDECIDED, VIOLATED, select};
 
 /// The compared variants: all reductions, all but one, few, and none.
 const VARIANTS: [(&str, Reductions); 8] = [
@@ -36,10 +36,9 @@ pub(super) fn reductions(
     let (mut rows, mut worst) = (Vec::new(), HOLDS);
     for check in checks {
         let reports = VARIANTS.map(|(name, reductions)| {
-            let line =
-                ProgressLine::new(format!("{}/{}, {name}", check.protocol(), check.name()), screen.live);
-            let report =
-                run::run_with_progress(check, args.bounds, &RunOptions { reductions, ..options }, line);
+            let title = format!("{}/{}, {name}", check.protocol(), check.name());
+            let options = RunOptions { reductions, ..options };
+            let report = run_watched(check, args.bounds, &options, &title, screen, &mut |_, _| Ok(UNDECIDED));
             screen.print(format_args!(
                 "{}/{}, {name}: {}{} states, {}",
                 check.protocol(),

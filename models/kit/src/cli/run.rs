@@ -2,30 +2,23 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::check::{Check, Progress, Report, RunOptions, Violation};
+use crate::check::{Check, Report, RunOptions};
 
 use super::coverage::fail_vacuous_properties;
 use super::engines::{self, CrossCheck, Engine};
 use super::overview::Overview;
-use super::progress::ProgressLine;
 use super::verdict::{self, Verdict};
 use super::violation_files::ViolationWriter;
+use super::watch::run_watched;
 use super::{
-    Bounds, CheckArgs, ExploreArgs, HOLDS, Limits, Registry, Screen, UNDECIDED, interrupt, json, junit,
-    report, select, summary,
+    CheckArgs, ExploreArgs, HOLDS, Limits, Registry, Screen, UNDECIDED, interrupt, json, junit, report,
+    select, summary,
 };
 
-/// The interval between two updates of the live line and checks of time and memory.
-const POLL: Duration = Duration::from_millis(100);
-/// The stack size of the thread that runs a check: a search may recurse.
-const STACK_BYTES: usize = 256 << 20;
 /// Bytes in a gibibyte.
 const GIBI: u64 = 1 << 30;
-/// The property that is violated when a check panics.
-pub(super) const NEVER_PANICS: &str = "never panics";
 
 impl Limits {
     /// The limits as options of a check.
@@ -60,26 +53,29 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
     let options = args.limits.options(&args.limit_overrides);
     let is_one = checks.iter().all(|check| check.protocol() == checks[0].protocol());
     let by_world = is_one || !args.worlds.is_empty();
-    let mut reports: Vec<Report> = Vec::new();
-    let mut cross_checks = Vec::new();
+    let mut results =
+        Results { registry, args, checks: &checks, by_world, reports: Vec::new(), cross_checks: Vec::new() };
     for (place, check) in checks.iter().enumerate() {
         let (protocol, name) = (check.protocol(), check.name());
-        if !is_one && reports.last().is_none_or(|last| last.protocol != protocol) {
+        if !is_one && results.reports.last().is_none_or(|last| last.protocol != protocol) {
             screen.print_progress(format_args!("checking {protocol}"));
         }
         let title = format!("{} of {}  {protocol}/{name}", place + 1, checks.len());
-        let run = |check: &dyn Check, options: &RunOptions| {
-            run_with_progress(check, args.bounds, options, ProgressLine::new(title.clone(), screen.live))
+        let mut run = |check: &dyn Check, options: &RunOptions| {
+            run_watched(check, args.bounds, options, &title, screen, &mut |abandoned, screen| {
+                results.reports.push(abandoned);
+                results.publish(screen)
+            })
         };
         let mut report = run(*check, &options);
-        let cross_check = CrossCheck::run(*check, args, &mut report, &run);
+        let cross_check = CrossCheck::run(*check, args, &mut report, &mut run);
         if args.verbose {
             screen.print(summary::row(&report));
             if let Some(CrossCheck { stateright, .. }) = &cross_check {
                 screen.print(format_args!("  stateright, {}", summary::row(stateright)));
             }
         }
-        cross_checks.extend(cross_check);
+        results.cross_checks.extend(cross_check);
         // For expected violations, the table of protocols is sufficient.
         if by_world
             || args.verbose
@@ -91,38 +87,60 @@ pub(super) fn check(registry: &Registry, args: &CheckArgs, screen: &mut Screen<'
         let enough = Verdict::of(&report).failed_property().is_some_and(|violated| {
             args.fail_fast.iter().any(|wanted| wanted.is_empty() || wanted == violated)
         });
-        reports.push(report);
+        results.reports.push(report);
         if enough || keeper.has_drawn_file() || interrupt::stop_flag().load(Ordering::Relaxed) {
             break;
         }
     }
-    fail_vacuous_properties(registry, &mut reports);
-    if args.verbose {
-        screen.print(summary::details(registry, &checks, &reports, args.bounds, screen.width));
-    }
-    let overview = Overview::new(&checks, &reports, &cross_checks, by_world);
-    overview.print(screen);
-    if !args.verbose {
-        let bounds = args.bounds.name();
-        let by = if args.engine == Some(Engine::Stateright) { " by stateright" } else { "" };
-        screen.print(format_args!(
-            "Explored{by} at {bounds} bounds. Details: check --verbose, or check --html FILE"
-        ));
-    }
-    let status = verdict::exit_status(reports.iter().map(Verdict::of));
-    // If the user stopped the run before some checks began, the result is undecided.
-    let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
-    let status = if unbegun && status == HOLDS { UNDECIDED } else { status };
-    if let Some(file) = &args.json {
-        let document =
-            json::Checks::new(&reports, &cross_checks, args.bounds.name(), (registry.mutants.reached)());
-        json::write(&document, file, screen)?;
-    }
-    report::write(registry, args, &checks, &reports)?;
-    if let Some(file) = &args.junit {
-        junit::write(&reports, registry.command, file)?;
-    }
+    let status = results.publish(screen)?;
     keeper.finish().map(|()| status)
+}
+
+/// What `check` has found so far.
+struct Results<'a> {
+    registry: &'a Registry,
+    args: &'a CheckArgs,
+    checks: &'a [&'a dyn Check],
+    /// Whether the table has a row for each world, instead of each protocol.
+    by_world: bool,
+    /// One report for each of the first `checks`.
+    reports: Vec<Report>,
+    cross_checks: Vec<CrossCheck>,
+}
+
+impl Results<'_> {
+    /// Prints the tables, and writes the files of results. Returns the exit status.
+    fn publish(&mut self, screen: &mut Screen<'_>) -> Result<u8, String> {
+        fail_vacuous_properties(self.registry, &mut self.reports);
+        let Self { registry, args, checks, by_world, reports, cross_checks } = &*self;
+        if args.verbose {
+            screen.print(summary::details(registry, checks, reports, args.bounds, screen.width));
+        }
+        Overview::new(checks, reports, cross_checks, *by_world).print(screen);
+        if !args.verbose {
+            let bounds = args.bounds.name();
+            let by = if args.engine == Some(Engine::Stateright) { " by stateright" } else { "" };
+            screen.print(format_args!(
+                "Explored{by} at {bounds} bounds. Details: check --verbose, or check --html FILE"
+            ));
+        }
+        if let Some(file) = &args.json {
+            let reached = (registry.mutants.reached)();
+            json::write(
+                &json::Checks::new(reports, cross_checks, args.bounds.name(), reached),
+                file,
+                screen,
+            )?;
+        }
+        report::write(registry, args, checks, reports)?;
+        if let Some(file) = &args.junit {
+            junit::write(reports, registry.command, file)?;
+        }
+        let status = verdict::exit_status(reports.iter().map(Verdict::of));
+        // If the user stopped the run before some checks began, the result is undecided.
+        let unbegun = reports.len() < checks.len() && interrupt::stop_flag().load(Ordering::Relaxed);
+        Ok(if unbegun && status == HOLDS { UNDECIDED } else { status })
+    }
 }
 
 /// Prints the violation of a report, if there is one, with its trace and the commands that replay and draw it.
@@ -144,68 +162,6 @@ fn print_violation(
     }
     screen.print(trace);
     keeper.write_violation(check, report, screen);
-}
-
-/// Runs one check on its own thread, and shows its progress on `line`.
-pub(super) fn run_with_progress(
-    check: &dyn Check,
-    bounds: Bounds,
-    options: &RunOptions,
-    line: ProgressLine,
-) -> Report {
-    let (level, progress) = (bounds.into(), Progress::default());
-    let started = Instant::now();
-    let outcome = std::thread::scope(|scope| {
-        let (done, finished) = mpsc::channel::<()>();
-        let progress = &progress;
-        let work = move || {
-            // Dropped when the check returns or panics; either wakes the watching thread.
-            let _done = done;
-            check.run(level, options, progress)
-        };
-        let worker = std::thread::Builder::new()
-            .name(check.name().to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, work)
-            .map_err(|error| format!("no thread could be started: {error}"))?;
-        let interrupted = interrupt::stop_flag();
-        while finished.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
-            line.update(progress);
-            // Each check counts its own states.
-            if options.is_exceeded(started, 0) || interrupted.load(Ordering::Relaxed) {
-                progress.stop.store(true, Ordering::Relaxed);
-            }
-        }
-        worker.join().map_err(|panic| panic_message(&*panic))
-    });
-    drop(line);
-    outcome.unwrap_or_else(|message| panic_report(check, bounds, &progress, started.elapsed(), message))
-}
-
-/// The message of a panic.
-fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
-}
-
-/// The report of a check that panicked. This is a violation, because a step must accept every input.
-fn panic_report(
-    check: &dyn Check,
-    bounds: Bounds,
-    progress: &Progress,
-    spent: Duration,
-    message: String,
-) -> Report {
-    let violation =
-        Violation { property: NEVER_PANICS, steps: Vec::new(), shortest: false, state: message, file: None };
-    Report {
-        protocol: check.protocol(),
-        name: check.name(),
-        states: progress.states.load(Ordering::Relaxed),
-        unique: progress.unique.load(Ordering::Relaxed),
-        depth: progress.depth.load(Ordering::Relaxed),
-        ..Report::of_violation(violation, "none", check.bounds(bounds.into()), spent)
-    }
 }
 
 /// Runs `explore`: serves a world on a web page until the process ends.

@@ -89,7 +89,7 @@ pub(super) fn simulate(
         if !is_one {
             screen.print_progress(format_args!("simulating {}", protocol.name));
         }
-        let report = run_with_progress(protocol.name, simulation, &plan, stop, screen.live);
+        let report = run_with_progress(protocol.name, simulation, &plan, stop, screen);
         let command = |seed: u64| {
             let canary = if args.canary { " --canary" } else { "" };
             format!(
@@ -177,15 +177,17 @@ fn run_with_progress(
     simulation: &dyn Simulation,
     plan: &Campaign,
     stop: &AtomicBool,
-    live: bool,
+    screen: &mut Screen<'_>,
 ) -> Report {
-    let (line, done, started) =
-        (ProgressLine::new(format!("simulate {name}"), live), AtomicU64::new(0), Instant::now());
+    let mut line = ProgressLine::new(format!("simulate {name}"), screen.live);
+    let (done, started) = (AtomicU64::new(0), Instant::now());
     std::thread::scope(|scope| {
         let work = scope.spawn(|| campaign(simulation, plan, &done, stop));
         while !work.is_finished() {
             std::thread::sleep(POLL);
-            line.set_text(&progress(done.load(Ordering::Relaxed), plan.len(), started.elapsed()));
+            let text = progress(done.load(Ordering::Relaxed), plan.len(), started.elapsed());
+            line.set_text(&text);
+            line.log(screen, || text);
         }
         work.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 use crate::check::{Check, Kind, Report};
 
 use super::engines::ENGINES_AGREE;
-use super::run::NEVER_PANICS;
 use super::table::{Column, Row, bounds, bytes, count, count_noun, rate, seconds, table, wrapped};
 use super::verdict::{PropertyStatus, Verdict};
+use super::watch::NEVER_PANICS;
 use super::{Bounds, Registry, coverage};
 
 /// "exhaustive" only if every state found was expanded.

@@ -14,7 +14,8 @@ use crate::trace::{
 use super::json::write_file;
 use super::table::{count_noun, wrapped};
 use super::{
-    DrawArgs, HOLDS, MinimiseArgs, Registry, ReplayArgs, Screen, UNDECIDED, VIOLATED, regression_test,
+    DrawArgs, HOLDS, MinimiseArgs, PlaceArgs, Registry, ReplayArgs, Screen, UNDECIDED, VIOLATED,
+    regression_test,
 };
 
 /// The largest trace file that is read, in bytes.
@@ -57,8 +58,9 @@ struct OpenedTrace<'a> {
 }
 
 impl<'a> OpenedTrace<'a> {
-    fn of(registry: &Registry, file: &'a Path) -> Result<Self, String> {
-        let text = read(file)?;
+    fn of(registry: &Registry, file: &'a Path, place: &PlaceArgs) -> Result<Self, String> {
+        let text =
+            with_names(registry, read(file)?, place).map_err(|why| format!("{}: {why}", file.display()))?;
         let (header, rules) = load_rules(&registry.protocols, &text).map_err(|bad| error_text(file, &bad))?;
         Ok(Self { file, text, header, rules })
     }
@@ -75,11 +77,47 @@ impl<'a> OpenedTrace<'a> {
                 };
                 let replaced =
                     limits.to_bounds().into_iter().filter_map(|(name, most)| most.map(|most| (name, most)));
-                let replaced: String = replaced.map(|(name, most)| format!(", {name}={most}")).collect();
+                let replaced = replaced.map(|(name, most)| match most {
+                    u64::MAX => format!(", {name}=any"),
+                    _ => format!(", {name}={most}"),
+                });
+                let replaced: String = replaced.collect();
                 format!("{protocol}/{name} at {bounds} bounds{replaced}")
             }
             WorldRef::Simulation { name, seed, .. } => format!("{protocol}/{name} from seed {seed}"),
         }
+    }
+}
+
+/// A fuzz target knows only a spec, so its traces name no protocol and no world. Writes those of `place` into the header.
+fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<String, String> {
+    let mut header = Header::read(&text).map_err(|bad| bad.to_string())?;
+    let (WorldRef::Check { name: world, .. }, "") = (&mut header.world, header.protocol.as_str()) else {
+        return match (&place.protocol, &place.world) {
+            (None, None) => Ok(text),
+            _ => Err("the trace names its protocol and its world: omit --protocol and --world".to_owned()),
+        };
+    };
+    let protocols: Vec<_> = registry.protocols.iter().map(|protocol| protocol.name).collect();
+    header.protocol = given_or_only("protocol", place.protocol.as_deref(), &protocols)?;
+    let protocol = registry.protocols.iter().filter(|protocol| protocol.name == header.protocol);
+    let worlds: Vec<_> = protocol.flat_map(|protocol| &protocol.checks).map(|check| check.name()).collect();
+    *world = given_or_only("world", place.world.as_deref(), &worlds)?;
+    let header = serde_json::to_string(&header).map_err(|error| error.to_string())?;
+    let (_, actions) = text.split_once('\n').unwrap_or_default();
+    Ok(format!("{header}\n{actions}"))
+}
+
+/// The name that was `given` with `option`, or else the only one that is `known`.
+fn given_or_only(option: &str, given: Option<&str>, known: &[&str]) -> Result<String, String> {
+    match (given, known) {
+        (Some(name), _) if known.contains(&name) => Ok(name.to_owned()),
+        (Some(name), _) => Err(format!("there is no {option} `{name}`; there are: {}", known.join(", "))),
+        (None, [only]) => Ok((*only).to_owned()),
+        (None, _) => Err(format!(
+            "the trace names no {option}: choose the one that has its spec with --{option}; there are: {}",
+            known.join(", ")
+        )),
     }
 }
 
@@ -106,7 +144,7 @@ fn read(file: &Path) -> Result<String, String> {
 
 /// Runs `replay`. Returns the exit status, or the reason why it could not run.
 pub(super) fn replay(registry: &Registry, args: &ReplayArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
-    let opened = OpenedTrace::of(registry, &args.file)?;
+    let opened = OpenedTrace::of(registry, &args.file, &args.place)?;
     let replayed = opened.rules.replay_file(&opened.text).map_err(|bad| error_text(&args.file, &bad))?;
     if args.rust {
         let test = regression_test::test(registry, &opened.header, &opened.place(), &opened.text, &replayed);
@@ -175,18 +213,30 @@ fn replay_text(registry: &Registry, opened: &OpenedTrace<'_>, replayed: &Replaye
             count_noun(*not_replayed, "step")
         );
     }
-    if violations.is_empty() {
-        text.push_str("no property is violated\n");
-    }
-    let named = opened.header.property.as_ref();
-    if let Some(name) = named.filter(|name| violations.iter().all(|violation| violation.property != **name)) {
-        let _ = writeln!(
-            text,
-            "the trace was written for the violation of this property, which now holds: {name}"
-        );
-    }
+    text.push_str(&conclusion(&opened.header, replayed));
     text.truncate(text.trim_end().len());
     text
+}
+
+/// What a replay shows about the properties that it has not violated.
+fn conclusion(header: &Header, replayed: &Replayed) -> String {
+    let Replayed { violations, refused, not_replayed, .. } = replayed;
+    let is_whole = refused.is_none() && *not_replayed == 0;
+    let all = match (violations.is_empty(), is_whole) {
+        (true, true) => "no property is violated\n",
+        (true, false) => "no property is violated before the step that is not possible\n",
+        (false, _) => "",
+    };
+    let is_violated = |name: &String| violations.iter().any(|violation| violation.property == *name);
+    match header.property.as_ref().filter(|name| !is_violated(name)) {
+        Some(name) if is_whole => {
+            format!("{all}the trace was written for the violation of this property, which now holds: {name}")
+        }
+        Some(name) => format!(
+            "{all}the replay has ended early, so only a new check can show whether this property holds: {name}"
+        ),
+        None => all.to_owned(),
+    }
 }
 
 /// Explains a violation that only a simulation can see.
@@ -229,7 +279,7 @@ pub(super) fn minimise(
     args: &MinimiseArgs,
     screen: &mut Screen<'_>,
 ) -> Result<u8, String> {
-    let opened = OpenedTrace::of(registry, &args.file)?;
+    let opened = OpenedTrace::of(registry, &args.file, &args.place)?;
     let short = opened.rules.minimise_file(&opened.text).map_err(|bad| error_text(&args.file, &bad))?;
     if args.to.is_none() {
         screen.reserve_out_for_data();
@@ -262,7 +312,7 @@ pub(super) fn minimise(
 /// Runs `draw`. Returns the exit status, or the reason why it could not run.
 pub(super) fn draw(registry: &Registry, args: &DrawArgs, screen: &mut Screen<'_>) -> Result<u8, String> {
     let format = Format::of(&args.to)?;
-    let opened = OpenedTrace::of(registry, &args.file)?;
+    let opened = OpenedTrace::of(registry, &args.file, &args.place)?;
     let drawing = opened.rules.drawing(&opened.text).map_err(|bad| error_text(&args.file, &bad))?;
     save(&args.to, format.draw(&drawing).as_bytes())?;
     screen.print(format_args!("{}: {}", args.to.display(), count_noun(drawing.rows.len(), "event")));

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::check::Protocol;
 
 use super::super::MutantsArgs;
-use super::super::run::NEVER_PANICS;
+use super::super::watch::NEVER_PANICS;
 use super::finding::{Finding, Role};
 use super::spec::Mutant;
 use super::workspace_copy::{Binary, RunError, WorkspaceCopy};
