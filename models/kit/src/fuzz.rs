@@ -58,10 +58,14 @@
 // | `image.rs` | the disk image, against a reference implementation |
 // | `frame.rs` | the frame decoder, against a reference implementation |
 // | `ledger.rs`, `ledger/` | the ledger, against a reference implementation |
-// | `world.rs` | a world whose next action is chosen by the bytes |
+// | `events.rs` | lists the events of a failed run of one machine |
+// | `world.rs` | a world whose initial state and actions are chosen by the bytes |
+// | `trace_file.rs` | the violation in such a world as a trace file and a drawing |
+// | `start.rs`, `vacuity.rs` | find a machine that never starts, and the gaps of a world |
 
 mod choice;
 mod decode;
+mod events;
 mod frame;
 mod image;
 mod ledger;
@@ -72,6 +76,8 @@ mod state;
 mod steps;
 pub mod subject;
 mod target;
+mod trace_file;
+mod vacuity;
 mod world;
 
 pub use choice::one_of;

@@ -101,28 +101,43 @@ impl<S: Spec> Walk<S> {
     #[must_use]
     pub fn report(&self, rules: &Rules<S>) -> Option<String> {
         let property = self.violated?;
-        let shrunk = shrink_choices(rules, &self.choices, property);
-        let trace = walk_by(rules, shrunk, |_, _, _| {}).trace;
-        let short = rules.minimise(&trace, property);
-        let lines = rules.render(&short);
-        Some(format!(
-            "\"{property}\" is violated after {} actions, and also after these {}:\n  {}",
-            self.steps(),
-            lines.len(),
-            lines.join("\n  ")
-        ))
+        let lines = rules.render(&self.short_trace(rules, property));
+        Some(violation_text(property, self.steps(), &lines))
+    }
+
+    /// A short trace from the same initial world that violates `property` too.
+    pub(crate) fn short_trace(&self, rules: &Rules<S>, property: &str) -> TraceOf<S> {
+        let origin = self.trace.origin;
+        let Some(start) = rules.initial_world(origin) else { return self.trace.clone() };
+        let walk =
+            |choices: &[u16]| walk_from(rules, origin, start.clone(), choices.iter().copied(), |_, _, _| {});
+        let shrunk = shrink_choices(&walk, &self.choices, property);
+        rules.minimise(&walk(&shrunk).trace, property)
     }
 }
 
+/// The violation of `property` by a walk of this many `steps`, with the `lines` of a short trace.
+pub(crate) fn violation_text(property: &str, steps: usize, lines: &[String]) -> String {
+    format!(
+        "\"{property}\" is violated after {steps} actions, and also after these {}:\n  {}",
+        lines.len(),
+        lines.join("\n  ")
+    )
+}
+
+/// One choice for every two bytes.
+pub(crate) fn choices_of(bytes: &[u8]) -> impl Iterator<Item = u16> {
+    bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
+}
+
 /// Walks from the first initial world. Every two bytes (little-endian) pick one action. Ends with the bytes or
-/// at the first violation.
+/// at the first violation. [`fuzz::world`](crate::fuzz::world()) begins in the other initial worlds too.
 ///
 /// # Panics
 /// If the protocol has no initial world.
 #[must_use]
 pub fn walk<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Walk<S> {
-    let choices = bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]));
-    walk_by(rules, choices, |_, _, _| {})
+    walk_by(rules, choices_of(bytes), |_, _, _| {})
 }
 
 /// Walks from the first initial world. Each of `choices` picks one action. `visit` receives the world before
@@ -133,10 +148,21 @@ pub fn walk<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Walk<S> {
 pub fn walk_by<S: Spec>(
     rules: &Rules<S>,
     choices: impl IntoIterator<Item = u16>,
-    mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
+    visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
     let world = rules.initial_world(0).expect("the protocol has no initial world");
-    let trace = Trace { origin: 0, actions: Vec::new() };
+    walk_from(rules, 0, world, choices, visit)
+}
+
+/// As [`walk_by`], from `world`, which is the initial world with the index `origin`.
+pub(crate) fn walk_from<S: Spec>(
+    rules: &Rules<S>,
+    origin: usize,
+    world: World<S>,
+    choices: impl IntoIterator<Item = u16>,
+    mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
+) -> Walk<S> {
+    let trace = Trace { origin, actions: Vec::new() };
     let violated = rules.violated(&world);
     let mut walk = Walk { choices: Vec::new(), trace, violated, withheld: 0, world };
     let (mut actions, mut withheld) = (Vec::new(), Withheld::new());
@@ -165,7 +191,7 @@ pub fn walk_by<S: Spec>(
 /// A choice can pick another action once earlier choices are removed. So this method finds reductions that are
 /// impossible by removing actions from a trace. For example, it can remove a whole election: all later actions
 /// still happen, only in an earlier term.
-fn shrink_choices<S: Spec>(rules: &Rules<S>, choices: &[u16], property: &str) -> Vec<u16> {
+fn shrink_choices<S: Spec>(walk: &dyn Fn(&[u16]) -> Walk<S>, choices: &[u16], property: &str) -> Vec<u16> {
     let mut best = choices.to_vec();
     let mut actions_left = SHRINKING_ACTIONS;
     let mut attempt = |tried: &[u16]| {
@@ -173,7 +199,7 @@ fn shrink_choices<S: Spec>(rules: &Rules<S>, choices: &[u16], property: &str) ->
         if actions_left == 0 {
             return None;
         }
-        let walk = walk_by(rules, tried.iter().copied(), |_, _, _| {});
+        let walk = walk(tried);
         (walk.violated == Some(property)).then_some(walk.choices)
     };
     loop {

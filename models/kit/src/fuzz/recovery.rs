@@ -6,7 +6,8 @@ use quorate::id::{CellId, LogId};
 use quorate::machine::RecordOf;
 
 use super::Tally;
-use super::start::check_drawable;
+use super::events::record;
+use super::start::run_target;
 use super::steps::{DiskOrigin, Harness};
 use super::subject::{DiskOf, MachineOf, Subject, recover};
 
@@ -21,25 +22,24 @@ const INDICES: u64 = 8;
 /// error. A machine that recovers must agree with the disk, and then runs as `bytes` determine.
 ///
 /// # Errors
-/// The violated property.
+/// The violated property, and all events that have led to it.
 ///
 /// # Panics
-/// If the machine panics.
+/// If the machine panics. The message lists the events too.
 pub fn recovery<S: Subject>(bytes: &[u8]) -> Result<Tally, String>
 where
     DiskOf<S>: for<'a> Arbitrary<'a>,
     RecordOf<MachineOf<S>>: for<'a> Arbitrary<'a>,
 {
-    let mut u = Unstructured::new(bytes);
-    let Ok((subject, disk, applied)) = arbitrary_foreign_disk::<S>(&mut u) else {
-        return check_drawable::<S>().map(|()| Tally::default());
-    };
-    let disk = visible_to_recovery::<S>(&disk);
-    let Ok(machine) = recover(&subject, &disk, applied) else {
-        return check_drawable::<S>().map(|()| Tally::default());
-    };
-    machine.check_durable_state(&disk)?;
-    Harness::start(&subject, disk, applied, DiskOrigin::Foreign)?.run(&mut u)
+    run_target::<S, _>(&|| {
+        let mut u = Unstructured::new(bytes);
+        let Ok((subject, disk, applied)) = arbitrary_foreign_disk::<S>(&mut u) else { return Ok(None) };
+        let disk = visible_to_recovery::<S>(&disk);
+        record(format_args!("the disk is replaced by {disk:?}, applied {applied}"));
+        let Ok(machine) = recover(&subject, &disk, applied) else { return Ok(None) };
+        machine.check_durable_state(&disk)?;
+        Harness::start(&subject, disk, applied, DiskOrigin::Foreign)?.run(&mut u).map(Some)
+    })
 }
 
 fn arbitrary_foreign_disk<S: Subject>(u: &mut Unstructured<'_>) -> Drawn<(S, DiskOf<S>, u64)>

@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use arbitrary::Unstructured;
 
+use super::events::explained;
 use super::subject::{Subject, recover};
 use crate::simulate::Rng;
 
@@ -13,18 +14,28 @@ use crate::simulate::Rng;
 const PROBES: u64 = 1 << 14;
 const PROBE_BYTES: usize = 512;
 
+/// Runs one input of a target, and explains its failure. `run` returns `None` if the input yields no machine.
+pub(super) fn run_target<S: Subject, T: Default>(
+    run: &dyn Fn() -> Result<Option<T>, String>,
+) -> Result<T, String> {
+    match explained(run)? {
+        Some(reached) => Ok(reached),
+        None => check_drawable::<S>().map(|()| T::default()),
+    }
+}
+
 /// Call this after an input has yielded no machine. The answer depends only on `S`, so an input still determines its run.
 ///
 /// # Errors
 /// No random input yields one either.
-pub(super) fn check_drawable<S: Subject>() -> Result<(), String> {
+fn check_drawable<S: Subject>() -> Result<(), String> {
     static DRAWABLE: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     let known = || DRAWABLE.lock().unwrap_or_else(PoisonError::into_inner);
     let name = type_name::<S>();
     if known().contains(name) {
         return Ok(());
     }
-    if !(0..PROBES).any(|seed| starts::<S>(&probe(seed))) {
+    if !(0..PROBES).any(|seed| explained(&|| Ok(starts::<S>(&probe(seed)))) == Ok(true)) {
         return Err(format!(
             "VACUOUS: none of {PROBES} random inputs yields a configuration of `{name}` that recovers: \
              draw each field from its valid values, instead of refusing the invalid ones"

@@ -11,7 +11,8 @@ use quorate::ledger::{LedgerOf, Output};
 use quorate::machine::{Context, Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
-use super::start::check_drawable;
+use super::events::{self, record_input};
+use super::start::run_target;
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
 
 /// The most inputs that a machine's own driver delivers after the last event, while requests are unanswered.
@@ -67,17 +68,16 @@ impl From<Tally> for u64 {
 /// the end.
 ///
 /// # Errors
-/// The violated property.
+/// The violated property, and all events that have led to it.
 ///
 /// # Panics
-/// If the machine panics: that violates its first guarantee.
+/// If the machine panics: that violates its first guarantee. The message lists the events too.
 pub fn steps<S: Subject>(bytes: &[u8]) -> Result<Tally, String> {
-    let mut u = Unstructured::new(bytes);
-    let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else {
-        return check_drawable::<S>().map(|()| Tally::default());
-    };
-    let mut life = Harness::start(&subject, disk, applied, DiskOrigin::Own)?;
-    life.run(&mut u)
+    run_target::<S, _>(&|| {
+        let mut u = Unstructured::new(bytes);
+        let Ok((subject, (disk, applied))) = arbitrary_start::<S>(&mut u) else { return Ok(None) };
+        Harness::start(&subject, disk, applied, DiskOrigin::Own)?.run(&mut u).map(Some)
+    })
 }
 
 fn arbitrary_start<S: Subject>(u: &mut Unstructured<'_>) -> Drawn<(S, (DiskOf<S>, u64))> {
@@ -143,6 +143,7 @@ impl<'s, S: Subject> Harness<'s, S> {
         applied: u64,
         disk_origin: DiskOrigin,
     ) -> Result<Self, String> {
+        events::record(format_args!("recovery from {disk:?}, applied {applied}"));
         let machine = recover_checked(subject, &disk, applied)?;
         let mut life = Self {
             ledger: LedgerOf::<MachineOf<S>>::new(subject.node().0),
@@ -218,6 +219,7 @@ impl<'s, S: Subject> Harness<'s, S> {
     /// Takes one step, and checks the guarantees after it and after each of its records.
     fn step(&mut self, input: InputOf<S::Machine>, choices: &[u32]) -> Result<(), String> {
         self.tally.steps += 1;
+        record_input(&input, self.now, choices);
         let mut cx = Recorder::new(self.now, choices);
         self.machine.step(input.clone(), &mut cx);
         let broken = |what: &str| format!("{what}, after {input:?}");
@@ -248,6 +250,7 @@ impl<'s, S: Subject> Harness<'s, S> {
         let Some(batch) = self.ledger.begin_batch(most) else { return Ok(false) };
         for record in self.ledger.batch() {
             self.tally.durable += 1;
+            events::record(format_args!("durable: {record:?}"));
             self.disk.apply(record.clone()).map_err(|misfit| misfit.to_string())?;
         }
         self.ledger.complete(batch);
@@ -299,6 +302,7 @@ impl<'s, S: Subject> Harness<'s, S> {
             self.handle_outputs()?;
         }
         self.tally.crashes += 1;
+        events::record(format_args!("crash, and recovery from {:?}, applied {}", self.disk, self.applied));
         self.machine = recover_checked(self.subject, &self.disk, self.applied)?;
         self.ledger = LedgerOf::<MachineOf<S>>::new(self.subject.node().0);
         self.emitted = self.disk.clone();

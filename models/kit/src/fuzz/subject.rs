@@ -10,6 +10,8 @@ use quorate::ledger::OutputOf;
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
+use super::events::record_input;
+
 /// The most steps before the last restart, and the most of their records that became durable.
 const EARLIER_STEPS_MAX: usize = 24;
 const EARLIER_RECORDS_MAX: usize = 32;
@@ -209,6 +211,7 @@ pub fn disk_of_earlier_run<S: Subject>(subject: &S, u: &mut Unstructured<'_>) ->
     let mut next = Input::Start;
     for _ in 0..EARLIER_STEPS_MAX {
         let mut cx = Recorder::new(Time::ZERO, &[]);
+        record_input(&next, Time::ZERO, &[]);
         machine.step(next, &mut cx);
         for effect in cx.effects {
             match effect {

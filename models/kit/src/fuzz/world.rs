@@ -1,34 +1,45 @@
-//! Fuzzes a world: the bytes choose the next action.
+//! Fuzzes a world: the bytes choose the initial state, and each next action.
 
 use arbitrary::{Result as Drawn, Unstructured};
 
 use super::Outcome;
+use super::trace_file::failure_text;
+use super::vacuity::{check_active, gap_of_steps};
 use crate::spec::Spec;
-use crate::walk::walk;
+use crate::walk::{Walk, choices_of, walk_from};
 use crate::world::{Limits, Rules};
 
 /// Runs a world with one action for every two bytes, and evaluates every property after each action.
 ///
+/// Each input runs from the first of the [initial worlds](Rules::initial_worlds). If there are others, it runs a second time: the
+/// first two bytes then choose one of them, and the rest the actions.
+///
 /// # Errors
-/// The violated property, with a short trace.
+/// - A violated property, with a short trace. The text names a trace file and a drawing, which this function writes into the
+///   temporary directory (`TMPDIR`). The commands `replay`, `minimise` and `draw` accept the file for a world with the same spec,
+///   whatever the limits of that world.
+/// - A gap that a single step shows, unless the spec has its [`Waiver`](crate::spec::Waiver): the step sends more messages than may
+///   be in flight, or sends one to an unknown node. Only an exhaustive check reports a clock that never moves, or an unmet premise.
+/// - A world in which nothing can happen, whatever the input.
 ///
 /// # Panics
-/// If the protocol has no initial world.
+/// If the protocol has no initial world, or [too many](Rules::initial_worlds).
 pub fn world<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
-    let walk = walk(rules, bytes);
-    match walk.report(rules) {
-        Some(report) => Err(report),
-        None => Ok(walk.steps() as u64),
+    let steps = checked_walks(rules, bytes)?;
+    if steps == 0 || !rules.step_facts().has_progress {
+        check_active(rules)?;
     }
+    Ok(steps)
 }
 
 /// Like [`world()`], but the first bytes determine the protocol's parameters.
 ///
 /// # Errors
-/// The violated property, with a short trace.
+/// As [`world()`], but parameters under which nothing can happen are no error: other inputs draw other parameters. To replay a
+/// trace file, the command line needs a world with the parameters that were drawn.
 ///
 /// # Panics
-/// If the protocol has no initial world.
+/// As [`world()`].
 pub fn world_from_bytes<S: Spec>(
     bytes: &[u8],
     limits: Limits,
@@ -36,5 +47,39 @@ pub fn world_from_bytes<S: Spec>(
 ) -> Outcome {
     let mut u = Unstructured::new(bytes);
     let Ok(spec) = draw(&mut u) else { return Ok(0) };
-    world(&Rules::new(spec, limits).without_symmetry(), u.take_rest())
+    checked_walks(&Rules::new(spec, limits).without_symmetry(), u.take_rest())
+}
+
+/// Runs an input, and fails for a violation, or for a gap that one of its steps shows.
+fn checked_walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
+    let mut steps = 0;
+    for walk in walks(rules, bytes) {
+        if let Some(property) = walk.violated {
+            return Err(failure_text(rules, &walk, property));
+        }
+        steps += walk.steps() as u64;
+    }
+    if gap_of_steps(rules).is_none() {
+        return Ok(steps);
+    }
+    // The rules remember the steps of earlier inputs too, and those must not decide the outcome of this one.
+    let unused = rules.with_empty_caches();
+    walks(&unused, bytes);
+    gap_of_steps(&unused).map_or(Ok(steps), Err)
+}
+
+/// The first walk does not depend on the number of initial worlds, so a corpus retains its meaning when a spec gains some.
+fn walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Vec<Walk<S>> {
+    let worlds = rules.initial_worlds();
+    assert!(!worlds.is_empty(), "the protocol has no initial world");
+    let walk = |origin: usize, bytes: &[u8]| {
+        walk_from(rules, origin, worlds[origin].clone(), choices_of(bytes), |_, _, _| {})
+    };
+    let mut walks = vec![walk(0, bytes)];
+    if let Some((choice, rest)) = bytes.split_first_chunk()
+        && let Some(other) = usize::from(u16::from_le_bytes(*choice)).checked_rem(worlds.len() - 1)
+    {
+        walks.push(walk(1 + other, rest));
+    }
+    walks
 }
