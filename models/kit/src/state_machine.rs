@@ -212,7 +212,7 @@ fn walk(sample: fn(u64) -> Definition, bytes: &[u8]) -> Outcome {
     let Some((seed, bytes)) = bytes.split_first_chunk() else { return Ok(0) };
     let mut definition = sample(u16::from_le_bytes(*seed).into());
     definition.scope.lift_bounds();
-    crate::fuzz::world(&Rules::new(ModelSpec::world(definition), LIMITS), bytes)
+    crate::fuzz::world_from_bytes(bytes, LIMITS, |_| Ok(ModelSpec::world(definition)))
 }
 
 /// The worlds and the simulation of a [`Model`].
