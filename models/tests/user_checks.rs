@@ -7,11 +7,13 @@ mod false_claims;
 mod fuzzing;
 mod gaps;
 mod panics;
+mod peers;
 mod progress;
 mod purity;
 mod queries;
 mod records;
 mod replicas;
+mod reports;
 mod specs;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
