@@ -157,3 +157,8 @@ pub fn registry() -> Registry {
 #[cfg(doctest)]
 #[doc = include_str!("checking.md")]
 mod guide {}
+
+/// Compiles and runs the code of `docs/fuzzing.md`, to which the file is a link.
+#[cfg(doctest)]
+#[doc = include_str!("fuzzing.md")]
+mod fuzzing_guide {}

@@ -17,6 +17,9 @@ use quorate_models::raft::{Application, RaftSpec};
 #[path = "../examples/bank.rs"]
 #[allow(dead_code, reason = "its `main` is for its own command line")]
 mod bank;
+#[path = "../examples/register.rs"]
+#[allow(dead_code, reason = "its `main` is for its own command line")]
+mod register;
 #[path = "../examples/token_ring.rs"]
 #[allow(dead_code, reason = "its `main` is for its own command line")]
 mod token_ring;
@@ -25,9 +28,11 @@ mod token_ring;
 mod token_ring_extended;
 
 use bank::{Bug, PAID_ONCE};
+use register::{Chain, LINEARIZABLE};
 use token_ring_extended::{COMES_ROUND, ONE_WORKS};
 
 const BANK: &str = include_str!("../examples/bank.rs");
+const REGISTER: &str = include_str!("../examples/register.rs");
 const TOKEN_RING: &str = include_str!("../examples/token_ring.rs");
 const TOKEN_RING_EXTENDED: &str = include_str!("../examples/token_ring_extended.rs");
 const PLANS: &str = include_str!("../../examples/order_saga/tests/plans.rs");
@@ -122,6 +127,41 @@ fn a_bank_that_pays_before_the_commit_violates_paid_once() {
     }
 }
 
+/// The register with two calls. Its own command line has three.
+fn chain(is_hasty: bool, crashes: u64) -> Registry {
+    let limits = Limits { requests: Some(2), ..Limits::faults(2, crashes, 0) };
+    Registry::of_world("register", Chain { is_hasty }, limits)
+}
+
+#[test]
+fn the_history_of_the_register_is_linearizable() {
+    let (status, said) = run(&chain(false, 1), &["check", "--verbose"]);
+    assert!(status == HOLDS && said.contains(LINEARIZABLE), "{said}");
+}
+
+#[test]
+fn a_head_that_answers_writes_violates_linearizability() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_eq!(violated_property(&chain(true, 0), "world", folder.path()), LINEARIZABLE);
+}
+
+#[test]
+fn the_job_in_the_guide_fails_and_retains_the_trace() {
+    let (_, job) = GUIDE.split_once("cargo run --release --bin models --\n").expect("the guide has the job");
+    let (command, _) = job.split_once("\n      - ").expect("another step follows");
+    let folder = tempfile::tempdir().unwrap();
+    let args: Vec<_> = command
+        .split_whitespace()
+        .map(|word| word.replace("results", folder.path().to_str().unwrap()))
+        .collect();
+    let (status, said) = run(&chain(true, 0), &Vec::from_iter(args.iter().map(String::as_str)));
+    assert_eq!(status, VIOLATED, "{said}");
+    let stem = "register-world-the-history-of-the-clients-is-linearizable";
+    for file in [&format!("{stem}.jsonl"), &format!("{stem}.svg"), "junit.xml", "summary.md"] {
+        assert!(folder.path().join(file).is_file(), "{file} is missing: {said}");
+    }
+}
+
 /// An application without properties of its own. Each replica counts committed entries.
 #[derive(Clone, Debug)]
 struct Counting {
@@ -177,7 +217,7 @@ fn code_quoted_in_the_guide_is_in_the_examples() {
     for block in GUIDE.split("```rust,ignore\n").skip(1) {
         let (code, _) = block.split_once("```").expect("the code block is closed");
         assert!(
-            [TOKEN_RING, TOKEN_RING_EXTENDED, BANK, PLANS]
+            [TOKEN_RING, TOKEN_RING_EXTENDED, BANK, REGISTER, PLANS]
                 .iter()
                 .any(|example| unindented(example).contains(unindented(code).trim())),
             "no example contains this code:\n{code}"
