@@ -55,8 +55,10 @@ impl Machine for Peer {
             (Habit::Counts | Habit::FailsIfMarked | Habit::Hangs, Input::Request(())) => {
                 self.number += 1;
                 self.has_failed = self.is_marked && self.number == 2;
-                while self.habit == Habit::Hangs && self.number == 2 {
-                    std::thread::park();
+                if self.habit == Habit::Hangs && self.number == 2 {
+                    loop {
+                        std::thread::park();
+                    }
                 }
             }
             (Habit::DrawsEpoch, Input::Start) => self.number = cx.choose(2),
