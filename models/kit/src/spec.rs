@@ -133,6 +133,18 @@ pub trait Spec: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Checks one action by the whole world before and after it, for example that it refines the steps of an abstract
+    /// specification. Nodes have the same names in both worlds. Must be a pure function of its arguments.
+    ///
+    /// The result is not cached, unlike that of [`observe`](Self::observe), so keep it cheap. A simulation does not call it.
+    ///
+    /// # Errors
+    /// The name of the property that this action violates, as for `observe`.
+    fn check_transition(&self, before: &World<Self>, after: &World<Self>) -> Result<(), &'static str> {
+        let _ = (before, after);
+        Ok(())
+    }
+
     /// The properties that every world is checked for.
     fn properties(&self) -> Vec<Property<Self>>;
 
@@ -225,7 +237,7 @@ pub struct Observation<'a, S: Spec> {
 pub enum Claim<S: Spec> {
     /// A predicate over a world.
     State(fn(&World<S>) -> bool),
-    /// [`Spec::observe`] reports the property's name when it is violated.
+    /// [`Spec::observe`] or [`Spec::check_transition`] reports the property's name when it is violated.
     Observed,
 }
 

@@ -6,9 +6,10 @@ use quorate::id::NodeId;
 use quorate::time::Time;
 
 use super::transition::{Cause, Sent, Transition};
-use super::{Action, ActionOf, Refused, Rules, Script, World, node_index};
+use super::{Action, ActionOf, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, World, node_index};
 use crate::ghost_state::GhostState;
 use crate::node::Frozen;
+use crate::panics::catch_property_panic;
 use crate::spec::Spec;
 
 /// The result of an action, before the limit on messages in flight is checked.
@@ -79,6 +80,10 @@ impl<S: Spec> Rules<S> {
     ) -> Result<AppliedAction<S>, Refused> {
         let mut next = world.clone();
         let transition = self.apply_in_place(&mut next, action)?;
+        if next.violated_property.is_none() && !self.is_simulation {
+            let verdict = catch_property_panic(|| self.spec.check_transition(world, &next));
+            next.violated_property = verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)).err();
+        }
         Ok(AppliedAction { world: next, transition })
     }
 
