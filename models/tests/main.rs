@@ -1,6 +1,7 @@
 //! Tests of the model checker and of the protocols' models. They share one binary, so that the checker is linked once.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may fail loudly")]
 
+mod actors;
 mod breaker;
 mod choices;
 mod claim;

@@ -12,6 +12,7 @@
 //! | [`check`] | checks, their options and their reports |
 //! | [`world`], [`node`], [`network`] | the world, its actions, faults and bounds |
 //! | [`explore`], [`symmetry`], [`coverage`] | exhaustive search, built in or by [`stateright`]; symmetry reduction, and what the search reached |
+//! | [`actor`] | a machine as an actor of stateright, on stateright's networks: also ordered channels |
 //! | [`liveness`] | what must happen eventually, on every fair run of a small world |
 //! | [`simulate`] | deterministic simulation: long runs from a seed, in virtual time |
 //! | [`walk`], [`fuzz`] | random walks; machines and decoders under fuzzing |
@@ -26,6 +27,7 @@
 //! dependencies of such a test.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+pub mod actor;
 mod assertion;
 mod basics;
 mod cache;

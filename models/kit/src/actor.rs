@@ -1,0 +1,280 @@
+//! Runs a [`Machine`] as an [`Actor`] of stateright, behind the shipped ledger.
+//!
+//! The network, the crashes, the search and the linearizability tester are then stateright's. No rule of a
+//! [`World`](crate::world::World) takes part, so the verdict is independent of this kit's fault model. Stateright also has ordered
+//! (FIFO) channels, which a world cannot express. The guide to checking has a whole program.
+//!
+//! The actor at index `n` of an [`ActorModel`](stateright::actor::ActorModel) is the node `NodeId(n)`. The messages are the machine's
+//! own, so a machine that speaks [`RegisterMsg`](stateright::actor::register::RegisterMsg) can serve stateright's clients.
+//!
+//! # Disks and crashes
+//! Stateright saves and sends in one step, which would hide a message that leaves before its sync. So the sync of each record is an
+//! action of its own, and so is the release of the outputs that waited for it. A crash can come before either: see [`LocalAction`].
+//!
+//! Stateright's `max_crashes` bounds only the actors that are down at once. So the [`Storage`] counts the starts, and
+//! `within_boundary` can bound the [`crashes`] of a whole run. An actor that is down still shows its last state.
+//!
+//! If a timer sends again, bound the network and each node's [`pending_effects`](ActorState::pending_effects). Otherwise the search
+//! never ends.
+//!
+//! # What is not shown
+//! - Time is frozen at zero, and a timer that is set may expire at any moment.
+//! - A crash does not cut a record of several entries, nor separate the outputs of one action.
+//! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not encoded, and not passed to
+//!   [`Machine::for_peer`].
+//! - Stateright evaluates no property outside `within_boundary`, and reports no gaps. Write a `sometimes` property for each
+//!   situation that the model is about.
+
+mod state;
+
+use std::borrow::Cow;
+use std::fmt::{self, Debug};
+use std::hash::Hash;
+use std::sync::Arc;
+
+use quorate::durable::{Image, RecoverError};
+use quorate::id::NodeId;
+use quorate::ledger::Output;
+use quorate::machine::{Input, Machine};
+use stateright::actor::{Actor, ActorModelState, Id, Out, model_timeout};
+
+pub use state::{ActorState, Storage};
+
+/// The bounds that stateright needs of a machine and its types. Every machine that meets them has this trait.
+pub trait Explorable:
+    Machine<
+        Message: Clone + Debug + Hash + Ord,
+        Timer: Debug + Hash,
+        Cell: Clone + Debug + Eq + Hash,
+        Entry: Clone + Debug + Eq + Hash,
+        Notice: Clone + Debug + Eq + Hash,
+    > + Clone
+    + Debug
+    + Eq
+    + Hash
+{
+}
+
+impl<M> Explorable for M where
+    M: Machine<
+            Message: Clone + Debug + Hash + Ord,
+            Timer: Debug + Hash,
+            Cell: Clone + Debug + Eq + Hash,
+            Entry: Clone + Debug + Eq + Hash,
+            Notice: Clone + Debug + Eq + Hash,
+        > + Clone
+        + Debug
+        + Eq
+        + Hash
+{
+}
+
+type Disk<M> = Image<<M as Machine>::Cell, <M as Machine>::Entry>;
+type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + Sync;
+
+/// One node as an actor of stateright. See [the module](self).
+///
+/// The search panics if recovery fails, if a record does not fit the disk, or if a step makes a
+/// [choice](quorate::machine::Context::choose). Only a world explores choices.
+#[derive(Clone)]
+pub struct MachineActor<M: Explorable> {
+    recover: Arc<Recovery<M>>,
+    first_disk: Disk<M>,
+    requests: fn(&ActorState<M>) -> Vec<M::Request>,
+    is_retained: fn(&M::Notice) -> bool,
+    can_expire: fn(M::Timer) -> bool,
+}
+
+/// An action of one node. Stateright explores it as a timeout, which may happen at any moment while it is possible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum LocalAction<T> {
+    /// A timer of the machine expires.
+    Expire(T),
+    /// The application makes the request at this index of [its list](MachineActor::with_requests).
+    Request(usize),
+    /// The next record becomes durable.
+    Flush,
+    /// The outputs that waited for durable records leave the node.
+    Release,
+    /// The machine receives the oldest entries that it has asked to read back.
+    Load,
+}
+
+impl<M: Explorable> MachineActor<M> {
+    /// A node that `recover` creates from its disk, at the first start and after each crash.
+    #[must_use]
+    pub fn new(
+        recover: impl Fn(NodeId, &Image<M::Cell, M::Entry>) -> Result<M, RecoverError> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            recover: Arc::new(recover),
+            first_disk: Image::default(),
+            requests: |_| Vec::new(),
+            is_retained: |_| false,
+            can_expire: |_| true,
+        }
+    }
+
+    /// Sets the disk of the first start. By default it is empty.
+    #[must_use]
+    pub fn with_disk(self, first_disk: Image<M::Cell, M::Entry>) -> Self {
+        Self { first_disk, ..self }
+    }
+
+    /// Lists the requests that the application may make next. By default there are none.
+    #[must_use]
+    pub fn with_requests(self, requests: fn(&ActorState<M>) -> Vec<M::Request>) -> Self {
+        Self { requests, ..self }
+    }
+
+    /// Selects the notices that [`Storage::notices`] retains for properties. By default it retains none, since each adds states.
+    #[must_use]
+    pub fn with_notices(self, is_retained: fn(&M::Notice) -> bool) -> Self {
+        Self { is_retained, ..self }
+    }
+
+    /// Selects the timers that ever expire, to bound the model. By default all do.
+    #[must_use]
+    pub fn with_timers(self, can_expire: fn(M::Timer) -> bool) -> Self {
+        Self { can_expire, ..self }
+    }
+
+    /// The actions that are possible in `state`.
+    ///
+    /// They are stateright's timers. Its hash of those confuses the timers of neighbouring actors, so they must be a function of the
+    /// state.
+    fn actions(&self, state: &ActorState<M>) -> Vec<LocalAction<M::Timer>> {
+        let timers = state.ledger.timers().iter().map(|(timer, _)| timer);
+        let mut actions: Vec<_> =
+            timers.filter(|timer| (self.can_expire)(*timer)).map(LocalAction::Expire).collect();
+        actions.extend((0..(self.requests)(state).len()).map(LocalAction::Request));
+        actions.extend(state.ledger.has_pending().then_some(LocalAction::Flush));
+        actions.extend((!state.outputs.is_empty()).then_some(LocalAction::Release));
+        actions.extend((!state.loaded.is_empty()).then_some(LocalAction::Load));
+        actions
+    }
+
+    /// Carries out the outputs that may leave. A message to the node itself is stepped at once, as in the event loop.
+    fn release(&self, state: &mut ActorState<M>, out: &mut Out<Self>) {
+        while let Some(output) = state.outputs.pop_front() {
+            match output {
+                Output::Send { to, message } => out.send(actor_id(to), message),
+                Output::Loopback(message) => state.step(Input::Message { from: state.id, message }),
+                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice),
+                Output::Notify(_) => {}
+                Output::Load { log, from, upto } => state.read(log, from..=upto),
+            }
+        }
+    }
+
+    /// Makes `next` the state of the actor, and updates its storage and its possible actions.
+    fn advance(&self, state: &mut Cow<'_, ActorState<M>>, next: ActorState<M>, out: &mut Out<Self>) {
+        // Stateright skips a step that neither takes the state nor has a command.
+        if next == **state {
+            return;
+        }
+        if !Arc::ptr_eq(&next.storage, &state.storage) {
+            out.save(Arc::clone(&next.storage));
+        }
+        self.actions(state).into_iter().for_each(|action| out.cancel_timer(action));
+        self.offer_actions(&next, out);
+        *state = Cow::Owned(next);
+    }
+
+    fn offer_actions(&self, state: &ActorState<M>, out: &mut Out<Self>) {
+        self.actions(state).into_iter().for_each(|action| out.set_timer(action, model_timeout()));
+    }
+}
+
+impl<M: Explorable> Actor for MachineActor<M> {
+    type Msg = M::Message;
+    type Timer = LocalAction<M::Timer>;
+    type State = ActorState<M>;
+    type Storage = Arc<Storage<M>>;
+    type Random = ();
+
+    fn on_start(&self, id: Id, stored: &Option<Self::Storage>, out: &mut Out<Self>) -> ActorState<M> {
+        let id = node_id(id);
+        let storage = match stored {
+            Some(stored) => stored.restarted(),
+            None => Storage::new(self.first_disk.clone()),
+        };
+        let machine = (self.recover)(id, storage.disk()).unwrap_or_else(|error| {
+            panic!("{id} does not recover: {error}; its disk is {:?}", storage.disk())
+        });
+        let mut state = ActorState::new(id, machine, storage);
+        state.step(Input::Start);
+        self.release(&mut state, out);
+        out.save(Arc::clone(&state.storage));
+        self.offer_actions(&state, out);
+        state
+    }
+
+    fn on_msg(
+        &self,
+        _: Id,
+        state: &mut Cow<'_, ActorState<M>>,
+        from: Id,
+        message: M::Message,
+        out: &mut Out<Self>,
+    ) {
+        let from = node_id(from);
+        let mut next = ActorState::clone(state);
+        if next.machine.admit_message(from, None, &message) {
+            next.step(Input::Message { from, message });
+            self.release(&mut next, out);
+        }
+        self.advance(state, next, out);
+    }
+
+    fn on_timeout(
+        &self,
+        _: Id,
+        state: &mut Cow<'_, ActorState<M>>,
+        action: &Self::Timer,
+        out: &mut Out<Self>,
+    ) {
+        let mut next = ActorState::clone(state);
+        match *action {
+            LocalAction::Expire(timer) => next.expire(timer),
+            LocalAction::Request(index) => {
+                next.step(Input::Request((self.requests)(state).swap_remove(index)))
+            }
+            LocalAction::Flush => next.flush(),
+            LocalAction::Release => {}
+            LocalAction::Load => next.load(),
+        }
+        if *action != LocalAction::Flush {
+            self.release(&mut next, out);
+        }
+        // Stateright has cancelled the action. It stays possible unless the state changes.
+        out.set_timer(*action, model_timeout());
+        self.advance(state, next, out);
+    }
+}
+
+impl<M: Explorable> Debug for MachineActor<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MachineActor").field("first_disk", &self.first_disk).finish_non_exhaustive()
+    }
+}
+
+/// The number of crashes of machines on the way to `state`. To allow two in a run, pass `|_, state| crashes(state) <= 2` to
+/// `within_boundary`.
+///
+/// The model may wrap its machines in other actors. A crash of an actor without a machine is not counted.
+#[must_use]
+pub fn crashes<M: Explorable, A: Actor<Storage = Arc<Storage<M>>>, H>(state: &ActorModelState<A, H>) -> u64 {
+    let actors = state.actor_storages.iter().zip(&state.crashed);
+    actors.filter_map(|(storage, is_down)| Some(storage.as_ref()?.starts() - 1 + u64::from(*is_down))).sum()
+}
+
+fn node_id(id: Id) -> NodeId {
+    NodeId(usize::from(id) as u64)
+}
+
+/// Stateright never delivers a message to an actor that the model lacks.
+fn actor_id(id: NodeId) -> Id {
+    Id::from(usize::try_from(id.0).unwrap_or(usize::MAX))
+}

@@ -1,0 +1,159 @@
+//! The state of a machine that runs as an actor, and the part of it that survives a crash.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use quorate::durable::Image;
+use quorate::id::{LogId, NodeId};
+use quorate::ledger::{Ledger, Output};
+use quorate::machine::{Context, Effect, Input, InputOf, Recorder};
+use quorate::time::Time;
+
+use super::Explorable;
+
+/// The state of a [`MachineActor`](super::MachineActor).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ActorState<M: Explorable> {
+    pub(super) id: NodeId,
+    pub(super) machine: M,
+    pub(super) ledger: Ledger<M::Message, M::Timer, M::Cell, M::Entry, M::Notice>,
+    /// The outputs that the ledger has released, and that have not left the node.
+    pub(super) outputs: VecDeque<Output<M::Message, M::Notice>>,
+    /// The reads that the machine has not received: the log, the first index and the entries of each.
+    pub(super) loaded: VecDeque<(LogId, u64, Vec<M::Entry>)>,
+    pub(super) storage: Arc<Storage<M>>,
+}
+
+/// The part of an actor that survives a crash.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Storage<M: Explorable> {
+    disk: Image<M::Cell, M::Entry>,
+    starts: u64,
+    notices: Vec<M::Notice>,
+}
+
+impl<M: Explorable> ActorState<M> {
+    /// The machine. Its state is ahead of the disk.
+    #[must_use]
+    pub const fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    /// The number of records that are not durable, and of outputs that wait for them.
+    ///
+    /// A timer that sends again can add any number of these before a flush. Bound them in `within_boundary`, beside the messages in
+    /// the network.
+    #[must_use]
+    pub fn pending_effects(&self) -> usize {
+        self.ledger.pending().len()
+    }
+
+    /// The part that survives a crash.
+    #[must_use]
+    pub fn storage(&self) -> &Storage<M> {
+        &self.storage
+    }
+
+    pub(super) fn new(id: NodeId, machine: M, storage: Storage<M>) -> Self {
+        Self {
+            id,
+            machine,
+            ledger: Ledger::new(id),
+            outputs: VecDeque::new(),
+            loaded: VecDeque::new(),
+            storage: Arc::new(storage),
+        }
+    }
+
+    /// Steps the machine, and passes its effects to the ledger.
+    pub(super) fn step(&mut self, input: InputOf<M>) {
+        let mut recorder = Recorder::<M>::new(Time::ZERO, &[]);
+        self.machine.step(input, &mut recorder);
+        assert!(
+            recorder.choice_bounds.iter().all(|upto| *upto < 2),
+            "a step of {} calls `cx.choose`, and an actor would explore only one result: check this machine in a world",
+            self.id
+        );
+        for effect in recorder.effects {
+            match effect {
+                // A timer expires at any moment, so its due time would only split states that behave alike.
+                Effect::SetTimer { timer, .. } => self.ledger.timers_mut().set(timer, Time::ZERO),
+                effect => Context::<M>::emit(&mut self.ledger.context(Time::ZERO, || 0), effect),
+            }
+        }
+        self.collect_outputs();
+    }
+
+    pub(super) fn expire(&mut self, timer: M::Timer) {
+        self.ledger.timers_mut().cancel(timer);
+        self.step(Input::Timer(timer));
+    }
+
+    /// Makes the next record durable.
+    pub(super) fn flush(&mut self) {
+        let Some(batch) = self.ledger.begin_batch(1) else { return };
+        for record in self.ledger.batch() {
+            if let Err(error) = Arc::make_mut(&mut self.storage).disk.apply(record.clone()) {
+                panic!("{record:?} does not fit the disk of {}: {error}", self.id);
+            }
+        }
+        self.ledger.complete(batch);
+        self.collect_outputs();
+    }
+
+    /// Reads entries from the disk. The machine receives them in a later action.
+    pub(super) fn read(&mut self, log: LogId, range: RangeInclusive<u64>) {
+        let from = *range.start();
+        let entries = self.storage.disk.range(log, range).cloned().collect();
+        self.loaded.push_back((log, from, entries));
+    }
+
+    /// Passes the oldest read to the machine.
+    pub(super) fn load(&mut self) {
+        if let Some((log, from, entries)) = self.loaded.pop_front() {
+            self.step(Input::Loaded { log, from, entries });
+        }
+    }
+
+    pub(super) fn retain(&mut self, notice: M::Notice) {
+        if !self.storage.notices.contains(&notice) {
+            Arc::make_mut(&mut self.storage).notices.push(notice);
+        }
+    }
+
+    fn collect_outputs(&mut self) {
+        while let Some(output) = self.ledger.next_output() {
+            self.outputs.push_back(output);
+        }
+    }
+}
+
+impl<M: Explorable> Storage<M> {
+    /// The durable records.
+    #[must_use]
+    pub const fn disk(&self) -> &Image<M::Cell, M::Entry> {
+        &self.disk
+    }
+
+    /// The number of starts, including the first.
+    #[must_use]
+    pub const fn starts(&self) -> u64 {
+        self.starts
+    }
+
+    /// The [selected](super::MachineActor::with_notices) notices that the application has received in all starts, oldest first.
+    /// A repeated notice is listed once.
+    #[must_use]
+    pub fn notices(&self) -> &[M::Notice] {
+        &self.notices
+    }
+
+    pub(super) const fn new(disk: Image<M::Cell, M::Entry>) -> Self {
+        Self { disk, starts: 1, notices: Vec::new() }
+    }
+
+    pub(super) fn restarted(&self) -> Self {
+        Self { starts: self.starts + 1, ..self.clone() }
+    }
+}
