@@ -8,6 +8,7 @@
 // | `properties.rs` | the properties of a world, and the premise of each |
 // | `observe.rs` | the properties that are checked at each event |
 // | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
+// | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `turns.rs` | the properties of ordered prepares |
 // | `resources.rs` | local resources: their calls, the scan, and the answer to the caller |
 // | `coverage.rs` | the phases, inputs and transitions to cover |
@@ -24,6 +25,7 @@ mod history;
 pub mod liveness;
 mod observe;
 pub mod properties;
+mod refinement;
 mod render;
 mod resources;
 mod simulation;

@@ -10,6 +10,7 @@
 // | `spec.rs` | replicas and participants in a world |
 // | `history.rs` | ghost state: the votes and outcome of each transaction |
 // | `properties.rs` | the properties |
+// | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
 // | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
 // | `shared.rs` | the replica of `driver::transactions` with shared resources, with properties of its own |
@@ -22,6 +23,7 @@ pub mod fuzz;
 mod history;
 mod levels;
 pub mod properties;
+mod refinement;
 mod retirement;
 mod shared;
 mod simulation;

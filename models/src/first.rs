@@ -11,6 +11,7 @@ mod commit;
 mod crdt;
 mod plan;
 mod raft;
+mod refinement;
 mod request_id;
 mod saga;
 mod staged;

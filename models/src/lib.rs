@@ -51,6 +51,8 @@ pub mod plan;
 pub mod policy;
 #[cfg(feature = "raft")]
 pub mod raft;
+#[cfg(any(feature = "commit", feature = "commit-on-raft", feature = "paxos-commit"))]
+mod refinement;
 #[cfg(feature = "replicated")]
 pub mod replicated;
 #[cfg(any(feature = "choreography", feature = "saga"))]

@@ -21,6 +21,7 @@
 // | `spec.rs` | the cluster under check: roles, bounds, requests of applications |
 // | `history.rs` | what happened so far, for the properties |
 // | `properties.rs` | the safety properties |
+// | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `liveness.rs` | the liveness properties |
 // | `worlds.rs` | the list of worlds and their bounds |
 // | `simulation.rs` | deterministic simulation of long runs by a seed |
@@ -30,6 +31,7 @@ pub mod fuzz;
 mod history;
 pub mod liveness;
 pub mod properties;
+mod refinement;
 mod simulation;
 mod spec;
 mod worlds;

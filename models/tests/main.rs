@@ -19,6 +19,7 @@ mod promises;
 mod raft;
 mod raft_starts;
 mod reductions;
+mod refinement;
 mod simulate;
 mod smoke;
 mod state_machine;

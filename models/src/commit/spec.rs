@@ -9,7 +9,7 @@ use quorate::id::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Coordinator, History, Message, Node, Participant, application, observe, properties, ways_out};
-use crate::waivers;
+use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
@@ -190,6 +190,10 @@ impl Spec for CommitSpec {
 
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
         observe::observe(self, seen, history)
+    }
+
+    fn check_transition(&self, before: &World<Self>, after: &World<Self>) -> Result<(), &'static str> {
+        refinement::check(self, before, after)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

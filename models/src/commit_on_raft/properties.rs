@@ -9,6 +9,8 @@ use super::{CommitOnRaftSpec, History, Message, Node};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
+pub use crate::refinement::REFINES;
+
 /// All leaders and participants report the same outcome of a transaction.
 pub const AGREEMENT: &str = "agreement";
 /// A transaction commits only if all participants voted yes and none voted no.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{History, Message, Node, properties};
 use crate::raft::is_stale_reply;
-use crate::waivers;
+use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
@@ -193,8 +193,13 @@ impl Spec for CommitOnRaftSpec {
         properties::observe(self, seen, history)
     }
 
+    fn check_transition(&self, before: &World<Self>, after: &World<Self>) -> Result<(), &'static str> {
+        refinement::check(self, before, after)
+    }
+
     fn properties(&self) -> Vec<Property<Self>> {
         let mut all = properties::all();
+        all.extend(refinement::property(self));
         // A burst with several participants has a log for aborts only: room for a commit multiplies its states by ten or more.
         if self.raft.max_uncommitted_bytes == properties::BURST_BYTES && self.participants.len() > 1 {
             all.retain(|property| property.name != properties::COMMITS);

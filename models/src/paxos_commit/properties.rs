@@ -13,6 +13,8 @@ use quorate_check::node::Frozen;
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
+pub use crate::refinement::REFINES;
+
 /// No two applications are notified of different outcomes of a transaction, also across restarts.
 pub const AGREEMENT: &str = "all nodes report the same outcome, across crashes";
 /// A commit is reported only if every resource manager voted yes or read-only.
@@ -53,6 +55,7 @@ pub(super) fn all(spec: &PaxosCommitSpec) -> Vec<Property<PaxosCommitSpec>> {
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::sometimes("it commits", |world| has_outcome(world, Outcome::Commit)),
     ];
+    all.extend(crate::refinement::property(spec));
     let has_ballots = spec.ballots.as_ref().is_none_or(|ballots| ballots.iter().any(|many| *many > 0));
     if spec.votes.contains(&Vote::No) || has_ballots {
         all.push(Property::sometimes("it aborts", |world| has_outcome(world, Outcome::Abort)));

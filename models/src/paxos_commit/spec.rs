@@ -12,7 +12,7 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
 use super::{History, Site, properties};
-use crate::waivers;
+use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
 use quorate_check::node::{Frozen, ImageOf};
@@ -184,6 +184,10 @@ impl Spec for PaxosCommitSpec {
 
     fn observe(&self, seen: &Observation<'_, Self>, history: &mut History) -> Result<(), &'static str> {
         properties::observe(self, seen, history)
+    }
+
+    fn check_transition(&self, before: &World<Self>, after: &World<Self>) -> Result<(), &'static str> {
+        refinement::check(self, before, after)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

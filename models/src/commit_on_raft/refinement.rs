@@ -1,0 +1,43 @@
+//! Two-phase commit with a replicated coordinator as a refinement of Transaction Commit.
+
+use quorate::commit::participant::{Cell, Entry};
+use quorate::commit::{Outcome, Participant, TxId};
+use quorate::id::NodeId;
+use quorate_check::spec::{CellOf, EntryOf};
+
+use super::spec::MISCONFIGURED;
+use super::{CommitOnRaftSpec, History, Node, Work};
+use crate::refinement::Refinement;
+
+impl Refinement for CommitOnRaftSpec {
+    type Work = Work;
+
+    /// Only simulations have read-only votes, and their terms are unbounded.
+    fn must_refine(&self) -> bool {
+        self.max_term < MISCONFIGURED
+    }
+
+    fn transactions(history: &History) -> impl Iterator<Item = TxId> {
+        history.transactions.iter().map(|transaction| transaction.tx)
+    }
+
+    fn resource_managers(&self, _: &History, _: TxId) -> impl Iterator<Item = NodeId> {
+        self.participants.iter().copied()
+    }
+
+    fn reported_outcome(history: &History, tx: TxId) -> Option<Outcome> {
+        history.transactions.iter().find(|transaction| transaction.tx == tx)?.outcome
+    }
+
+    fn as_participant(machine: &Node) -> Option<&Participant<Work>> {
+        Some(machine.right()?.machine())
+    }
+
+    fn as_participant_cell(cell: &CellOf<Self>) -> Option<&Cell> {
+        cell.right()
+    }
+
+    fn as_participant_entry(entry: &EntryOf<Self>) -> Option<&Entry<Work>> {
+        entry.right()
+    }
+}
