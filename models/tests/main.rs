@@ -16,6 +16,7 @@ mod liveness;
 mod mutant_files;
 mod operators;
 mod promises;
+mod published_counts;
 mod raft;
 mod raft_starts;
 mod reductions;
