@@ -73,7 +73,7 @@ impl JobRunner {
 
     /// Waits until this runner has claimed an occurrence. `None` once the job has no further one, or was [removed](KeyspaceNode::remove_job).
     ///
-    /// It waits through outages of the cluster, and fails when the node stops.
+    /// It waits through outages of the cluster, and while the keyspace is full. It fails when the node stops.
     pub fn next_run(&self) -> KeyspaceCall<Option<JobRun>, JobError> {
         let runner = self.clone();
         KeyspaceCall::lazy(async move {
@@ -138,6 +138,8 @@ impl JobRunner {
 }
 
 /// A claimed occurrence, with the job's lock. Dropping it counts as a failed attempt: the occurrence runs again.
+///
+/// The node renews the lock until then. So a run that hangs stops its job at all runners: give the work a timeout.
 #[derive(Debug)]
 #[must_use = "do the work, and then call `finish`"]
 pub struct JobRun {

@@ -73,7 +73,8 @@ impl KeyspaceNode {
 
 /// A registered instance. The node renews it, and registers it again after any loss. Dropping this deregisters it.
 ///
-/// It stays listed as long as the keyspace retains its lease, so it outlasts an outage of the cluster.
+/// It stays listed as long as the keyspace retains its lease, so it outlasts a time without a leader. While the disks of a
+/// majority hang, the lease can expire. The instance is then missing until it has registered again.
 #[derive(Debug)]
 #[must_use = "dropping the registration removes the instance"]
 pub struct Registration {

@@ -99,3 +99,21 @@ fn a_restored_keyspace_repeats_no_lost_id() {
         assert!(config.layout.parts(id).time >= floor);
     });
 }
+
+/// As the program of the guide.
+#[test]
+fn one_generator_for_all_ids_does_not_wait() {
+    on_one_node(async |sim, node| {
+        let mut config = IdConfig::default();
+        config.spread = true;
+        let ids = node.ids("orders", config).unwrap();
+        let mut last = ids.generate().await.unwrap();
+        let began = sim.now();
+        for _ in 0..300 {
+            let next = ids.generate().await.unwrap();
+            assert!(next > last);
+            last = next;
+        }
+        assert!(sim.now() - began < SECOND);
+    });
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use quorate::coordination::jobs::{Job, JobError, Schedule};
+use quorate::coordination::keyspace::KeyspaceLimits;
 use quorate::coordination::{FencingToken, LeaseTerms, RecipeError, UnixMillis};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::replicated::Error;
@@ -196,5 +197,37 @@ fn a_claim_confirmed_after_its_lease_starts_no_run() {
             assert_eq!(run.occurrence().attempt, 2);
         });
         script.await.unwrap();
+    });
+}
+
+#[test]
+fn a_runner_waits_while_the_keyspace_is_full() {
+    on_one_node(async |sim, node| {
+        let runner = node.job(overdue()).await.unwrap();
+        let mut limits = KeyspaceLimits::default();
+        limits.max_bytes = 2000;
+        node.set_limits(limits).await.unwrap();
+        let mut junk = 0;
+        while node.put(format!("junk/{junk}"), "x").await.is_ok() {
+            junk += 1;
+        }
+        let mut next = runner.next_run();
+        let early = sim.timeout(3 * SECOND, &mut next).await;
+        assert!(early.is_none(), "{early:?}");
+        node.set_limits(KeyspaceLimits::default()).await.unwrap();
+        next.await.unwrap().unwrap().finish().await.unwrap();
+    });
+}
+
+/// The loop of the guide drops a run that takes too long.
+#[test]
+fn a_hung_run_holds_its_job_until_it_is_dropped() {
+    on_one_node(async |sim, node| {
+        let runner = node.job(overdue()).await.unwrap();
+        let hung = runner.next_run().await.unwrap().unwrap();
+        let mut next = runner.next_run();
+        assert!(sim.timeout(15 * SECOND, &mut next).await.is_none(), "the lock of a run has expired");
+        drop(hung);
+        assert_eq!(next.await.unwrap().unwrap().occurrence().attempt, 2);
     });
 }

@@ -3,13 +3,13 @@
 use core::time::Duration;
 
 use crate::coordination::jobs::{Job, JobError, JobState, Occurrence};
-use crate::coordination::keyspace::{Compare, Found, Get, Revision, Txn, TxnOutcome};
+use crate::coordination::keyspace::{Compare, Found, Get, KeyspaceError, Revision, Txn, TxnOutcome};
 use crate::coordination::{RecipeError, UnixMillis};
 use crate::time::Time;
 
 /// Timers are monotonic, so a runner looks at the wall clock at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
-/// The pause after the cluster has failed to answer.
+/// The pause after the cluster has failed to answer, or has had no space.
 const BACKOFF: Duration = Duration::from_millis(250);
 /// A runner ends once its job has been missing for this time. So a removal and a new declaration reset a job, and retain its runners.
 const REMOVAL_GRACE: Duration = Duration::from_secs(5);
@@ -124,6 +124,8 @@ impl ClaimedRun {
 /// The pause after which a runner begins again. `None` if the application gets the error.
 #[must_use]
 pub fn pause_of_runner(error: &JobError) -> Option<Duration> {
-    use RecipeError::{KeyLost, LeaseLost, Unavailable};
-    matches!(error, JobError::Keyspace(Unavailable(_) | LeaseLost | KeyLost)).then_some(BACKOFF)
+    use RecipeError::{KeyLost, LeaseLost, Refused, Unavailable};
+    let JobError::Keyspace(error) = error else { return None };
+    matches!(error, Unavailable(_) | LeaseLost | KeyLost | Refused(KeyspaceError::NoSpace { .. }))
+        .then_some(BACKOFF)
 }
