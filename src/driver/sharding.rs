@@ -84,7 +84,6 @@ use crate::driver::adapter::pending::Pending;
 use crate::driver::adapter::reply::Reply;
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle};
 use crate::driver::event_loop::error::NodeError;
-use crate::driver::runtime::lock;
 use crate::driver::runtime::monitor::block_on;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{Read, Write};
@@ -215,7 +214,7 @@ impl<S: Sharded> Node<S> {
         let leader = self.shared().replica(group).and_then(|replica| replica.health().status.leader);
         leader.or_else(|| {
             let layout = self.layout();
-            lock(&self.shared().contacts).members(&layout, group).first().copied()
+            self.shared().contacts_of(&layout, group).members(&layout, group).first().copied()
         })
     }
 

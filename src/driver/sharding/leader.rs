@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::replica::Replica;
 use super::shared::Shared;
-use crate::driver::runtime::{either, lock, reached};
+use crate::driver::runtime::{either, reached};
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     Answer, Call, Failure, GroupCall, MapCall, MoveQueue, MoveRun, OfferWatch, Reporter, group_limits,
@@ -75,7 +75,7 @@ pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut Mo
 async fn ask(shared: &Arc<Shared>, run: &mut MoveRun, group: GroupId, call: GroupCall) {
     let layout = shared.layout();
     let lags = shared.lags(group);
-    let member = run.turns.next(&lock(&shared.contacts), &layout, group, lags, &shared.timing);
+    let member = run.turns.next(&shared.contacts_of(&layout, group), &layout, group, lags, &shared.timing);
     let answer = match member {
         Some((node, timeout)) => shared.call(node, Call::Group(group, call), timeout).await,
         None => Err(Failure::ABSENT),

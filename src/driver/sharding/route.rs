@@ -1,5 +1,6 @@
 //! Sends the attempts of one request of a client, and waits between them, as its [`RouteAttempts`] decide.
 
+use core::future::pending;
 use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,12 +9,12 @@ use super::replica::{Replica, typed};
 use super::shared::{STOPPED, Shared};
 use super::{Error, Sharded};
 use crate::driver::adapter::reply::{Promise, Reply};
-use crate::driver::runtime::{lock, reached};
+use crate::driver::runtime::{either, lock, reached};
 use crate::driver::service::{self, Condition};
-use crate::id::GroupId;
+use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, Call, Failure, MapCall, Operation, PAUSE_MAX, Reach, Read, RouteAttempts, RouteStep, Setback,
-    Write,
+    Answer, Call, Failure, MapCall, Operation, Outcome, PAUSE_MAX, Reach, Read, RouteAttempts, RouteStep,
+    Setback, Write,
 };
 use crate::replicated::{Cause, CommandNumber};
 use crate::sharding::{Key, MapCommand, MapResponse, Refusal};
@@ -222,7 +223,7 @@ impl Routed {
         let layout = shared.layout();
         let replica = shared.replica(group);
         let has_halted = replica.as_ref().is_some_and(|it| it.health().condition == Condition::Stopped);
-        self.attempts.check_here(&lock(&shared.contacts), &layout, group, has_halted)?;
+        self.attempts.check_here(&shared.contacts_of(&layout, group), &layout, group, has_halted)?;
         Ok(replica)
     }
 
@@ -231,15 +232,21 @@ impl Routed {
         let layout = shared.layout();
         let lags = shared.lags(group);
         let now = shared.executor.now();
-        let (node, timeout) =
-            self.attempts.member(&lock(&shared.contacts), &layout, group, lags, &shared.timing, now)?;
+        let (node, timeout) = self.attempts.member(
+            &shared.contacts_of(&layout, group),
+            &layout,
+            group,
+            lags,
+            &shared.timing,
+            now,
+        )?;
         if node == shared.profile.id {
             let replica = shared.replica(group).ok_or(Failure::ABSENT)?;
             let reply = O::submit(&*replica, request).ok_or(Failure::ABSENT)?;
             return O::output(shared.executor.timeout(timeout, reply).await.ok_or(Failure::SILENCE)??);
         }
         let call = Call::Group(group, O::call(request)?);
-        O::output_of_call(shared.call(node, call, timeout).await)
+        O::output_of_call(either(shared.call(node, call, timeout), link_closed(shared, node)).await)
     }
 
     fn on_setback(&mut self, setback: Setback) -> Result<(), Error> {
@@ -254,6 +261,17 @@ impl Drop for Routed {
     fn drop(&mut self) {
         self.attempts.finish(&mut lock(&self.shared.router));
     }
+}
+
+/// Ends an attempt as its timeout would, once the open link to `node` has closed. A node that stops drops the calls that are under way.
+async fn link_closed(shared: &Shared, node: NodeId) -> Outcome {
+    if !shared.reaches(node) {
+        return pending().await;
+    }
+    while shared.reaches(node) && !shared.executor.is_closed() {
+        shared.executor.sleep(shared.timing.heartbeat_interval / 2).await;
+    }
+    Err(Failure::SILENCE)
 }
 
 /// Waits for the end of one attempt to open a session, which all requests share.

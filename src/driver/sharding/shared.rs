@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::link::Link;
 use super::replica::Replica;
@@ -245,6 +245,18 @@ impl Shared {
             Call::Backup(id, call) => Box::pin(backup::serve(Arc::clone(self), id, call)),
             Call::Survivor(id, group) => Box::pin(survivors::serve(Arc::clone(self), id, group)),
         }
+    }
+
+    /// Whether `node` is this one, or has an open link.
+    pub(super) fn reaches(&self, node: NodeId) -> bool {
+        node == self.profile.id || self.host.reaches(node)
+    }
+
+    /// The contacts, with the current links to the members of `group`.
+    pub(super) fn contacts_of(&self, layout: &Layout, group: GroupId) -> MutexGuard<'_, Contacts> {
+        let mut contacts = lock(&self.contacts);
+        contacts.on_links(layout, group, |node| self.reaches(node));
+        contacts
     }
 
     pub(super) fn has_operations(&self, node: NodeId) -> bool {

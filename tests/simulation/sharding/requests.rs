@@ -243,3 +243,30 @@ fn a_session_is_opened_once_the_map_returns() {
         eventually("a write succeeds", || node.append(NEAR).is_ok());
     });
 }
+
+#[test]
+fn a_clean_stop_delays_no_write_by_a_timeout() {
+    scenario(|sim| {
+        let fixture = Fixture::new(3, |setup| setup.goals.max_moves = 0);
+        // This node has no replica, so it asks the leader first.
+        let writer = fixture.join();
+        writer.append(NEAR).unwrap();
+        let group = writer.owner(NEAR);
+        let leader = writer.with(|node| node.leader_of(group)).unwrap();
+        let mut writes = Vec::new();
+        for number in 0..60 {
+            if number == 5 {
+                sim.inject(Fault::Stop(fixture.node(leader.0).0.host()));
+            }
+            let node = writer.0.clone();
+            writes.push(sim.spawn(async move {
+                let began = sim.now();
+                sim.block_on(node.call(async |node| node.write(append(NEAR)).await)).unwrap().unwrap();
+                sim.now() - began
+            }));
+            sleep(Duration::from_millis(2));
+        }
+        let delays: Vec<_> = writes.into_iter().map(|write| sim.block_on(write).unwrap()).collect();
+        assert!(delays.iter().all(|delay| *delay < 3 * MOMENT), "{delays:?}");
+    });
+}

@@ -21,6 +21,8 @@ pub struct Contacts {
     /// The leader of the map.
     leader: Option<NodeId>,
     silent: BTreeSet<NodeId>,
+    /// The nodes to which this one has no open link, for example because they have stopped.
+    unreachable: BTreeSet<NodeId>,
     /// The silent node that was last asked for the map.
     last_silent: Option<NodeId>,
 }
@@ -28,7 +30,15 @@ pub struct Contacts {
 impl Contacts {
     pub fn new(me: NodeId, seeds: impl IntoIterator<Item = NodeId>) -> Self {
         let seeds = seeds.into_iter().collect();
-        Self { me, seeds, peers: Vec::new(), leader: None, silent: BTreeSet::new(), last_silent: None }
+        Self {
+            me,
+            seeds,
+            peers: Vec::new(),
+            leader: None,
+            silent: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
+            last_silent: None,
+        }
     }
 
     /// The last known leader of the map.
@@ -47,6 +57,17 @@ impl Contacts {
             self.silent.remove(&node);
         } else {
             self.silent.insert(node);
+        }
+    }
+
+    /// Notes which members of `group` this node `reaches` now. A closed link is known long before a call times out.
+    pub fn on_links(&mut self, layout: &Layout, group: GroupId, reaches: impl Fn(NodeId) -> bool) {
+        for &node in layout.group(group).into_iter().flat_map(|group| &group.members) {
+            if reaches(node) {
+                self.unreachable.remove(&node);
+            } else {
+                self.unreachable.insert(node);
+            }
         }
     }
 
@@ -74,11 +95,18 @@ impl Contacts {
         self.leader.take()
     }
 
-    /// The members of `group` in the order in which to ask them: this node, the preferred leader, and silent ones last.
+    /// The members of `group` in the order in which to ask them: this node, the preferred leader, and silent or unreachable ones last.
     pub fn members(&self, layout: &Layout, group: GroupId) -> Vec<NodeId> {
         let Some(group) = layout.group(group) else { return Vec::new() };
         let mut members = group.members.clone();
-        members.sort_by_key(|node| (*node != self.me, self.silent.contains(node), *node != group.leader));
+        members.sort_by_key(|node| {
+            (
+                *node != self.me,
+                self.unreachable.contains(node),
+                self.silent.contains(node),
+                *node != group.leader,
+            )
+        });
         members
     }
 
