@@ -34,7 +34,8 @@ pub struct ShardAdmin {
     /// For `recover`: the latest backup. The node reads it, and refuses if it is newer than the survivors.
     #[arg(long, global = true, value_name = "FILE", value_parser = |text: &str| std::path::absolute(text))]
     backup: Option<PathBuf>,
-    /// For `recover`: goes on although the backup is newer, or a survivor cannot be read. The writes that only those have are lost.
+    /// For `recover` and `restore`: goes on although a node that may have the keys does not answer, or the backup is newer than the
+    /// survivors. The writes that only those have are lost.
     #[arg(long, global = true)]
     accept_loss: bool,
     #[command(subcommand)]
@@ -83,13 +84,14 @@ pub enum ShardOrder {
         #[arg(long)]
         off: bool,
     },
-    /// Fills a new cluster, or the lost groups of this one, from a backup. First stop the lost nodes for good.
+    /// Fills a new cluster, or the lost groups of this one, from a backup (experimental). First stop the lost nodes for good.
     Restore {
         /// The backup. The node reads it.
         #[arg(value_parser = |text: &str| std::path::absolute(text))]
         file: PathBuf,
     },
-    /// Fills a lost group from its newest surviving replica, at any survivor. First stop the lost nodes for good, and remove them.
+    /// Fills a lost group from its newest surviving replica, at any survivor (experimental). First stop the lost nodes for good, and
+    /// remove them.
     Recover {
         /// The number of the group.
         group: u32,
@@ -134,6 +136,13 @@ pub enum ShardOrder {
         /// The number of the group.
         group: u32,
     },
+    /// `restore --accept-loss`.
+    #[command(skip)]
+    #[non_exhaustive]
+    RestoreAcceptingLoss {
+        /// The backup.
+        file: PathBuf,
+    },
 }
 
 impl ShardAdmin {
@@ -165,18 +174,19 @@ impl ShardAdmin {
     fn with_options(&self, order: ShardOrder) -> Result<ShardOrder, Error> {
         match (order, self.backup.clone()) {
             (order, None) if !self.plan && !self.accept_loss => Ok(order),
-            (ShardOrder::Restore { file }, None) if !self.accept_loss => Ok(ShardOrder::PlanRestore { file }),
+            (ShardOrder::Restore { file }, None) if self.plan => Ok(ShardOrder::PlanRestore { file }),
+            (ShardOrder::Restore { file }, None) => Ok(ShardOrder::RestoreAcceptingLoss { file }),
             (ShardOrder::Recover { group }, backup) if self.plan => Ok(ShardOrder::PlanRecovery { group, backup }),
             (ShardOrder::Recover { group }, _) if self.accept_loss => Ok(ShardOrder::RecoverAcceptingLoss { group }),
             (ShardOrder::Recover { group }, Some(backup)) => Ok(ShardOrder::RecoverUnlessOlder { group, backup }),
             _ => Err(Error::Invalid(
-                "--plan is only for `recover` and `restore`, and --backup and --accept-loss only for `recover`: omit them".to_owned(),
+                "--plan and --accept-loss are only for `recover` and `restore`, and --backup only for `recover`: omit them".to_owned(),
             )),
         }
     }
 }
 
-/// After the loss of the shard map: writes a backup from the directories of stopped nodes, which are only read.
+/// After the loss of the shard map: writes a backup from the directories of stopped nodes, which are only read (experimental).
 ///
 /// Give it the options of one surviving node. Writes that had reached none of the directories are lost.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -259,6 +269,7 @@ impl<S: Sharded> Operated for Node<S> {
         let request = match order {
             ShardOrder::Show => return Ok(describe(self)),
             ShardOrder::Restore { file } => return report(self.restore(file)),
+            ShardOrder::RestoreAcceptingLoss { file } => return report(self.restore_accepting_loss(file)),
             ShardOrder::Recover { group } => return report(self.recover_group(GroupId(group))),
             ShardOrder::RecoverUnlessOlder { group, backup } => {
                 return report(self.recover_group_unless_older(GroupId(group), backup));

@@ -6,6 +6,7 @@ mod decisions;
 mod dice;
 mod disasters;
 mod golden;
+mod holders;
 mod keys;
 mod long_keys;
 mod map;

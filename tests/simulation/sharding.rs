@@ -7,6 +7,7 @@ mod failures;
 mod fixture;
 mod half_dead;
 mod history;
+mod holders;
 mod interruptions;
 mod journals;
 mod lossy;

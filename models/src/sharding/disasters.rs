@@ -33,6 +33,8 @@ const ENDED: &str = "the backup, the salvage or the recovery ends";
 const HOME: GroupId = GroupId(1);
 /// The group that may be lost. Each group is on the node with its number.
 const AWAY: GroupId = GroupId(2);
+/// In the plot `LostGroup`, the second member of that group. It is off when the group is lost.
+const SURVIVOR: NodeId = NodeId(3);
 
 type Checked = Result<(), &'static str>;
 
@@ -48,6 +50,7 @@ fn keys() -> [Key; 2] {
 pub(super) enum Plot {
     Backup,
     LostMap,
+    /// The operator first tries to restore a backup from before all moves. After a refusal, the survivor is started.
     LostGroup,
     /// The group has no survivor, and is restored from a backup from before all moves.
     OldBackup,
@@ -97,6 +100,8 @@ pub(super) struct Site {
     cut: Option<(Cut, u8)>,
     /// The snapshots of that backup, or the replicas that lag.
     copies: BTreeMap<GroupId, Group<Pair>>,
+    /// The backup that an operator tries first.
+    nightly: Option<Group<Pair>>,
     rescue: Option<Rescue<Pair>>,
     /// The writes in the newest whole copy of the shard that has survived the loss, and was not given up.
     survived: Option<u8>,
@@ -110,7 +115,12 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
     for id in [HOME, AWAY] {
         let node = NodeId(id.0.into());
         founding.push(Change::AddNode { id: node, node: NodeInfo::new("") });
-        founding.push(Change::CreateGroup { id, members: vec![node] });
+        let mut members = vec![node];
+        if id == AWAY && plot == Plot::LostGroup {
+            founding.push(Change::AddNode { id: SURVIVOR, node: NodeInfo::new("") });
+            members.push(SURVIVOR);
+        }
+        founding.push(Change::CreateGroup { id, members });
     }
     founding.push(Change::Found { partitioning: Partitioning::Order, groups: vec![HOME] });
     for change in &founding {
@@ -126,6 +136,7 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
         mover: None,
         cut: None,
         copies: BTreeMap::new(),
+        nightly: None,
         rescue: None,
         survived: None,
         has_failed: false,
@@ -133,6 +144,9 @@ pub(super) fn world(plot: Plot) -> (Site, Scope) {
     };
     while site.layout.moves().next().is_some() {
         site.move_shard();
+    }
+    if plot == Plot::LostGroup {
+        site.nightly = Some(site.groups[&HOME].clone());
     }
     site.write();
     if plot == Plot::OldBackup {
@@ -332,7 +346,24 @@ impl Site {
         }
         self.groups.remove(&AWAY);
         self.survived = self.copies.values().chain(self.groups.values()).filter_map(owned_count).max();
+        if let Some(nightly) = self.nightly.take().filter(|_| self.admits_restore()) {
+            self.copies.insert(HOME, nightly);
+        }
         self.begin_rescue();
+    }
+
+    /// Whether a restore would replace any key while the survivor is off. The live group answers.
+    fn admits_restore(&self) -> bool {
+        let mut layout = self.layout.clone();
+        let _refused = layout.apply(&Change::SetDown { node: SURVIVOR, is_down: true });
+        let mut claims = Claims::of_lost_groups(&layout, None);
+        let read =
+            |_, owner: GroupId, export| match self.groups.get(&owner)?.query(GroupQuery::Export(export)) {
+                GroupAnswer::Step(reply) => Some(reply),
+                _ => None,
+            };
+        claims.ask_sources(&layout, |node| node != SURVIVOR, read);
+        claims.concerns(&[KeyRange::all()]) && claims.check_answers().is_ok()
     }
 
     fn begin_rescue(&mut self) {

@@ -17,6 +17,7 @@
 // | `readiness.rs` | the answer to probes |
 // | `backup.rs`, `backup_attempts.rs`, `backup_file.rs` | which snapshots form a backup, whom it asks for them, and its bytes |
 // | `rescue.rs`, `salvage.rs` | the shards of lost groups; the newest source of each key |
+// | `salvage/holders.rs` | who must answer before a rescue |
 // | `operator.rs`, `hindrance.rs` | the requests of operators, and the progress of rebalancing |
 // | `calls.rs`, `error.rs`, `timing.rs` | the messages between nodes, the errors, and the settings |
 
@@ -65,10 +66,10 @@ pub use operation::{Operation, Read, Submission, Write};
 pub use operator::{Progress, Request, is_basic, operated};
 pub use readiness::{condition_after_start, node_condition};
 pub use rescue::{
-    Rescue, RescueStep, Rescued, admits_backup, awaits_restore, is_of_one_shard, is_own_backup,
+    Rescue, RescueStep, Rescued, add_rescued, admits_backup, awaits_restore, is_of_one_shard, is_own_backup,
     outdated_reader, record_predecessor,
 };
-pub use salvage::{Claims, Remedy};
+pub use salvage::{Claims, Remedy, SILENT_MEMBER, members_left};
 pub use saved::Saved;
 pub use steward::{Agenda, PlanBasis, Steward};
 pub use timing::{Timing, validate_timing};

@@ -96,7 +96,7 @@ pub enum Obstacle {
     Behind,
     /// The source or the destination has not answered.
     NoAnswer,
-    /// No sound node has room for a shard that is restored.
+    /// Too few sound nodes have room for a shard that is rescued. It needs a majority of its replicas.
     NoDestination,
 }
 
@@ -124,7 +124,9 @@ impl fmt::Display for Obstacle {
                 "a value or a bound of the shard is too long to move: delete the value, merge at the bound, or raise max_command_bytes and limits.message_bytes"
             }
             Self::DiskFull(node) => return write!(f, "{node} has no room for the shard: enlarge its disk, or add nodes"),
-            Self::NoDestination => "no sound node has room: add or repair nodes, or enlarge their disks",
+            Self::NoDestination => {
+                "too few sound nodes have room for a majority of `replicas`: add or start nodes in each failure domain, remove dead ones, end their maintenance, wait for the end of their probation, or enlarge their disks"
+            }
             Self::Behind => "the destination has an older version than the source: upgrade its nodes",
             Self::NoAnswer => "the source or the destination does not answer: check their nodes, and the links between them",
         })

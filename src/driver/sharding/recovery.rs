@@ -10,14 +10,14 @@ use super::backup_file::{Reader, add_claims, check_application, verify_backup};
 use super::leader::{keep_pace, make_call};
 use super::pause::Pause;
 use super::shared::Shared;
-use super::survivors::{ask_previous_owners, members_left, read_best};
+use super::survivors::{ask_members, ask_previous_owners, read_best};
 use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{files, lock};
 use crate::driver::service::RecoveryPlan;
-use crate::id::{GroupId, NodeId};
+use crate::id::GroupId;
 use crate::internal::sharding::{
-    BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, admits_backup, awaits_restore,
+    BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, add_rescued, admits_backup, awaits_restore,
     is_of_one_shard, is_own_backup, outdated_reader, record_predecessor,
 };
 use crate::sharding::{Layout, ShardMove};
@@ -25,16 +25,26 @@ use crate::sharding::{Layout, ShardMove};
 /// Disaster recovery. These calls block, and hold in memory the state of a group, and of those that unfinished moves link to it.
 /// Other moves pause meanwhile.
 ///
+/// **These calls are experimental.** The safest way is to restore a backup into a [new cluster](super::Setup::restoring), which leaves
+/// the old disks as they are.
+///
 /// They act only on [lost](Layout::is_lost) groups. First **stop the lost nodes for good**, and [remove](Self::remove) them. Nothing
 /// else fences them: a majority of the old group that runs again would serve the same keys.
+///
+/// A restore and a recovery fail closed. A copy of the lost keys may be at each member of the group, and at the source of each
+/// unfinished move into it. A source that is not lost answers through its leader. If one of them has neither answered nor been removed,
+/// the call [refuses](RecoveryError::NewerSource), unless you accept the loss.
+///
+/// The new groups need sound nodes for a majority of [`replicas`](crate::sharding::Goals::replicas). Only a cluster with fewer nodes
+/// goes on without them, and [reports that](Rescued::few_replicas).
 ///
 /// The indices of the rescued keys jump to the Unix time in microseconds, [as those of a service](crate::replicated::backup::NewCluster).
 impl<S: Sharded> Node<S> {
     /// Fills the shards of all lost groups from a [backup](Self::backup). All other keys remain as they are. In a cluster whose
     /// founders were started as [`restoring`](super::Setup::restoring), this restores every key.
     ///
-    /// The survivors of those groups are deleted, even if they are newer: see the [plan](Self::plan_restore) first. A shard that was
-    /// just arriving in a lost group comes from its previous owner instead, if that group is not lost.
+    /// Survivors that answer are deleted, even if they are newer: see the [plan](Self::plan_restore) first. A silent one makes the call
+    /// refuse. A shard that was just arriving in a lost group comes from its previous owner instead, if that group is not lost.
     ///
     /// Shards may have moved since the backup. `restore` fills those that the map now assigns to a lost group, wherever they were then.
     /// The map itself does not go back, so each shard still has one owner; `layout().shards()` lists them.
@@ -50,14 +60,26 @@ impl<S: Sharded> Node<S> {
     /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the call with the same file.
     /// A shard with an unreadable value fails the call only after the other shards are restored.
     pub fn restore(&self, backup: impl AsRef<Path>) -> Result<Rescued, RecoveryError> {
-        let path = backup.as_ref();
+        self.restore_file(backup.as_ref(), Doubts::Refuse)
+    }
+
+    /// As [`restore`](Self::restore), although a survivor or a previous owner is silent. **Writes that only they have are lost.**
+    /// It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
+    ///
+    /// # Errors
+    /// [`RecoveryError`].
+    pub fn restore_accepting_loss(&self, backup: impl AsRef<Path>) -> Result<Rescued, RecoveryError> {
+        self.restore_file(backup.as_ref(), Doubts::Accept)
+    }
+
+    fn restore_file(&self, path: &Path, doubts: Doubts) -> Result<Rescued, RecoveryError> {
         let restored = files::open(path).map_err(RecoveryError::from).and_then(|mut file| {
             // A pipe or a device can be read only once.
             if file.length()?.is_some() {
                 verify_backup(&mut file)?;
                 file.rewind()?;
             }
-            self.restore_from(file)
+            self.restore_stream(&mut file, doubts)
         });
         restored.map_err(|error| error.at(path))
     }
@@ -67,11 +89,21 @@ impl<S: Sharded> Node<S> {
     /// # Errors
     /// [`RecoveryError`].
     pub fn restore_from(&self, mut backup: impl Read) -> Result<Rescued, RecoveryError> {
+        self.restore_stream(&mut backup, Doubts::Refuse)
+    }
+
+    fn restore_stream(&self, backup: &mut dyn Read, doubts: Doubts) -> Result<Rescued, RecoveryError> {
         let shared = self.shared();
-        let (mut reader, header) = Reader::open(&mut backup)?;
+        let (mut reader, header) = Reader::open(backup)?;
         let (pause, layout) = pause_for_restore(shared)?;
         check_application::<S>(&header)?;
         check_backup(shared, &layout, &header)?;
+        let mut claims = Claims::of_lost_groups(&layout, None);
+        ask_previous_owners(shared, &layout, &mut claims);
+        if doubts == Doubts::Refuse {
+            ask_members(shared, &layout, &mut claims);
+            claims.check_answers().map_err(RecoveryError::NewerSource)?;
+        }
         if let Some(change) = record_predecessor(&layout, &header) {
             event!(
                 info,
@@ -90,9 +122,10 @@ impl<S: Sharded> Node<S> {
             let loader = reader.load(self.empty_state(), shared.host.config())?;
             let is_own = is_own && loader.cluster() == Some(header.cluster);
             let rescue = Rescue::from_backup(shards, loader.finish()?, is_own, self.unix_time());
-            match block_on(carry_out(&pause, rescue.map_err(RecoveryError::Obstructed)?, Doubts::Refuse)) {
+            let rescue = rescue.map_err(RecoveryError::Obstructed)?;
+            match block_on(carry_out(&pause, rescue, Some(&claims), doubts)) {
                 Err(RecoveryError::Obstructed(found)) if is_of_one_shard(found) => obstacle = Some(found),
-                rescued => add_up(&mut total, rescued?),
+                rescued => add_rescued(&mut total, rescued?),
             }
         }
         obstacle.map(RecoveryError::Obstructed).map_or(Ok(total), Err)
@@ -111,8 +144,8 @@ impl<S: Sharded> Node<S> {
     /// changed. It works at any node.
     ///
     /// A backup has one part for each group of its time. Positions of different groups cannot be compared, so the plan orders those by
-    /// the moves that they have seen. It asks the previous owner of an arriving shard whether it still has that shard. If the plan
-    /// remarks that this owner has not answered, it can miss a newer source, so ask for it again.
+    /// the moves that they have seen. It asks the previous owner of an arriving shard whether it still has that shard. If that owner
+    /// does not answer, the plan shows that it may be newer.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -138,7 +171,8 @@ impl<S: Sharded> Node<S> {
     /// further lost groups. This call reads their survivors too, and may rescue the shards of those moves, or refuse for their sake.
     ///
     /// # Errors
-    /// [`RecoveryError`]. It is [`NewerSource`](RecoveryError::NewerSource) if a member that was not removed cannot be read.
+    /// [`RecoveryError`]. It is [`NewerSource`](RecoveryError::NewerSource) if a member that was not removed cannot be read, or a
+    /// previous owner does not answer.
     pub fn recover_group(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
         self.recover(group, None, Doubts::Refuse)
     }
@@ -156,8 +190,8 @@ impl<S: Sharded> Node<S> {
         self.recover(group, Some(backup.as_ref()), Doubts::Refuse)
     }
 
-    /// As [`recover_group`](Self::recover_group), without the survivors that cannot be read. **Writes that only they have are lost.**
-    /// It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
+    /// As [`recover_group`](Self::recover_group), without the survivors and previous owners that cannot be read. **Writes that only they
+    /// have are lost.** It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
     ///
     /// # Errors
     /// [`RecoveryError`].
@@ -173,7 +207,7 @@ impl<S: Sharded> Node<S> {
     pub fn give_up_group(&self, group: GroupId) -> Result<Rescued, RecoveryError> {
         let (pause, _) = pause_for_lost(self.shared(), group)?;
         let rescue = Rescue::giving_up(group, self.empty_state(), self.unix_time());
-        block_on(carry_out(&pause, rescue, Doubts::Accept))
+        block_on(carry_out(&pause, rescue, None, Doubts::Accept))
     }
 
     fn recover(
@@ -184,13 +218,18 @@ impl<S: Sharded> Node<S> {
     ) -> Result<Rescued, RecoveryError> {
         let (pause, layout) = pause_for_lost(self.shared(), group)?;
         let mut claims = Claims::of_lost_groups(&layout, Some(group));
-        check_place(&layout, group, self.id(), &claims)?;
         ask_previous_owners(self.shared(), &layout, &mut claims);
         let mut copies = BTreeMap::new();
         for lost in claims.groups() {
             let best = read_best(self.shared(), &layout, lost, &self.empty_state(), &mut claims)?;
             copies.extend(best.map(|best| (lost, best)));
         }
+        // This precedes the check of the place, whose remedy may be a restore.
+        match doubts {
+            Doubts::Refuse => claims.check_answers().map_err(RecoveryError::NewerSource)?,
+            Doubts::Accept => claims.accept_loss(),
+        }
+        claims.check_place(&layout, group, self.id()).map_err(|at| RecoveryError::NoReplica(group, at))?;
         backup.map_or(Ok(()), |path| self.add_backup(path, &layout, &mut claims))?;
         if doubts == Doubts::Refuse {
             claims.plan(Remedy::Recover).check().map_err(RecoveryError::NewerSource)?;
@@ -198,7 +237,7 @@ impl<S: Sharded> Node<S> {
 
         let rescue =
             Rescue::of_survivors(group, copies, self.empty_state(), &claims, &layout, self.unix_time());
-        block_on(carry_out(&pause, rescue, doubts))
+        block_on(carry_out(&pause, rescue, Some(&claims), doubts))
     }
 
     /// Reads all sources of the lost group `only`, or of all lost groups.
@@ -275,27 +314,20 @@ fn pause_for_lost(shared: &Arc<Shared>, group: GroupId) -> Result<(Pause, Arc<La
     layout.is_lost(group).then_some((pause, layout)).ok_or(RecoveryError::NotLost(group))
 }
 
-/// A recovery runs at a survivor, if any runs.
-fn check_place(layout: &Layout, group: GroupId, me: NodeId, claims: &Claims) -> Result<(), RecoveryError> {
-    let mut survivors = members_left(layout, group);
-    survivors.retain(|id| *id == me || layout.node(*id).is_some_and(|node| !node.is_down));
-    let is_suitable = survivors.contains(&me) || (survivors.is_empty() && claims.has_other_owner(group));
-    is_suitable.then_some(()).ok_or(RecoveryError::NoReplica(group, survivors))
-}
-
-fn add_up(total: &mut Rescued, rescued: Rescued) {
-    total.shards += rescued.shards;
-    total.keys += rescued.keys;
-    total.lost = rescued.lost;
-}
-
+/// `claims` has the answers of all holders of the keys, unless those keys are given up.
 async fn carry_out<S: Sharded>(
     pause: &Pause,
-    mut rescue: Rescue<S>,
+    rescue: Rescue<S>,
+    claims: Option<&Claims>,
     doubts: Doubts,
 ) -> Result<Rescued, RecoveryError> {
+    let mut rescue = rescue.with_replicas(pause.shared.goals.replicas);
+    if let Some(claims) = claims.filter(|_| doubts == Doubts::Accept) {
+        rescue.forgo_silent_sources(claims);
+    }
     loop {
         let (layout, lightest) = pause.layout().await?;
+        claims.map_or(Ok(()), |claims| claims.check_holders(&layout)).map_err(RecoveryError::Unasked)?;
         match rescue.next(&layout, &lightest).map_err(RecoveryError::Obstructed)? {
             RescueStep::Change(change) => {
                 let host = &pause.shared.host;

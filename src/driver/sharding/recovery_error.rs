@@ -29,7 +29,7 @@ pub enum RecoveryError {
     NotLost(GroupId),
     /// No group is lost, so there is nothing to restore.
     NothingLost,
-    /// This node has no replica of the group. These members of it are not down.
+    /// This node has no replica of the group. These members of it have answered.
     NoReplica(GroupId, Vec<NodeId>),
     /// The new cluster has the id of the old one.
     SameCluster(ClusterId),
@@ -45,7 +45,8 @@ pub enum RecoveryError {
         /// The id of this cluster.
         own: ClusterId,
     },
-    /// The backup is newer than the survivors, or a survivor cannot be read. Nothing was changed.
+    /// The backup is newer than the survivors. Or a node that may have the lost keys has neither answered nor been removed. Nothing was
+    /// changed.
     NewerSource(NewerSource),
     /// This node has the best replica of the group, but has not delivered it. Nothing was changed.
     SurvivorSilent(GroupId, NodeId),
@@ -53,6 +54,8 @@ pub enum RecoveryError {
     OnlyRetired(Vec<GroupId>),
     /// A salvage cannot order this replica and the backup. The replica took part in a move, and one of the two is from below level 2.
     Incomparable(Box<RecoverySource>),
+    /// During the call, this group has become one whose nodes must be asked for lost keys. Repeat the call.
+    Unasked(GroupId),
 }
 
 impl RecoveryError {
@@ -110,6 +113,11 @@ impl fmt::Display for RecoveryError {
                 f,
                 "{replica} may be older or newer than the backup: omit its directory if its node was cut off before the backup, or \
                  else omit the backup"
+            ),
+            Self::Unasked(group) => write!(
+                f,
+                "nodes were removed or have returned meanwhile, so {group} may have lost keys for which it was not asked: print the \
+                 plan again, and repeat the command"
             ),
             Self::SameCluster(cluster) => write!(f, "cluster is {cluster}, as in the backup: found the new one with another id"),
             Self::OtherPartitioning(found) => {

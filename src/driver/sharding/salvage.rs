@@ -8,10 +8,10 @@ use super::backup_file::{self, Reader, Writer, add_claims, check_application};
 use super::saved::LayoutFile;
 use super::{RecoveryError, Setup, ShardBackup, Sharded};
 use crate::driver::runtime::files;
-use crate::driver::service::{BackupError, RecoveryPlan, RecoverySource};
+use crate::driver::service::{BackupError, RecoveryPlan, RecoverySource, SourceVerdict};
 use crate::driver::store::StoreError;
 use crate::driver::store::wal_store::{DamagedPart, Flaw, Inspection, Remains};
-use crate::id::GroupId;
+use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
     BackupHeader, Block, Claims, Loaded, Remedy, Saved, admits_backup, is_own_backup,
 };
@@ -50,7 +50,10 @@ impl Setup {
     /// Keys are [skipped](ShardBackup::retired) if any directory shows that their group has retired, or has given them away. Other
     /// replicas may be old too, so pass your latest backup to [`salvage_from`](Self::salvage_from).
     ///
-    /// A damaged replica counts up to its damage, as one that lags. The result lists that [damage](ShardBackup::damage).
+    /// A damaged replica counts up to its damage, as one that lags. The result lists that [damage](ShardBackup::damage). It also names
+    /// the members whose directories it has [not seen](ShardBackup::unseen).
+    ///
+    /// **Experimental**, as the [other calls](super::Node::restore) of disaster recovery.
     ///
     /// # Errors
     /// [`RecoveryError`]: a node still runs, a store is unreadable or of another cluster, or `backup` exists.
@@ -81,7 +84,10 @@ impl Setup {
     /// As for a salvage.
     pub fn plan_salvage<S: Sharded>(&self, sources: &SalvageSources) -> Result<RecoveryPlan, RecoveryError> {
         let stores = self.open_stores::<S>(&sources.directories)?;
-        Ok(self.survey::<S>(sources, &stores)?.claims.plan(Remedy::Salvage))
+        let claims = self.survey::<S>(sources, &stores)?.claims;
+        let mut plan = claims.plan(Remedy::Salvage);
+        plan.sources.extend(claims.unseen_members(&stores.nodes()).into_iter().map(describe_unseen));
+        Ok(plan)
     }
 
     fn salvage_to<S: Sharded>(
@@ -118,6 +124,7 @@ impl Setup {
         backup.damage =
             stores.opened.iter().flat_map(|(_, it)| &it.flaws).filter_map(describe_loss).collect();
         backup.retired = retired;
+        backup.unseen = claims.unseen_members(&stores.nodes());
         Ok(backup)
     }
 
@@ -229,6 +236,12 @@ struct Stores {
     layout: Layout,
 }
 
+impl Stores {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.opened.iter().map(|(_, inspection)| inspection.identity.node).collect()
+    }
+}
+
 /// The claims of all sources, and where each source is.
 struct Survey<'a> {
     claims: Claims,
@@ -264,6 +277,14 @@ fn describe(directory: &Path, inspection: &Inspection, group: GroupId) -> Recove
     source.cluster = Some(inspection.identity.cluster);
     source.group = Some(group);
     source.remark = flaws.find_map(describe_loss);
+    source
+}
+
+fn describe_unseen(node: NodeId) -> RecoverySource {
+    let mut source = RecoverySource::default();
+    source.name = node.to_string();
+    source.remark = Some("if its disk exists, add its directory".to_owned());
+    source.verdict = SourceVerdict::Unseen;
     source
 }
 

@@ -14,11 +14,12 @@ use crate::driver::service::{BackupBytes, Host, RecoverySource, SourceVerdict};
 use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::sharding::{
-    Answer, BackupAttempts, Call, Claims, Failure, GroupCall, Loaded, Loader, Outcome, Spool,
+    Answer, BackupAttempts, Call, Claims, Failure, GroupCall, Loaded, Loader, Outcome, SILENT_MEMBER, Spool,
+    members_left,
 };
 use crate::raft::Position;
-use crate::replicated::Config;
 use crate::replicated::backup::BackupFault;
+use crate::replicated::{self, Config};
 use crate::sharding::{Group, Layout};
 
 /// A survivor may take this many request timeouts to apply its log.
@@ -60,7 +61,7 @@ pub(super) fn read_best<S: Sharded>(
             ask(shared, &snapshots, node, group).map_err(str::to_owned)
         };
         let has_entries = found.as_ref().is_ok_and(|(last, _)| last.index.0 > 0);
-        let place = claims.list(describe(shared, node, group, found));
+        let place = claims.list_member(group, node, describe(shared, node, group, found));
         holders.extend(has_entries.then_some((place, node)));
     }
     let all = layout.group(group).into_iter().flat_map(|group| &group.members);
@@ -90,25 +91,26 @@ pub(super) fn read_best<S: Sharded>(
     Ok(Some((place, state)))
 }
 
-/// Lets `claims` learn which previous owners still have their shards. The read is linearizable, so one reply suffices.
-pub(super) fn ask_previous_owners(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
-    claims.ask_previous_owners(|owner, export| {
-        let mut members = members_left(layout, owner);
-        members.retain(|id| layout.node(*id).is_some_and(|node| !node.is_down));
-        members.into_iter().find_map(|member| {
-            let call = Call::Group(owner, GroupCall::Export(export.clone()));
-            match block_on(shared.call(member, call, shared.timing.request_timeout)) {
-                Ok(Answer::Step(reply)) => Some(reply),
-                _ => None,
-            }
-        })
-    });
+/// Lets `claims` learn which members of its lost groups answer. It fetches no replica.
+pub(super) fn ask_members(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
+    for group in claims.groups() {
+        for node in members_left(layout, group) {
+            let found = ask(shared, &Snapshots::new(shared), node, group).map_err(str::to_owned);
+            claims.list_member(group, node, describe(shared, node, group, found));
+        }
+    }
 }
 
-/// The members of `group` that no operator has removed.
-pub(super) fn members_left(layout: &Layout, group: GroupId) -> Vec<NodeId> {
-    let members = layout.group(group).into_iter().flat_map(|group| group.members.iter().copied());
-    members.filter(|id| layout.node(*id).is_some_and(|node| !(node.is_down && node.is_draining))).collect()
+/// Lets `claims` learn which previous owners answer, and still have their shards.
+pub(super) fn ask_previous_owners(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
+    let read = |member, owner, export| {
+        let call = Call::Group(owner, GroupCall::Export(export));
+        match block_on(shared.call(member, call, shared.timing.request_timeout)) {
+            Ok(Answer::Step(reply)) => Some(reply),
+            _ => None,
+        }
+    };
+    claims.ask_sources(layout, |node| shared.reaches(node), read);
 }
 
 fn describe(
@@ -137,8 +139,8 @@ fn ask(
     node: NodeId,
     group: GroupId,
 ) -> Result<(Position, Option<Duration>), &'static str> {
-    if !shared.host.reaches(node) {
-        return Err("this node does not reach it: start it, or remove it");
+    if !shared.reaches(node) {
+        return Err(SILENT_MEMBER);
     }
     if !shared.host.has_survivors(node) {
         return Err("its release cannot report its log: upgrade it");
@@ -146,6 +148,7 @@ fn ask(
     let timeout = shared.timing.request_timeout.saturating_mul(LOAD_TIMEOUTS);
     match block_on(shared.call(node, Call::Survivor(snapshots.id, group), timeout)) {
         Ok(Answer::Survivor(last, age)) => Ok((last, age)),
+        Err(Failure::Replica(replicated::Error::Unknown(_))) => Err(SILENT_MEMBER),
         _ => Err("it has not read its replica: ask for the plan at that node"),
     }
 }

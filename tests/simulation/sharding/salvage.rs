@@ -43,9 +43,18 @@ fn a_salvage_takes_the_newest_replica() {
         nodes[..3].iter().for_each(stop);
 
         // Neither the first store nor the last one has the write.
-        old(1).salvage::<Journals>(&["/4", "/1", "/5"], "/backups/salvaged").unwrap();
+        let directories = ["/4", "/1", "/5"];
+        let plan = old(1).plan_salvage::<Journals>(&SalvageSources::new(&directories)).unwrap();
+        let unseen = plan.sources.iter().filter(|it| it.verdict == SourceVerdict::Unseen);
+        assert!(unseen.map(|it| &it.name).eq(["n2", "n3"]) && plan.check().is_ok(), "{plan}");
+        let salvaged = old(1).salvage::<Journals>(&directories, "/backups/salvaged").unwrap();
+        assert_eq!(salvaged.unseen, [2, 3].map(NodeId));
+        assert!(salvaged.to_string().contains("n3 was not seen"), "{salvaged}");
+
         let new = found(local(ClusterId(2), 9, &[9]).restoring());
-        assert_eq!(new.restore("/backups/salvaged").unwrap().lost, []);
+        let rescued = new.restore("/backups/salvaged").unwrap();
+        assert!(rescued.to_string().contains("on only 1 of the nodes"), "{rescued}");
+        assert_eq!((rescued.lost, rescued.few_replicas), (vec![], Some(1)));
         assert_eq!(new.write(append(0)).wait(), Ok(2));
     });
 }

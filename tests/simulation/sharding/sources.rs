@@ -13,6 +13,7 @@ use quorate::testing::simulation::{Fault, Sim};
 
 use super::disasters::lose;
 use super::fixture::{Fixture, Member, eventually, launch, long_scenario, setup_of, sleep};
+use super::holders::assert_waits_for;
 use super::journals::{Name, append, key};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -223,6 +224,31 @@ fn a_failed_recovery_can_be_repeated() {
         assert_eq!(survivor.with(|node| node.recover_group(to)).unwrap().keys, 1);
         assert_eq!(survivor.length(name), Ok(1));
         eventually("both groups retire", || [from, to].iter().all(|id| survivor.layout().is_retired(*id)));
+    });
+}
+
+#[test]
+fn a_previous_owner_without_a_leader_is_awaited() {
+    long_scenario(|_| {
+        let fixture = cluster(5, 3);
+        let loses_source = false;
+        let MissedMove { name, from, to, survivor } = miss_a_move(&fixture, loses_source);
+        eventually("the map has three voters", || survivor.layout().voters().len() == 3);
+        let layout = survivor.layout();
+        let off = members(&layout, from).into_iter().find(|id| !layout.node(*id).unwrap().is_down).unwrap();
+        fixture.kill(off.0);
+        sleep(10 * SECOND);
+        assert_waits_for(off, survivor.with(|node| node.recover_group(to)));
+        let plan = survivor.with(|node| node.plan_recovery(to, None)).unwrap();
+        assert!(plan.check().is_err(), "{plan}");
+
+        // The survivor lacks the shard, so it remains lost, and its previous owner retains it.
+        let rescued = survivor.with(|node| node.recover_group_accepting_loss(to)).unwrap();
+        assert!(rescued.shards > 0 && rescued.lost.contains(&(to, 1)), "{rescued}");
+        fixture.start(off.0);
+        sleep(3 * SECOND);
+        assert_eq!(survivor.with(|node| node.recover_group(to)).unwrap().keys, 1);
+        assert_eq!(survivor.length(name), Ok(1));
     });
 }
 

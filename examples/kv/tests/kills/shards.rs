@@ -162,7 +162,7 @@ fn a_backup_and_stopped_stores_fill_new_clusters() {
     assert!(output(&format!("{salvage} --plan"), &old.args(0)[1..]).contains("not newer"));
     output(&salvage, &old.args(0)[1..]);
 
-    for (file, expected) in [(backup, ":2"), (salvaged, ":3")] {
+    for (file, options, expected) in [(backup, "", ":2"), (salvaged, "--accept-loss ", ":3")] {
         let mut new = Cluster::new(1, free_ports(2));
         new.options = ["--sharded", "--restoring", "--cluster", "77"].map(str::to_owned).into();
         new.init(0);
@@ -171,7 +171,8 @@ fn a_backup_and_stopped_stores_fill_new_clusters() {
         assert!(
             output(&format!("shards restore {file} --plan --dir"), &[new.directory(0)]).contains("chosen")
         );
-        assert!(output(&format!("shards restore {file} --dir"), &[new.directory(0)]).contains("with 1 keys"));
+        let report = output(&format!("shards restore {file} {options}--dir"), &[new.directory(0)]);
+        assert!(report.contains("with 1 keys") && report.contains("on only 1 of the nodes"), "{report}");
         assert_eq!(follow(new.clients()[0], "INCR visits"), expected);
     }
 }

@@ -69,6 +69,8 @@ pub enum SourceVerdict {
     Retired,
     /// An operator has removed its node, so it is not read. If its disk exists, it may be newer.
     Removed,
+    /// A salvage was not given the directory of this member. If its disk exists, it may be newer.
+    Unseen,
 }
 
 /// A recovery would pass over a source that is newer, or may be.
@@ -191,6 +193,7 @@ impl fmt::Display for SourceVerdict {
             Self::Complement => "has other keys",
             Self::Retired => "retired",
             Self::Removed => "removed",
+            Self::Unseen => "not seen",
         })
     }
 }

@@ -10,7 +10,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::id::{ClusterId, GroupId};
+use crate::id::{ClusterId, GroupId, NodeId};
 use crate::replicated::backup::BackupFault;
 use crate::replicated::backup::sources::UtcTime;
 use crate::sharding::ranges::Ranges;
@@ -59,6 +59,9 @@ pub struct ShardBackup {
     /// The groups that had retired, or given some shards away, so that a salvage has skipped their old copies of those. The file does
     /// not record them.
     pub retired: Vec<GroupId>,
+    /// The members of groups whose directory a salvage was not given, by the newest layout in the others. They may have newer
+    /// writes. Removed nodes are omitted. The file does not record them.
+    pub unseen: Vec<NodeId>,
     /// The size of the file.
     pub bytes: u64,
     /// The checksum of the file. It detects damage, not attacks.
@@ -115,6 +118,7 @@ impl Blocks {
             missing,
             damage: Vec::new(),
             retired: Vec::new(),
+            unseen: Vec::new(),
             bytes: self.file_bytes(),
             checksum: self.checksum,
         })
@@ -153,6 +157,12 @@ impl fmt::Display for ShardBackup {
             write!(
                 f,
                 "\nThe keys that {group} has given away were not taken from it: its copy may be of any age"
+            )?;
+        }
+        for node in &self.unseen {
+            write!(
+                f,
+                "\n{node} was not seen, and may have newer writes: if its disk exists, add its directory"
             )?;
         }
         for damage in &self.damage {

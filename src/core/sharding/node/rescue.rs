@@ -138,9 +138,11 @@ pub struct Rescue<S> {
     later_stages: Vec<Stage>,
     /// While this exists, it acts in place of the copy.
     arrival: Option<Arrival<S>>,
-    /// The missed moves whose source has dropped its shard.
+    /// The missed moves whose source has dropped its shard, or whose copy an operator has given up.
     dropped: Vec<MoveId>,
     may_bypass: bool,
+    /// The size that a new group should have.
+    replicas: usize,
     /// The ranges that cannot move, and why. The rescue fails at the end of their stage, before it can delete their last copy.
     skipped: Vec<(KeyRange, Obstacle)>,
     unix_time: Duration,
@@ -198,6 +200,9 @@ pub struct Rescued {
     pub keys: u64,
     /// The groups that are still lost, with the number of their shards.
     pub lost: Vec<(GroupId, u64)>,
+    /// The fewest replicas that a rescued shard has received, if that is no majority of [`replicas`](crate::sharding::Goals::replicas).
+    /// This happens only in a cluster with so few nodes. A larger one [refuses](Obstacle::NoDestination) instead.
+    pub few_replicas: Option<usize>,
 }
 
 impl<S: Keyed> Rescue<S> {
@@ -270,6 +275,7 @@ impl<S: Keyed> Rescue<S> {
             arrival: None,
             dropped: Vec::new(),
             may_bypass: true,
+            replicas: 1,
             skipped: Vec::new(),
             unix_time,
             destination: None,
@@ -280,6 +286,17 @@ impl<S: Keyed> Rescue<S> {
             obstacle: None,
             rescued: Rescued::default(),
         }
+    }
+
+    /// Refuses a new group without a majority of these `replicas`, or of all nodes if the cluster has fewer.
+    #[must_use]
+    pub fn with_replicas(self, replicas: usize) -> Self {
+        Self { replicas, ..self }
+    }
+
+    /// Fetches no shard from a previous owner that has not answered. Call this only if an operator has accepted that loss.
+    pub fn forgo_silent_sources(&mut self, claims: &Claims) {
+        self.dropped.extend(claims.silent_sources().map(|(_, id)| id));
     }
 
     /// The next step, for a layout from a linearizable read. `lightest` are the members for a new group.
@@ -297,6 +314,10 @@ impl<S: Keyed> Rescue<S> {
             return Ok(RescueStep::Run(arrival.task.clone()));
         }
         let lost = self.next_lost(layout);
+        // Without a bypass, the end of a move deletes the copy of its source. So a refusal must precede it.
+        if lost.is_some() && self.destination.is_none() {
+            self.check_members(layout, lightest)?;
+        }
         // A group takes part in one move at a time, so its last move must end first.
         let group =
             lost.as_ref().map(|(shard, _)| shard.group).or(self.stage.only).filter(|it| layout.is_lost(*it));
@@ -425,8 +446,10 @@ impl<S: Keyed> Rescue<S> {
             }
             return;
         }
-        self.rescued.shards = self.rescued.shards.saturating_add(1);
-        self.rescued.keys = self.rescued.keys.saturating_add(self.source().state.measure(&range).keys);
+        let owner = layout.shard(&range.start).and_then(|shard| layout.group(shard.group));
+        let few_replicas = owner.map(|group| group.members.len()).filter(|size| *size <= self.replicas / 2);
+        let keys = self.source().state.measure(&range).keys;
+        add_rescued(&mut self.rescued, Rescued { shards: 1, keys, lost: Vec::new(), few_replicas });
         self.steps = 0;
         self.runs = 0;
     }
@@ -488,9 +511,18 @@ impl<S: Keyed> Rescue<S> {
         };
         match self.destination.filter(is_idle) {
             Some(to) => Ok(Change::Move { range, from: shard.group, to }),
-            None if lightest.is_empty() => Err(self.obstacle.unwrap_or(Obstacle::NoDestination)),
-            None => Ok(Change::CreateGroup { id: layout.next_group(), members: lightest.into() }),
+            None => {
+                self.check_members(layout, lightest)?;
+                Ok(Change::CreateGroup { id: layout.next_group(), members: lightest.into() })
+            }
         }
+    }
+
+    /// Checks that these `members` are enough for a new group.
+    fn check_members(&self, layout: &Layout, members: &[NodeId]) -> Result<(), Obstacle> {
+        let staying = layout.nodes().filter(|(_, node)| !node.is_draining).count();
+        let is_enough = members.len() > self.replicas.min(staying) / 2;
+        is_enough.then_some(()).ok_or_else(|| self.obstacle.unwrap_or(Obstacle::NoDestination))
     }
 
     /// The copy acts as the source. It retains its keys, since a move may be undone.
@@ -546,6 +578,14 @@ fn prepare_source<S: Keyed>(copy: &mut Group<S>, unix_time: Duration) {
     copy.index_jumped(seen, next_index(seen, unix_time).unwrap_or(seen));
 }
 
+/// Adds the result of a later part of a rescue to `total`.
+pub fn add_rescued(total: &mut Rescued, part: Rescued) {
+    total.shards = total.shards.saturating_add(part.shards);
+    total.keys = total.keys.saturating_add(part.keys);
+    total.lost = part.lost;
+    total.few_replicas = total.few_replicas.into_iter().chain(part.few_replicas).min();
+}
+
 impl Rescued {
     fn in_view_of(self, layout: &Layout) -> Self {
         let lost = layout.groups().filter(|(id, group)| group.shards > 0 && layout.is_lost(*id));
@@ -560,6 +600,9 @@ impl fmt::Display for Rescued {
             "{} shards with {} keys are available again. Writes that their copy lacked are lost.",
             self.shards, self.keys
         )?;
+        if let Some(replicas) = self.few_replicas {
+            write!(f, "\nThey are on only {replicas} of the nodes that `replicas` asks for: add nodes.")?;
+        }
         for (group, shards) in &self.lost {
             write!(
                 f,

@@ -7,6 +7,8 @@
 //! A deposed leader may have seen a move only by an entry that never committed. So a replica ranks below each backup of its own
 //! group that has a later position, except for a shard that it has imported whole.
 
+mod holders;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
@@ -18,6 +20,8 @@ use crate::sharding::member::Role;
 use crate::sharding::ranges::Ranges;
 use crate::sharding::step::{Cursor, Reply, Scan};
 use crate::sharding::{Export, Group, KeyRange, Keyed, Layout, MoveId, Obstacle, ShardMove, StepReply};
+use holders::Holder;
+pub use holders::{SILENT_MEMBER, members_left};
 
 /// The sources of a recovery of shards. The *place* of a source is the number of those that were listed before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -33,6 +37,11 @@ pub struct Claims {
     claims: Vec<Claim>,
     /// The running groups that have given a shard to a lost one, by their places.
     previous_owners: BTreeMap<usize, (GroupId, MoveId)>,
+    /// The lost group in question. `None` means all.
+    only: Option<GroupId>,
+    holders: BTreeSet<Holder>,
+    /// The holders that have not answered, as a refusal describes them.
+    silent: BTreeMap<Holder, RecoverySource>,
 }
 
 /// The command, which decides on the sources that are used.
@@ -78,7 +87,7 @@ impl Claims {
     /// groups: the recovery of either group deletes what may be its last copy.
     pub fn of_lost_groups(layout: &Layout, only: Option<GroupId>) -> Self {
         let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
-        let mut claims = Self::default();
+        let mut claims = Self { only, ..Self::default() };
         for (group, _) in layout.groups().filter(|(group, _)| is_meant(*group)) {
             claims.groups.insert(group, layout.shards_of(group).map(|shard| shard.range.clone()).collect());
         }
@@ -103,35 +112,28 @@ impl Claims {
             }
         }
         claims.scope = claims.groups.values().flatten().cloned().collect();
+        claims.add_holders(layout);
         claims
     }
 
     /// Ends the claim of each previous owner that has dropped its shard, so that it hides no other source. `read` returns the reply of
-    /// a group. An owner without a reply retains its claim.
+    /// a group. An owner without a reply retains its claim, and remains [silent](Self::check_answers).
     pub fn ask_previous_owners(&mut self, mut read: impl FnMut(GroupId, Export) -> Option<StepReply>) {
         for (&place, &(owner, id)) in &self.previous_owners {
             // The cursor is beyond all keys and writes, so the reply has none.
             let cursor = Cursor { scan: Scan::Done, journal: u64::MAX };
-            let remark = match read(owner, Export { id, cursor, max_bytes: 0 }) {
-                Some(StepReply(Reply::Ended)) => {
-                    self.claims.retain(|claim| claim.place != place);
-                    format!("it has dropped the shard of {id}")
-                }
-                Some(_) => continue,
-                None => format!("it has not answered, and may have dropped the shard of {id}"),
-            };
-            self.sources[place].remark = Some(remark);
+            let Some(reply) = read(owner, Export { id, cursor, max_bytes: 0 }) else { continue };
+            self.silent.remove(&Holder::Source(owner, id));
+            if matches!(reply, StepReply(Reply::Ended)) {
+                self.claims.retain(|claim| claim.place != place);
+                self.sources[place].remark = Some(format!("it has dropped the shard of {id}"));
+            }
         }
     }
 
     /// The lost groups whose survivors are sources.
     pub fn groups(&self) -> Vec<GroupId> {
         self.groups.keys().copied().collect()
-    }
-
-    /// Whether a group other than `group` may have some of the keys.
-    pub fn has_other_owner(&self, group: GroupId) -> bool {
-        self.groups.keys().any(|other| *other != group) || !self.claims.is_empty()
     }
 
     /// Lists a source that claims no keys yet, and returns its place.
@@ -260,6 +262,9 @@ impl Claims {
             if source.verdict != SourceVerdict::Newer {
                 source.verdict = SourceVerdict::Uncertain;
             }
+        }
+        for (place, _) in self.silent_sources() {
+            sources[place].verdict = SourceVerdict::Uncertain;
         }
         for place in chosen.keys() {
             if sources[*place].verdict != SourceVerdict::Uncertain {
