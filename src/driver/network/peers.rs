@@ -309,6 +309,17 @@ impl<M> Peers<M> {
         outboxes.get(&peer)?.preferred()?.others.announced()
     }
 
+    /// Whether a connection to `peer` was open, and has closed. An idle connection notices that only with its next keep-alive, so
+    /// both count.
+    #[cfg(feature = "sharding")]
+    pub(in crate::driver) fn has_closed(&self, peer: NodeId) -> bool {
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(route) = outboxes.get(&peer).and_then(Routes::preferred) else { return false };
+        [&route.urgent, &route.others]
+            .into_iter()
+            .any(|outbox| matches!(outbox.announced(), Some((_, false))))
+    }
+
     /// Queues messages. They are dropped if the peer is unknown. If the queue is full, the oldest ones are dropped.
     pub(in crate::driver) fn send(
         &self,

@@ -265,10 +265,10 @@ impl Drop for Routed {
 
 /// Ends an attempt as its timeout would, once the open link to `node` has closed. A node that stops drops the calls that are under way.
 async fn link_closed(shared: &Shared, node: NodeId) -> Outcome {
-    if !shared.reaches(node) {
+    if shared.host.has_closed(node) {
         return pending().await;
     }
-    while shared.reaches(node) && !shared.executor.is_closed() {
+    while !shared.host.has_closed(node) && !shared.executor.is_closed() {
         shared.executor.sleep(shared.timing.heartbeat_interval / 2).await;
     }
     Err(Failure::SILENCE)

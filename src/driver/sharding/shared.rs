@@ -255,7 +255,7 @@ impl Shared {
     /// The contacts, with the current links to the members of `group`.
     pub(super) fn contacts_of(&self, layout: &Layout, group: GroupId) -> MutexGuard<'_, Contacts> {
         let mut contacts = lock(&self.contacts);
-        contacts.on_links(layout, group, |node| self.reaches(node));
+        contacts.on_links(layout, group, |node| !self.host.has_closed(node));
         contacts
     }
 

@@ -267,6 +267,6 @@ fn a_clean_stop_delays_no_write_by_a_timeout() {
             sleep(Duration::from_millis(2));
         }
         let delays: Vec<_> = writes.into_iter().map(|write| sim.block_on(write).unwrap()).collect();
-        assert!(delays.iter().all(|delay| *delay < 3 * MOMENT), "{delays:?}");
+        assert!(delays.iter().all(|delay| *delay < MOMENT), "{delays:?}");
     });
 }

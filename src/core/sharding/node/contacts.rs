@@ -21,7 +21,7 @@ pub struct Contacts {
     /// The leader of the map.
     leader: Option<NodeId>,
     silent: BTreeSet<NodeId>,
-    /// The nodes to which this one has no open link, for example because they have stopped.
+    /// The nodes whose link to this one has closed, for example because they have stopped.
     unreachable: BTreeSet<NodeId>,
     /// The silent node that was last asked for the map.
     last_silent: Option<NodeId>,

@@ -105,6 +105,11 @@ impl Host {
         self.0.core.network.peers.announced(peer).is_some_and(|(_, is_open)| is_open)
     }
 
+    /// Whether a connection to `peer` has closed, and is not open again.
+    pub(in crate::driver) fn has_closed(&self, peer: NodeId) -> bool {
+        self.0.core.network.peers.has_closed(peer)
+    }
+
     /// Runs `read` on the disk thread, after all earlier writes, and catches its panic. The writes of all groups wait meanwhile.
     pub(in crate::driver) fn with_store<T: Send + 'static>(
         &self,
