@@ -1,4 +1,4 @@
-//! A recovery fails closed: whoever may hold a copy of the lost keys must have answered, or must have been removed.
+//! A recovery fails closed: each node that may hold a copy of the lost keys must have answered, or must have been removed.
 //!
 //! A rescue ends all other copies. The survivors of an empty group are deleted, and the source of a move drops its shard. A node that
 //! is only off may have every write, and only an operator knows whether it will return. So the holders follow from the layout alone,
