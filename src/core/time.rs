@@ -8,6 +8,9 @@ use core::time::Duration;
 /// A point on one node's monotonic clock, in nanoseconds since an origin that the driver chooses.
 ///
 /// Times of different nodes are not comparable. Arithmetic saturates.
+///
+/// **A machine must not store a `Time` on its disk.** The clock begins at zero with each start of a node, so a deadline that had
+/// passed would lie in the future again. Store a duration and count it from the next start, or let requests bring the wall-clock time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

@@ -48,6 +48,8 @@ pub struct Cluster<M: Testable, A = ()> {
     pub random: Random,
     /// The virtual time. [`advance`](Self::advance) moves it and expires timers; setting it expires none.
     pub now: Time,
+    /// The virtual time of each node's latest start; `None` if all nodes read the virtual time itself.
+    starts: Option<BTreeMap<NodeId, Time>>,
     history: History<M>,
 }
 
@@ -64,7 +66,26 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
     #[must_use]
     pub fn with_application(random: Random, application: A) -> Self {
         let (nodes, network, history) = (BTreeMap::new(), Network::new(), History::new());
-        Self { nodes, network, application, delivered: Vec::new(), random, now: Time::ZERO, history }
+        Self {
+            nodes,
+            network,
+            application,
+            delivered: Vec::new(),
+            random,
+            now: Time::ZERO,
+            starts: None,
+            history,
+        }
+    }
+
+    /// Lets the clock of a node begin at zero with each later start, as it does in a driver. This detects a machine that stores a
+    /// [`Time`]. Without this option, each machine reads [`now`](Self::now), which runs on through a restart.
+    ///
+    /// Compute the deadline of a request from the [`clock`](Self::clock) of its node.
+    #[must_use]
+    pub fn with_restarting_clocks(mut self) -> Self {
+        self.starts.get_or_insert_default();
+        self
     }
 
     /// Adds a node with an empty disk, and starts it.
@@ -136,7 +157,10 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
     /// # Panics
     /// If the input is a timer that is not set, or if the cluster has no such node.
     pub fn step(&mut self, id: NodeId, input: InputOf<M>) {
-        let now = self.now;
+        if let (Input::Start, Some(starts)) = (&input, &mut self.starts) {
+            starts.insert(id, self.now);
+        }
+        let now = self.clock(id);
         let node = self.node_mut(id);
         node.now = now;
         if node.is_up() {
@@ -280,6 +304,18 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
 
 /// Time.
 impl<M: Testable, A: Application<M>> Cluster<M, A> {
+    /// The time that the machine of a node reads in its next step. It differs from [`now`](Self::now) only
+    /// [with restarting clocks](Self::with_restarting_clocks).
+    #[must_use]
+    pub fn clock(&self, id: NodeId) -> Time {
+        Time::ZERO.after(self.now.since(self.clock_origin(id)))
+    }
+
+    /// The virtual time at which the clock of a node was zero.
+    fn clock_origin(&self, id: NodeId) -> Time {
+        self.starts.as_ref().and_then(|starts| starts.get(&id)).copied().unwrap_or_default()
+    }
+
     /// Lets virtual time pass: delivers all messages, and expires each timer when it is due. Messages take no time.
     ///
     /// # Panics
@@ -302,17 +338,21 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
     pub fn expire_next(&mut self) -> bool {
         let Some((due, id)) = self.next_due() else { return false };
         self.now = self.now.max(due);
-        let now = self.now;
+        let now = self.clock(id);
         let node = self.node_mut(id);
         node.now = now;
         let timer = node.due_timer();
         timer.map(|timer| self.fire(id, timer)).is_some()
     }
 
-    /// When the next timer of a running node is due, and at which node.
+    /// The virtual time at which the next timer of a running node is due, and that node.
     fn next_due(&self) -> Option<(Time, NodeId)> {
         let up = self.nodes.iter().filter(|(_, node)| node.is_up());
-        up.filter_map(|(id, node)| Some((node.ledger.next_due()?, *id))).min()
+        up.filter_map(|(id, node)| {
+            let since_origin = node.ledger.next_due()?.since(Time::ZERO);
+            Some((self.clock_origin(*id).after(since_origin), *id))
+        })
+        .min()
     }
 }
 

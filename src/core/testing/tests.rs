@@ -4,7 +4,7 @@ use super::{Cluster, Node, Random};
 use crate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use crate::id::{CellId, NodeId};
 use crate::machine::{Context, Input, InputOf, Machine};
-use crate::time::Delay;
+use crate::time::{Delay, Time};
 
 const SUM: CellId = CellId(0);
 const ONE: NodeId = NodeId(1);
@@ -72,6 +72,23 @@ fn a_timer_expires_when_it_is_due_and_its_message_arrives() {
     cluster.advance(Duration::from_millis(1));
     assert_eq!(cluster.machine(TWO).sum, 5);
     assert!(!cluster.expire_next(), "no timer is left");
+}
+
+#[test]
+fn a_restarting_clock_begins_at_zero_and_timers_follow_it() {
+    const SECOND: Duration = Duration::from_secs(1);
+    for (mut cluster, seconds) in [(cluster(), 7), (cluster().with_restarting_clocks(), 2)] {
+        cluster.advance(5 * SECOND);
+        cluster.restart(ONE);
+        cluster.advance(2 * SECOND);
+        cluster.request(ONE, 5);
+        assert_eq!(cluster.node(ONE).now, Time::ZERO.after(seconds * SECOND));
+        assert_eq!(cluster.clock(TWO), Time::ZERO.after(7 * SECOND));
+        cluster.advance(Duration::from_millis(999));
+        assert_eq!(cluster.machine(TWO).sum, 0);
+        cluster.advance(Duration::from_millis(1));
+        assert_eq!(cluster.machine(TWO).sum, 5);
+    }
 }
 
 #[test]
