@@ -74,6 +74,16 @@ impl Lineage {
     }
 }
 
+#[cfg(feature = "check")]
+impl crate::id::Permute for Lineage {
+    fn permute(&mut self, by: &crate::id::Permutation<'_>) {
+        self.has_origin = self.has_origin.iter().map(|(node, shown)| (by.apply(*node), *shown)).collect();
+        self.reported.permute(by);
+        self.to_report.permute(by);
+        self.to_challenge.permute(by);
+    }
+}
+
 impl<C: Payload> Raft<C> {
     /// The random number that distinguishes this node's cluster from all others, once the node knows it.
     #[must_use]

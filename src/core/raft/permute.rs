@@ -45,6 +45,7 @@ impl<C: Payload + Permute> Permute for Raft<C> {
         }
         self.me.permute(by);
         self.vote.permute(by);
+        self.lineage.permute(by);
         if let Some(stores) = &mut self.stores
             && !stores.is_symmetric()
         {
