@@ -43,6 +43,7 @@ pub(crate) fn with_canonical_log<S: Spec>(
         image.apply(Record::append(log, index, entry)).ok()?;
     }
     let mut placed = Node::new(id, canonical.machine, image, node.applied, node.now);
+    placed.started_at = node.started_at;
     placed.inbox.clone_from(&node.inbox);
     placed.ledger = shifted_ledger(id, node, canonical.index_offset);
     Some(placed)

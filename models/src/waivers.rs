@@ -1,7 +1,9 @@
 //! What the specs of this package leave out on purpose.
 #![allow(dead_code, unused_imports, unused_macros, reason = "each family uses only some of these")]
 
-use quorate_check::spec::Waiver::{self, FirstStart, FrozenClock, OversizedSteps, Repetition, UnmetPremises};
+use quorate_check::spec::Waiver::{
+    self, Admission, FirstStart, FrozenClock, OversizedSteps, Repetition, UnmetPremises,
+};
 
 /// Each spec serves several worlds. Clippy allows the core no clock, random number or hashed container, so its steps are pure.
 pub(crate) const COMMON: &[Waiver] = &[Repetition, UnmetPremises];
@@ -12,11 +14,19 @@ pub(crate) const TIMED: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock];
 /// For a protocol in which a step can send several messages to each peer. Some worlds have no room for those steps.
 pub(crate) const BURSTY: &[Waiver] = &[Repetition, UnmetPremises, OversizedSteps];
 
+/// A replica of a CRDT sends in bursts. It admits every message, and records the origins only to report a copied directory. That
+/// record would multiply the states.
+pub(crate) const CRDT: &[Waiver] = &[Repetition, UnmetPremises, OversizedSteps, Admission];
+
 /// Raft reads the clock, and sends in bursts.
-pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps];
+pub(crate) const RAFT_WITH_IDENTITY: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps];
+
+/// For Raft on disks without a cluster identity. With admission, a leader would choose one among 2^64. Admission otherwise only drops
+/// messages, as the network may. Steps must be safe without it too, and it would hide their bugs after a wrong start.
+pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps, Admission];
 
 /// Nothing says that the code of an application is pure.
-pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, OversizedSteps];
+pub(crate) const APPLICATION_ON_RAFT: &[Waiver] = &[UnmetPremises, FrozenClock, OversizedSteps, Admission];
 
 /// For worlds that begin once the records of the first start are durable.
 pub(crate) const STARTED: &[Waiver] = &[Repetition, UnmetPremises, FirstStart];

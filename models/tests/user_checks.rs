@@ -2,6 +2,7 @@
 
 mod configurations;
 mod counter;
+mod event_loop;
 mod expiries;
 mod false_claims;
 mod fuzzing;

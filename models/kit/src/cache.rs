@@ -44,6 +44,16 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         self.insert(key, most, value)
     }
 
+    /// The cached value for `key`, which does not count as used.
+    pub(crate) fn peek(&self, key: &K) -> Option<&V> {
+        self.young.get(key).or_else(|| self.old.get(key))
+    }
+
+    /// All entries, in any order.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.young.iter().chain(&self.old)
+    }
+
     // These three are not inlined, so that all callers with the same types of key and value share them.
     #[inline(never)]
     fn get_young(&self, key: &K) -> Option<V> {

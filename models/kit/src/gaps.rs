@@ -13,6 +13,9 @@ const CLOCK_MOVES: &str = "the clock that the steps read moves";
 const RECEIVERS_EXIST: &str = "each message goes to a node of the world";
 const STEPS_FIT: &str = "the messages of each step fit in flight";
 const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`";
+pub(crate) const NODES_HASH: &str = "unequal machines and disks have different hashes";
+pub(crate) const INPUTS_HASH: &str = "unequal messages, requests and timers have different hashes";
+pub(crate) const HISTORIES_HASH: &str = "unequal histories have different hashes";
 /// A property of liveness worlds.
 pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
 
@@ -20,6 +23,10 @@ pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
 pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
     if report.violation.is_some() {
         return;
+    }
+    // Hidden states can cause any other failure, so this gap comes first.
+    if let Some(name) = rules.hash_collision() {
+        report.properties.insert(0, failed(name, Kind::Always));
     }
     let facts = rules.step_facts();
     // A world that never leaves its initial state has a verdict of its own.
@@ -88,6 +95,10 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
         STEPS_FIT => {
             "raise `Limits::in_flight` to the size of the widest broadcast. If that step may be left out, return \
              `Waiver::OversizedSteps` from `Spec::waivers`"
+        }
+        NODES_HASH | INPUTS_HASH | HISTORIES_HASH => {
+            "the search takes values with one hash for the same, so it has missed states. Derive `Hash`, or hash all that `Eq` compares. \
+             For a `HashSet` or a `HashMap`, use a `BTreeSet` or a `BTreeMap`"
         }
         KINDS_ARE_CHECKED => "no search checks a `Property` of `Kind::Eventually`: write it as a `LeadsTo`",
         HAS_CLAIMS => "implement `Liveness::leads_to`, and name the trait in `Spec::extensions`",

@@ -13,6 +13,9 @@
 //! - *strong* fairness: an action that is possible again and again happens again and again (of a message that
 //!   is sent again and again, one copy eventually arrives, however many are lost).
 //!
+//! Setting a timer replaces its earlier setting. So a run that sets a timer again and again is fair although the timer never
+//! expires, unless the spec [assumes otherwise](crate::spec::Liveness::expires_despite_resets).
+//!
 //! A claim has the form "`from` leads to `to`" ([`LeadsTo`]): whenever `from` holds, `to` holds then or later.
 //! It may restrict what happens in the cycle (`allowed_forever`), for example to exclude crashes. Before the
 //! cycle, every action of the world may happen.
@@ -31,6 +34,7 @@
 //! A lasso is stored as a trace file whose header says where the cycle begins. A replay verifies it without the
 //! graph ([`Rules::verify_lasso`]).
 
+mod causes;
 mod fair;
 mod graph;
 mod lasso;
@@ -258,7 +262,9 @@ fn lasso_violation(
     let mut steps = rules.render(&trace);
     let turn = turn.min(steps.len());
     steps.insert(turn, format!("and {}", cycle_label(trace.actions.len() > turn)));
-    let state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
+    let mut state = Vec::from_iter(rules.last_world(&trace).map(|world| rules.describe_world(&world)));
+    state.extend(causes::omitted_actions(rules, claim, &trace, turn));
+    let state = state.join("\n");
     let property = claim.name();
     let header = Header { property: Some(property.to_owned()), cycle_from: Some(turn), ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();

@@ -3,12 +3,13 @@
 //! A *set* is sufficient. Any message may be delivered next, so order does not matter. A second copy of a
 //! message in flight equals delivering the first copy and retaining it, which the budget "duplicates" pays for.
 //! One case is not covered without that budget: a sender repeats a message while the first copy is in flight,
-//! and *both* arrive.
+//! and *both* arrive. If the sender's [`Origin`] has changed in between, the message has the later one from then on.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use quorate::id::{NodeId, Permutation, Permute};
+use quorate::machine::Origin;
 use smallvec::SmallVec;
 
 use crate::hash::fingerprint;
@@ -37,14 +38,19 @@ impl<M> Envelope<M> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct InFlight<M> {
     fingerprint: u64,
+    fingerprint_with_origin: u64,
     signature: u64,
+    /// The origin of the sender when the message left it.
+    origin: Option<Origin>,
     envelope: Envelope<M>,
 }
 
 impl<M: Hash> InFlight<M> {
     /// An envelope whose message has this [`message_signature`](crate::spec::ReductionClaims::message_signature).
-    pub(crate) fn new(envelope: Envelope<M>, signature: u64) -> Self {
-        Self { fingerprint: fingerprint(&envelope), signature, envelope }
+    pub(crate) fn new(envelope: Envelope<M>, origin: Option<Origin>, signature: u64) -> Self {
+        let own = fingerprint(&envelope);
+        let fingerprint_with_origin = origin.map_or(own, |origin| fingerprint(&(own, origin)));
+        Self { fingerprint: own, fingerprint_with_origin, signature, origin, envelope }
     }
 
     /// The same envelope after renaming nodes.
@@ -54,7 +60,7 @@ impl<M: Hash> InFlight<M> {
     {
         let mut envelope = self.envelope.clone();
         envelope.permute(by);
-        Self::new(envelope, self.signature)
+        Self::new(envelope, self.origin, self.signature)
     }
 }
 
@@ -63,6 +69,15 @@ impl<M> InFlight<M> {
     #[must_use]
     pub const fn fingerprint(&self) -> u64 {
         self.fingerprint
+    }
+
+    /// The fingerprint of everything that the receiver learns.
+    pub(crate) const fn fingerprint_with_origin(&self) -> u64 {
+        self.fingerprint_with_origin
+    }
+
+    pub(crate) const fn origin(&self) -> Option<Origin> {
+        self.origin
     }
 
     /// A summary that does not change when nodes are renamed.
@@ -100,21 +115,22 @@ impl<M> Hash for Network<M> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_usize(self.messages.len());
         for flying in &self.messages {
-            state.write_u64(flying.fingerprint);
+            state.write_u64(flying.fingerprint_with_origin);
         }
     }
 }
 
 impl<M: Ord> Network<M> {
-    /// Adds a message. No effect if an equal one is in flight.
+    /// Adds a message. It replaces an equal one, whose origin may differ.
     pub(crate) fn insert(&mut self, flying: Arc<InFlight<M>>) {
-        if let Err(at) = self.position(&flying) {
-            self.messages.insert(at, flying);
+        match self.position(&flying) {
+            Ok(at) => self.messages[at] = flying,
+            Err(at) => self.messages.insert(at, flying),
         }
     }
 
     pub(crate) fn contains_message(&self, flying: &InFlight<M>) -> bool {
-        self.position(flying).is_ok()
+        self.position(flying).is_ok_and(|at| self.messages[at].origin == flying.origin)
     }
 
     fn position(&self, wanted: &InFlight<M>) -> Result<usize, usize> {

@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 
 use crate::hash::fingerprint;
 use crate::spec::{CellOf, EntryOf, MessageOf, RequestOf, Spec, TimerOf};
+use crate::world::Breach;
 
 /// The content of a disk.
 pub type ImageOf<S> = Image<CellOf<S>, EntryOf<S>>;
@@ -79,17 +80,34 @@ pub struct Node<S: Spec> {
     pub inbox: VecDeque<PendingInputOf<S>>,
     /// The last index that the application has durably applied.
     pub applied: u64,
-    /// The node's clock. Never advances if the machine reads no clock.
+    /// The time that the machine reads. It begins at zero with each start, as in a driver, and moves only by
+    /// [ticks](crate::spec::Environment::ticks).
     pub now: Time,
+    /// The [true time](Self::true_time) of the latest start.
+    pub started_at: Time,
     disk: Arc<Disk<CellOf<S>, EntryOf<S>>>,
 }
 
 impl<S: Spec> Node<S> {
-    /// A node whose machine has just started, with the content of its disk.
+    /// A node whose machine has just started, with the content of its disk. Its [`started_at`](Self::started_at) is zero.
     #[must_use]
     pub fn new(id: NodeId, machine: S::Machine, image: ImageOf<S>, applied: u64, now: Time) -> Self {
         let disk = Arc::new(Disk::new(image));
-        Self { machine, ledger: LedgerOf::<S::Machine>::new(id), inbox: VecDeque::new(), applied, now, disk }
+        let ledger = LedgerOf::<S::Machine>::new(id);
+        Self { machine, ledger, inbox: VecDeque::new(), applied, now, started_at: Time::ZERO, disk }
+    }
+
+    /// The node that follows this one after a restart. Its clock begins at zero.
+    pub(crate) fn restarted(&self, id: NodeId, machine: S::Machine) -> Self {
+        let node = Self::new(id, machine, self.disk().clone(), self.applied, Time::ZERO);
+        Self { started_at: self.true_time(), ..node }
+    }
+
+    /// The time since the world began, as the sum of this node's ticks. Unlike [`now`](Self::now) it runs on through a crash, so a
+    /// property can compare it across restarts. No machine can read it.
+    #[must_use]
+    pub const fn true_time(&self) -> Time {
+        Time(self.started_at.0.saturating_add(self.now.0))
     }
 
     /// The content of the disk.
@@ -131,18 +149,16 @@ impl<S: Spec> Node<S> {
     ///
     /// # Errors
     /// The violated property.
-    pub(crate) fn check_durable_state(&self, spec: &S) -> Result<(), &'static str> {
+    pub(crate) fn check_durable_state(&self, spec: &S) -> Result<(), Breach> {
         let mut records = self.pending_records().peekable();
         if records.peek().is_none() {
-            return spec
-                .check_durable_state(&self.machine, &self.disk.image)
-                .map_err(|_| RECOVERY_RESTORES_STATE);
+            return spec.check_durable_state(&self.machine, &self.disk.image).map_err(Breach::state_differs);
         }
         let mut image = self.disk.image.clone();
         for record in records {
-            image.apply(record.clone()).map_err(|_| RECORDS_APPLY)?;
+            image.apply(record.clone()).map_err(|error| Breach::record_refused(&error))?;
         }
-        spec.check_durable_state(&self.machine, &image).map_err(|_| RECOVERY_RESTORES_STATE)
+        spec.check_durable_state(&self.machine, &image).map_err(Breach::state_differs)
     }
 
     /// The records that are not durable yet.
@@ -277,6 +293,7 @@ impl<S: Spec> Clone for Node<S> {
             inbox: self.inbox.clone(),
             applied: self.applied,
             now: self.now,
+            started_at: self.started_at,
             disk: Arc::clone(&self.disk),
         }
     }
@@ -289,6 +306,7 @@ impl<S: Spec> PartialEq for Node<S> {
             && self.inbox == other.inbox
             && self.applied == other.applied
             && self.now == other.now
+            && self.started_at == other.started_at
             && self.disk == other.disk
     }
 }
@@ -303,6 +321,10 @@ impl<S: Spec> Hash for Node<S> {
         self.applied.hash(state);
         self.now.hash(state);
         state.write_u64(self.disk.fingerprint());
+        // Hashed only if a start has reset the clock, so that the fingerprints of all other nodes stay stable.
+        if self.started_at != Time::ZERO {
+            self.started_at.hash(state);
+        }
     }
 }
 

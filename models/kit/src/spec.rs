@@ -153,7 +153,8 @@ pub trait Spec: Clone + Send + Sync + 'static {
 pub enum Event<'a, S: Spec> {
     /// The machine received `Start`.
     Started,
-    /// The machine received a message, possibly from its own node.
+    /// The machine received a message, possibly from its own node. A message that it does not
+    /// [admit](Machine::admit_message) causes no event.
     Received {
         /// The sender.
         from: NodeId,

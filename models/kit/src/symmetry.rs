@@ -172,7 +172,7 @@ fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCac
         }
     }
     let network = world.network.map(|flying| {
-        let key = (flying.fingerprint(), word);
+        let key = (flying.fingerprint_with_origin(), word);
         typed(memory.messages.get_or_insert_with(key, CACHE_CAPACITY, || Arc::new(flying.renamed(&by))))
     });
     let ghost_state = memory.ghost_states.get_or_insert_with(
@@ -194,6 +194,7 @@ fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCac
         spent: world.spent,
         ghost_state: typed(ghost_state),
         violated_property: world.violated_property,
+        reason: world.reason.clone(),
         silent_node,
     }
 }

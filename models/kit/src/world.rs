@@ -1,7 +1,9 @@
 //! The world that is explored: nodes behind their ledgers, a network, disks, and injected faults.
 
 mod apply;
+mod breach;
 mod enabled;
+mod interner;
 mod limits;
 mod mistake;
 mod start;
@@ -26,8 +28,11 @@ use crate::per_thread::PerThread;
 use crate::spec::{Claim, Event, MessageOf, Premise, Property, RequestOf, Spec, TimerOf, Waiver};
 use crate::symmetry::RenameCache;
 
+pub(crate) use breach::Breach;
+use breach::Reason;
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
+use interner::Interner;
 pub(crate) use limits::bounds;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};
@@ -150,6 +155,8 @@ pub struct World<S: Spec> {
     pub(crate) spent: Spent,
     pub(crate) ghost_state: Arc<GhostState<S::History>>,
     pub(crate) violated_property: Option<&'static str>,
+    /// Why a common property is violated. Comparisons and hashes ignore it.
+    pub(crate) reason: Option<Arc<Reason>>,
     /// The node whose last step sent nothing, while its records wait for the disk (see "Atomic flushes" in
     /// `successors.rs`).
     pub(crate) silent_node: Option<NodeId>,
@@ -198,6 +205,19 @@ impl<S: Spec> World<S> {
         self.violated_property
     }
 
+    /// What the machine or its spec reported about the violated property.
+    pub(crate) fn violation_reason(&self) -> Option<&str> {
+        self.reason.as_ref().map(|reason| reason.0.as_str())
+    }
+
+    /// Records a violation, unless there is an earlier one.
+    fn note_breach(&mut self, breach: &Breach) {
+        if self.violated_property.is_none() {
+            self.violated_property = Some(breach.property);
+            self.reason.clone_from(&breach.reason);
+        }
+    }
+
     /// The number of messages in flight, including those that a ledger still holds back.
     #[must_use]
     pub fn in_flight(&self) -> usize {
@@ -236,6 +256,7 @@ impl<S: Spec> Clone for World<S> {
             spent: self.spent,
             ghost_state: Arc::clone(&self.ghost_state),
             violated_property: self.violated_property,
+            reason: self.reason.clone(),
             silent_node: self.silent_node,
         }
     }
@@ -271,7 +292,7 @@ struct WithoutFaults<'a, S: Spec>(&'a World<S>);
 
 impl<S: Spec> Hash for WithoutFaults<'_, S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let World { nodes, network, spent, ghost_state, violated_property, silent_node } = self.0;
+        let World { nodes, network, spent, ghost_state, violated_property, reason: _, silent_node } = self.0;
         state.write_usize(nodes.len());
         for node in nodes {
             state.write_u64(node.fingerprint());
@@ -316,6 +337,8 @@ pub struct Rules<S: Spec> {
     atomic_flushes: bool,
     layers: bool,
     is_simulation: bool,
+    /// Whether messages carry an origin, and receivers are asked to admit them.
+    has_admission: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
 }
@@ -332,6 +355,7 @@ impl<S: Spec> Rules<S> {
         );
         // Two reductions rely on disks that keep their content (see "Wrong starts" in `successors.rs`).
         let disks_last = limits.wrong_starts_max() == 0;
+        let has_admission = !spec.waivers().contains(&Waiver::Admission);
         Self {
             spec,
             limits,
@@ -342,6 +366,7 @@ impl<S: Spec> Rules<S> {
             atomic_flushes: disks_last,
             layers: late_losses,
             is_simulation: false,
+            has_admission,
             rename_cache: PerThread::default(),
             step_cache: PerThread::default(),
         }
@@ -452,6 +477,13 @@ impl<S: Spec> Rules<S> {
         let mut facts = StepFacts::default();
         self.step_cache.all().for_each(|memory| facts.add(memory.tally.step_facts));
         facts
+    }
+
+    /// The property that is violated if the steps so far have met unequal values with one hash.
+    pub(crate) fn hash_collision(&self) -> Option<&'static str> {
+        let caches: Vec<_> = self.step_cache.all().collect();
+        let workers: Vec<_> = caches.iter().map(|cache| &cache.interner).collect();
+        Interner::collision::<S>(&workers)
     }
 
     /// The coverage of everything that these rules were applied to so far.

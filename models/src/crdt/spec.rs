@@ -201,7 +201,7 @@ impl Spec for CrdtSpec {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        waivers::BURSTY
+        waivers::CRDT
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

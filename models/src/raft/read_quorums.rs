@@ -241,11 +241,11 @@ fn counts_from_heartbeat<C: Payload>(leader: &Raft<C>, now: Time) -> bool {
     })
 }
 
-/// The end of the promise that the node sends in this event.
+/// The end of the promise that the node sends in this event, in its true time.
 fn promised_until<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Option<Time> {
     seen.outputs.iter().find_map(|output| match output {
         Output::Send { message: Message::HeartbeatReply { promise, .. }, .. } if !promise.is_zero() => {
-            Some(seen.node_after.now.after(*promise))
+            Some(seen.node_after.true_time().after(*promise))
         }
         _ => None,
     })
@@ -253,7 +253,7 @@ fn promised_until<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Option
 
 /// Returns whether the node is bound by a promise.
 fn record_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>, reads: &mut ReadHistory) -> bool {
-    let now = seen.node_after.now;
+    let now = seen.node_after.true_time();
     if let Some(until) = promised_until(seen) {
         reads.promises.insert(seen.node, until);
     }

@@ -43,7 +43,7 @@ pub(super) struct ReadHistory {
     open: Vec<(NodeId, RequestId, Open)>,
     /// The terms whose leaders have asked a node to campaign, sorted.
     pub(super) given_up: Vec<Term>,
-    /// The end of the latest promise of each node, on its own clock.
+    /// The end of the latest promise of each node, in its true time: a promise outlasts a restart.
     pub(super) promises: BTreeMap<NodeId, Time>,
 }
 

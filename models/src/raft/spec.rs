@@ -270,7 +270,14 @@ impl<A: Application> Spec for RaftSpec<A> {
     }
 
     fn waivers(&self) -> &[Waiver] {
-        if has_state::<A>() { waivers::APPLICATION_ON_RAFT } else { waivers::ON_RAFT }
+        let all_have_identity = self.checks_reads && self.joiners == 0 && !self.has_new_stores;
+        if has_state::<A>() {
+            waivers::APPLICATION_ON_RAFT
+        } else if all_have_identity {
+            waivers::RAFT_WITH_IDENTITY
+        } else {
+            waivers::ON_RAFT
+        }
     }
 
     fn extensions(&self) -> Extensions<'_, Self> {

@@ -9,7 +9,9 @@ use crate::fairness::{Fairness, LeadsTo, fairness_class};
 use crate::replay::crash_effects;
 use crate::spec::{Claim, MessageOf, PhaseLabel, RequestOf, Shown, Spec, TimerOf, Waiver};
 use crate::symmetry::Renaming;
-use crate::world::{Limits, Refused, Rules, Successor, Withheld, bounds, count_withheld};
+use crate::world::{
+    Action, ActionOf, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
+};
 
 /// The rules of any protocol. A method without a comment is that of [`Rules`]. Properties are named by their index.
 pub(crate) trait AnyRules: Send + Sync + 'static {
@@ -19,6 +21,7 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn uses_layers(&self) -> bool;
     fn coverage(&self) -> Coverage;
     fn step_facts(&self) -> StepFacts;
+    fn hash_collision(&self) -> Option<&'static str>;
     fn waives(&self, waiver: Waiver) -> bool;
     fn with_empty_caches(&self) -> Box<dyn AnyRules>;
 
@@ -31,6 +34,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn moves(&self, world: &AnyWorld) -> Vec<Move>;
     /// All actions that are possible, without reductions.
     fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step>;
+    /// The actions that fairness would demand, if no bound withheld them.
+    fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
     fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>);
     /// The same action with its nodes renamed.
     fn renamed_action(&self, action: &AnyAction, by: &Permutation<'_>) -> AnyAction;
@@ -94,6 +99,16 @@ pub(crate) struct Step {
     pub(crate) fairness: Fairness,
     /// Equal for actions that fairness treats as one.
     pub(crate) class: u64,
+    /// The class and the fairness of each timer that the action sets anew. That is as fair to the timer as its expiry.
+    pub(crate) resets: Vec<(u64, Fairness)>,
+}
+
+/// An action that a bound withholds.
+pub(crate) struct WithheldStep {
+    pub(crate) action: AnyAction,
+    /// As [`Step::class`].
+    pub(crate) class: u64,
+    pub(crate) bound: &'static str,
 }
 
 impl dyn AnyRules {
@@ -106,6 +121,18 @@ impl dyn AnyRules {
 impl<S: Spec> Rules<S> {
     pub(crate) fn erased(&self) -> &dyn AnyRules {
         self
+    }
+
+    /// See [`Step::resets`].
+    fn resets(&self, action: &ActionOf<S>, timers: impl Iterator<Item = TimerOf<S>>) -> Vec<(u64, Fairness)> {
+        let liveness = self.spec().extensions().liveness;
+        let mut resets = Vec::new();
+        let Some(id) = action.node() else { return resets };
+        for timer in timers.filter(|timer| !liveness.expires_despite_resets(id, timer)) {
+            let expiry: ActionOf<S> = Action::Fire(id, timer, Script::new());
+            resets.push((fairness_class(&expiry), liveness.fairness(&expiry)));
+        }
+        resets
     }
 }
 
@@ -128,6 +155,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn step_facts(&self) -> StepFacts {
         self.step_facts()
+    }
+
+    fn hash_collision(&self) -> Option<&'static str> {
+        self.hash_collision()
     }
 
     fn waives(&self, waiver: Waiver) -> bool {
@@ -174,15 +205,47 @@ impl<S: Spec> AnyRules for Rules<S> {
         self.actions(world, &mut actions, withheld);
         let mut steps = Vec::with_capacity(actions.len());
         for action in &actions {
-            match self.apply_keeping_names(world, action) {
-                Ok(next) => steps.push(Step {
-                    next: AnyWorld::new(next),
+            match self.apply_bounded(world, action) {
+                Ok(applied) => steps.push(Step {
+                    resets: self.resets(action, applied.timers_set()),
+                    next: AnyWorld::new(applied.world),
                     action: AnyAction::of::<S>(action),
                     fairness: self.spec().extensions().liveness.fairness(action),
                     class: fairness_class(action),
                 }),
                 Err(Refused::Bound(bound)) => count_withheld(withheld, bound),
                 Err(Refused::Impossible) => {}
+            }
+        }
+        steps
+    }
+
+    fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep> {
+        let world = world.typed::<S>();
+        let extensions = self.spec().extensions();
+        let mut steps = Vec::new();
+        let mut add = |action: &ActionOf<S>, bound| {
+            if extensions.liveness.fairness(action) != Fairness::Unfair {
+                steps.push(WithheldStep {
+                    action: AnyAction::of::<S>(action),
+                    class: fairness_class(action),
+                    bound,
+                });
+            }
+        };
+        // Rules do not even offer an action whose budget is spent.
+        let mut actions = Vec::new();
+        Self::new(self.spec().clone(), Limits::default()).actions(world, &mut actions, &mut Withheld::new());
+        for action in &actions {
+            if let Err(Refused::Bound(bound)) = self.apply_bounded(world, action) {
+                add(action, bound);
+            }
+        }
+        for (id, node) in world.ids().zip(world.nodes()) {
+            for (timer, _) in node.ledger.timers().iter() {
+                if !extensions.environment.can_expire(id, &timer) {
+                    add(&Action::Fire(id, timer, Script::new()), "can_expire");
+                }
             }
         }
         steps

@@ -23,6 +23,7 @@ pub(crate) trait AnyState: Any + fmt::Debug + Send + Sync {
     fn fingerprint_without_faults(&self) -> u64;
     fn spent(&self) -> &Spent;
     fn violated_property(&self) -> Option<&'static str>;
+    fn violation_reason(&self) -> Option<&str>;
     fn node_count(&self) -> usize;
     fn node(&self, id: NodeId) -> Option<&dyn AnyNode>;
     /// The messages in flight, in the order of the network.
@@ -32,8 +33,10 @@ pub(crate) trait AnyState: Any + fmt::Debug + Send + Sync {
 
 /// A node of any protocol.
 pub(crate) trait AnyNode {
-    /// The reading of its clock.
-    fn now(&self) -> Time;
+    /// See [`Node::true_time`].
+    fn true_time(&self) -> Time;
+    /// See [`Node::started_at`].
+    fn started_at(&self) -> Time;
     /// Whether effects wait in its ledger.
     fn has_pending(&self) -> bool;
     /// The number of changes that a crash can keep.
@@ -116,6 +119,10 @@ impl<S: Spec> AnyState for World<S> {
         self.violated_property()
     }
 
+    fn violation_reason(&self) -> Option<&str> {
+        self.violation_reason()
+    }
+
     fn node_count(&self) -> usize {
         self.nodes().len()
     }
@@ -140,8 +147,12 @@ impl<S: Spec> AnyState for World<S> {
 }
 
 impl<S: Spec> AnyNode for Node<S> {
-    fn now(&self) -> Time {
-        self.now
+    fn true_time(&self) -> Time {
+        self.true_time()
+    }
+
+    fn started_at(&self) -> Time {
+        self.started_at
     }
 
     fn has_pending(&self) -> bool {

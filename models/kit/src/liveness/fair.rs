@@ -32,6 +32,11 @@ impl<'a> Subgraph<'a> {
         self.allowed(state).filter(|edge| self.position(edge.to).is_some())
     }
 
+    /// The fairness classes that are possible in `state`, with repetitions.
+    pub(super) fn possible_classes(&self, state: u32) -> impl Iterator<Item = u32> {
+        self.allowed(state).filter_map(Edge::possible_class)
+    }
+
     fn position(&self, state: u32) -> Option<usize> {
         self.states.binary_search(&state).ok()
     }
@@ -59,7 +64,7 @@ impl<'a> Subgraph<'a> {
         for state in &self.states {
             here.clear();
             for edge in self.allowed(*state).filter(|edge| edge.class != NONE) {
-                here.push(edge.class);
+                here.extend(edge.possible_class());
                 taken[edge.class as usize] |= self.position(edge.to).is_some();
             }
             here.sort_unstable();
@@ -78,9 +83,8 @@ impl<'a> Subgraph<'a> {
         if !starved_strongly.contains(&true) {
             return ComponentFairness::Fair;
         }
-        let starves = |state: &u32| {
-            self.allowed(*state).any(|edge| edge.class != NONE && starved_strongly[edge.class as usize])
-        };
+        let starves =
+            |state: &u32| self.possible_classes(*state).any(|class| starved_strongly[class as usize]);
         ComponentFairness::FairWithin(self.states.iter().copied().filter(|state| !starves(state)).collect())
     }
 

@@ -25,6 +25,16 @@ pub(super) struct Edge {
     pub(super) class: u32,
     /// The claims that allow the action for ever, one bit for each.
     pub(super) allowed_by: u8,
+    /// Whether the action only sets the timer of `class` anew. That is fair to the class, but does not make it possible. The
+    /// action has another edge for its own class.
+    pub(super) is_reset: bool,
+}
+
+impl Edge {
+    /// The class that this edge makes possible, if fairness applies to it.
+    pub(super) fn possible_class(&self) -> Option<u32> {
+        (self.class != NONE && !self.is_reset).then_some(self.class)
+    }
 }
 
 /// A class of actions that fairness treats as one: one message, one timer of one node, or the disk of one node.
@@ -210,7 +220,8 @@ impl Builder<'_> {
     fn expand(&mut self, world: &AnyWorld, at: usize, new: &mut Vec<AnyWorld>) {
         let at = u32::try_from(at).unwrap_or(NONE);
         self.graph.first_edge.resize(at as usize + 1, u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
-        for Step { action, next, fairness, class } in self.rules.steps(world, &mut self.graph.withheld) {
+        for step in self.rules.steps(world, &mut self.graph.withheld) {
+            let Step { action, next, fairness, class, resets } = step;
             self.graph.generated += 1;
             let number = self.add_state(&next, at);
             let to = number.or_else(|| self.states.get(&next.fingerprint()).copied()).unwrap_or(NONE);
@@ -220,7 +231,13 @@ impl Builder<'_> {
             let allowing = self.claims.iter().enumerate().filter(|(_, claim)| claim.allows_forever(&action));
             let allowed_by = allowing.fold(0, |bits, (claim, _)| bits | bit(claim));
             let class = self.class(class, fairness);
-            self.graph.edges.push(Edge { to, class, allowed_by });
+            self.graph.edges.push(Edge { to, class, allowed_by, is_reset: false });
+            for (timer, fairness) in resets {
+                let timer = self.class(timer, fairness);
+                if timer != NONE && timer != class {
+                    self.graph.edges.push(Edge { to, class: timer, allowed_by, is_reset: true });
+                }
+            }
         }
         self.graph.first_edge.push(u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
     }
@@ -249,19 +266,20 @@ impl Builder<'_> {
 
 #[cfg(test)]
 impl Graph {
-    /// A graph of edges (from, to, class), for tests. Every claim allows every edge for ever. The premise of
+    /// A graph of edges (from, to, class, whether it is a reset), for tests. Every claim allows every edge for ever. The premise of
     /// the first claim holds everywhere, its conclusion nowhere.
-    pub(super) fn from_edges(states: u32, strong: &[bool], edges: &[(u32, u32, u32)]) -> Self {
+    pub(super) fn from_edges(states: u32, strong: &[bool], edges: &[(u32, u32, u32, bool)]) -> Self {
         let place = |graph: &Self| u32::try_from(graph.edges.len()).unwrap_or(NONE);
         let mut graph = Self { complete: true, ..Self::default() };
         graph.classes = strong.iter().map(|strong| Class { strong: *strong }).collect();
         for state in 0..states {
             graph.first_edge.push(place(&graph));
             let here = edges.iter().filter(|(from, ..)| *from == state);
-            graph.edges.extend(here.map(|(_, to, class)| Edge {
+            graph.edges.extend(here.map(|(_, to, class, is_reset)| Edge {
                 to: *to,
                 class: *class,
                 allowed_by: u8::MAX,
+                is_reset: *is_reset,
             }));
             graph.fingerprints.push(u64::from(state));
             graph.parents.push(NONE);

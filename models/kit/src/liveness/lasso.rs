@@ -114,7 +114,7 @@ fn takes(component: &Subgraph<'_>, pair: &[u32], due: Obligation) -> bool {
 fn lacks(component: &Subgraph<'_>, state: u32, due: Obligation) -> bool {
     match due {
         Obligation::Taken(_) => false,
-        Obligation::Impossible(class) => component.allowed(state).all(|edge| edge.class != class),
+        Obligation::Impossible(class) => component.possible_classes(state).all(|it| it != class),
     }
 }
 
@@ -123,15 +123,15 @@ fn lacks(component: &Subgraph<'_>, state: u32, due: Obligation) -> bool {
 fn obligations(graph: &Graph, component: &Subgraph<'_>) -> Vec<Obligation> {
     let (mut possible, mut taken) = (BTreeMap::new(), BTreeMap::new());
     for state in component.states() {
-        for edge in component.allowed(*state).filter(|edge| edge.class != NONE) {
-            possible.insert(edge.class, ());
+        for class in component.possible_classes(*state) {
+            possible.insert(class, ());
         }
         for edge in component.within(*state).filter(|edge| edge.class != NONE) {
             taken.insert(edge.class, ());
         }
     }
     let everywhere = |class: u32| {
-        component.states().iter().all(|state| component.allowed(*state).any(|edge| edge.class == class))
+        component.states().iter().all(|state| component.possible_classes(*state).any(|it| it == class))
     };
     let due = |class: u32| {
         let strong = graph.classes.get(class as usize).is_some_and(|class| class.strong);
@@ -216,7 +216,9 @@ mod tests {
         let connected = reached.len() == states.len() && back;
         connected
             && (0..CLASSES).all(|class| {
-                let possible = |state: &&u32| graph.edges(**state).iter().any(|edge| edge.class == class);
+                let possible = |state: &&u32| {
+                    graph.edges(**state).iter().any(|edge| edge.class == class && !edge.is_reset)
+                };
                 let taken = states.iter().any(|state| within(*state).any(|edge| edge.class == class));
                 let often = states.iter().filter(possible).count();
                 taken || if graph.classes[class as usize].strong { often == 0 } else { often < states.len() }
@@ -225,7 +227,7 @@ mod tests {
 
     fn some_graph() -> impl Strategy<Value = Graph> {
         let class = prop_oneof![2 => Just(NONE), 5 => 0..CLASSES];
-        let edges = prop::collection::vec((0..STATES, 0..STATES, class), 0..12);
+        let edges = prop::collection::vec((0..STATES, 0..STATES, class, prop::bool::weighted(0.2)), 0..12);
         (prop::collection::vec(any::<bool>(), CLASSES as usize), edges)
             .prop_map(|(strong, edges)| Graph::from_edges(STATES, &strong, &edges))
     }
@@ -255,9 +257,9 @@ mod tests {
 
     #[test]
     fn known_graphs_have_the_expected_lassos() {
-        let lone = Graph::from_edges(1, &[false], &[(0, 0, 0)]);
+        let lone = Graph::from_edges(1, &[false], &[(0, 0, 0, false)]);
         assert!(find(&lone, 0).is_some_and(|lasso| lasso.cycle == [0, 0]));
-        let leaves = Graph::from_edges(2, &[true], &[(0, 1, 0), (1, 0, NONE)]);
+        let leaves = Graph::from_edges(2, &[true], &[(0, 1, 0, false), (1, 0, NONE, false)]);
         assert_eq!(find(&leaves, 0).map(|lasso| lasso.cycle.len()), Some(3));
         let stops = Graph::from_edges(1, &[false], &[]);
         assert_eq!(find(&stops, 0).map(|lasso| lasso.cycle), Some(vec![0]));

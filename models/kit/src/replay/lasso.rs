@@ -102,7 +102,7 @@ impl dyn AnyRules {
 
     /// The worlds of the cycle, with the first one at both ends. In all of them the premise has held and the
     /// conclusion has not.
-    fn cycle(
+    pub(crate) fn cycle(
         &self,
         trace: &AnyTrace,
         from: usize,
@@ -135,12 +135,17 @@ impl dyn AnyRules {
         // If the cycle has no actions, it is a single world.
         let states = cycle.len().saturating_sub(1).max(1);
         let mut classes: BTreeMap<u64, Class> = BTreeMap::new();
+        let mut reset = BTreeSet::new();
         for (at, world) in cycle.iter().take(states).enumerate() {
             let mut here = BTreeSet::new();
             let steps = self.steps(world, &mut Withheld::new()).into_iter();
-            for Step { action, next, fairness, class: print } in
+            for Step { action, next, fairness, class: print, resets } in
                 steps.filter(|step| claim.allows_forever(&step.action))
             {
+                let is_taken = cycle.get(at + 1) == Some(&next);
+                if is_taken {
+                    reset.extend(resets.into_iter().map(|(timer, _)| timer));
+                }
                 let strong = match fairness {
                     Fairness::Unfair => continue,
                     Fairness::Weak => false,
@@ -152,10 +157,11 @@ impl dyn AnyRules {
                     taken: false,
                     name: self.action_text(world, &action),
                 });
-                class.taken |= cycle.get(at + 1) == Some(&next);
+                class.taken |= is_taken;
                 class.possible += usize::from(here.insert(print));
             }
         }
+        classes.retain(|print, _| !reset.contains(print));
         let starved = |class: &&Class| !class.taken && (class.strong || class.possible == states);
         match classes.into_values().find(|class| starved(&class)) {
             Some(Class { name: action, strong, .. }) => Err(LassoError::Unfair { action, strong }),

@@ -9,9 +9,9 @@ use super::TraceOf;
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyTrace, AnyWorld};
 use crate::network::Envelope;
 use crate::node::{Node, PendingInput, PendingInputOf};
-use crate::panics::{catch_panic, last_suppressed};
+use crate::panics::catch_panic;
 use crate::spec::{CellOf, EntryOf, MessageOf, NoticeOf, Shown, Spec};
-use crate::world::{Action, ActionOf, Mistake, Refused, Rules, STEPS_NEVER_PANIC, World};
+use crate::world::{Action, ActionOf, Mistake, Refused, Rules, World};
 
 impl<S: Spec> Rules<S> {
     /// A trace, one readable line for each action.
@@ -41,6 +41,7 @@ impl<S: Spec> Rules<S> {
         lines.push(format!("in flight: [{}]", flying.join("; ")));
         lines.push(format!("spent: {:?}", world.spent()));
         lines.push(format!("history: {:?}", world.history()));
+        lines.extend(world.violation_reason().map(|reason| format!("reason: {reason}")));
         lines.join("\n")
     }
 
@@ -100,9 +101,8 @@ impl dyn AnyRules {
         }
         if let Some(property) = after.violated_property() {
             let _ = write!(line, "  (violates \"{property}\")");
-            // This thread has applied the action. A cached result is its own too.
-            if let Some(panic) = last_suppressed().filter(|_| property == STEPS_NEVER_PANIC) {
-                let _ = write!(line, "  It {panic}");
+            if let Some(reason) = after.violation_reason() {
+                let _ = write!(line, "  {reason}");
             }
         }
         line

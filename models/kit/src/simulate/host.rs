@@ -120,7 +120,7 @@ impl<T: PartialEq> Host<T> {
     }
 }
 
-/// A node's clock: it may be too fast or too slow, and may be set forward or back.
+/// The clock of a host, which runs on through a crash. It may be too fast or too slow, and may be set forward or back.
 #[derive(Clone, Debug)]
 pub(super) struct Clock {
     /// The microseconds that the clock counts in a second.
@@ -136,9 +136,9 @@ impl Clock {
         self.read.saturating_add(scaled(now.saturating_sub(self.from), self.rate, MILLION))
     }
 
-    /// Sets the clock forward or back, never to before its origin.
-    pub(super) fn step(&mut self, now: u64, by: i64) {
-        self.read = self.read(now).saturating_add_signed(by);
+    /// Sets the clock forward or back, never to before `started_at`, at which the machine's clock is zero.
+    pub(super) fn step(&mut self, now: u64, by: i64, started_at: Time) {
+        self.read = self.read(now).saturating_add_signed(by).max(started_at.0);
         self.from = now;
     }
 
@@ -161,8 +161,8 @@ mod tests {
     fn a_fast_clock_shortens_waits() {
         let mut clock = Clock { rate: 2 * MILLION, from: 100, read: 7 };
         assert_eq!((clock.read(150), clock.real_duration(40)), (107, 20));
-        clock.step(150, -1_000);
-        assert_eq!((clock.read(150), clock.read(160)), (0, 20));
+        clock.step(150, -1_000, Time(5));
+        assert_eq!((clock.read(150), clock.read(160)), (5, 25));
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl<'a> Phase<'a> {
 
     fn begin(&mut self) {
         for node in self.world.ids().filter_map(|id| self.world.node(id)) {
-            self.hosts.push(Host::new(node.now(), self.now, &self.faults.clocks, &mut self.rng));
+            self.hosts.push(Host::new(node.true_time(), self.now, &self.faults.clocks, &mut self.rng));
         }
         for flying in self.rules.in_flight(&self.world) {
             self.schedule_delivery(flying, self.now);
@@ -273,7 +273,7 @@ impl<'a> Phase<'a> {
         if self.rules.reads_clocks()
             && let (Some(host), Some(node)) = (self.hosts.get(node_index(id)), self.world.node(id))
         {
-            let (is, was) = (i128::from(host.clock.read(self.now)), i128::from(node.now().0));
+            let (is, was) = (i128::from(host.clock.read(self.now)), i128::from(node.true_time().0));
             let by = i64::try_from(is - was).unwrap_or(0);
             if by != 0 {
                 self.apply(Action::Tick(id, by))?;

@@ -88,6 +88,8 @@ pub trait Environment<S: Spec> {
 
     /// The single steps of a node's clock, in nanoseconds; none for machines that read no
     /// clock. A check fails if a step reads a clock without ticks, unless the spec has a [`Waiver`](super::Waiver).
+    ///
+    /// A clock begins at zero with each start of its node. For properties, [`Node::true_time`](crate::node::Node::true_time) runs on.
     fn ticks(&self) -> &[i64] {
         &[]
     }

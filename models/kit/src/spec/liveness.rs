@@ -1,6 +1,8 @@
 //! Liveness: what must happen eventually, and the fairness that it relies on.
 
-use super::Spec;
+use quorate::id::NodeId;
+
+use super::{Spec, TimerOf};
 use crate::fairness::{Fairness, LeadsTo};
 use crate::world::ActionOf;
 
@@ -14,5 +16,15 @@ pub trait Liveness<S: Spec> {
     /// The fairness of an action: how often it must happen where it is possible.
     fn fairness(&self, action: &ActionOf<S>) -> Fairness {
         Fairness::default_for(action)
+    }
+
+    /// Whether this timer of node `id` expires although steps set it anew again and again. By default no timer does, since each
+    /// setting replaces the one before: if each heartbeat resets the timer of a retransmission, nothing is ever retransmitted.
+    ///
+    /// `true` is an assumption that no world checks. It is right if each setting aims at the same deadline, or if the steps that set
+    /// the timer are further apart than its delay.
+    fn expires_despite_resets(&self, id: NodeId, timer: &TimerOf<S>) -> bool {
+        let _ = (id, timer);
+        false
     }
 }

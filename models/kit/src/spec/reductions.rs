@@ -17,7 +17,7 @@ use crate::node::{Frozen, Node};
 pub trait ReductionClaims<S: Spec> {
     /// Whether nodes (of one [kind](Self::kind)) are interchangeable, so that worlds that differ only by the
     /// names of nodes count as one. `false` for nodes with ranks, neighbours or roles by name: symmetry would
-    /// hide worlds.
+    /// hide worlds. The [origin](quorate::machine::Machine::origin) of a message is not renamed, so it must not depend on a name.
     fn is_symmetric(&self) -> bool {
         false
     }
@@ -91,6 +91,8 @@ pub trait ReductionClaims<S: Spec> {
     ///
     /// Values that are renamed in the machine must be renamed in the history and in the requests alike. Neither
     /// messages nor other nodes may refer to them.
+    ///
+    /// [`Node::started_at`] grows for ever if neither crashes nor ticks are limited. [`Node::new`] sets it to zero.
     fn canonicalize(
         &self,
         id: NodeId,

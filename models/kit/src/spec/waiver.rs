@@ -23,4 +23,10 @@ pub enum Waiver {
     /// Other checks show that the steps are pure, so a [`Check`](crate::check::Check) repeats none. The function
     /// [`assert_holds`](crate::assert_holds) repeats them in any case.
     Repetition,
+    /// Worlds and simulations call neither [`origin`](quorate::machine::Machine::origin) nor
+    /// [`admit_message`](quorate::machine::Machine::admit_message): each message that arrives is stepped.
+    ///
+    /// This is for a machine whose admission records its senders, which multiplies the states. Raft does that, and so does each
+    /// machine on Raft. Such a world cannot show that the right messages are admitted.
+    Admission,
 }

@@ -118,7 +118,7 @@ never_renamed!(Node, Message, Move, History);
 
 /// The exact time in a simulation. A node's clock is set only before its steps.
 pub(super) fn now(world: &World<ModelSpec>) -> Time {
-    world.nodes().iter().map(|node| node.now).max().unwrap_or_default()
+    world.nodes().iter().map(|node| node.true_time()).max().unwrap_or_default()
 }
 
 /// Evaluates a predicate of the model in `world`.

@@ -9,17 +9,22 @@ use super::transition::{Cause, Sent, Transition};
 use super::{Action, ActionOf, Refused, Rules, Script, World, node_index};
 use crate::ghost_state::GhostState;
 use crate::node::Frozen;
-use crate::spec::Spec;
+use crate::spec::{Spec, TimerOf};
 
-/// The result of an action, before the limit on messages in flight is checked.
-pub(super) struct AppliedAction<S: Spec> {
-    pub(super) world: World<S>,
+/// The result of an action.
+pub(crate) struct AppliedAction<S: Spec> {
+    pub(crate) world: World<S>,
     transition: Option<Arc<Transition<S>>>,
 }
 
 impl<S: Spec> AppliedAction<S> {
     pub(super) fn sends(&self) -> &[Sent<S>] {
         self.transition.as_ref().map_or(&[], |passage| passage.sends())
+    }
+
+    /// The timers that the node set.
+    pub(crate) fn timers_set(&self) -> impl Iterator<Item = TimerOf<S>> {
+        self.transition.iter().flat_map(|passage| passage.timers_set()).map(|(timer, _)| *timer)
     }
 
     /// Whether the node sent a message in the last phase of this action.
@@ -42,9 +47,18 @@ impl<S: Spec> Rules<S> {
     /// # Errors
     /// [`Refused`], if a bound withholds the action or it is impossible in this world.
     pub fn apply_keeping_names(&self, world: &World<S>, action: &ActionOf<S>) -> Result<World<S>, Refused> {
-        let next = self.apply_unbounded(world, action)?.world;
-        match self.excess_in_flight(world, action, &next) {
-            0 => Ok(next),
+        self.apply_bounded(world, action).map(|applied| applied.world)
+    }
+
+    /// Like [`apply_keeping_names`](Self::apply_keeping_names), with what the action did.
+    pub(crate) fn apply_bounded(
+        &self,
+        world: &World<S>,
+        action: &ActionOf<S>,
+    ) -> Result<AppliedAction<S>, Refused> {
+        let applied = self.apply_unbounded(world, action)?;
+        match self.excess_in_flight(world, action, &applied.world) {
+            0 => Ok(applied),
             _ => Err(Refused::Bound("in_flight")),
         }
     }
@@ -171,7 +185,9 @@ impl<S: Spec> Rules<S> {
         for flying in passage.sends() {
             world.network.insert(Arc::clone(flying));
         }
-        world.violated_property = world.violated_property.or(passage.violated_property);
+        if let Some(breach) = &passage.breach {
+            world.note_breach(breach);
+        }
         Ok(passage)
     }
 
@@ -218,7 +234,7 @@ impl<S: Spec> Rules<S> {
         if let Some(place) = world.nodes.get_mut(node_index(id)) {
             *place = Arc::new(Frozen::new(node));
         }
-        let clocks = || world.nodes.iter().map(|node| node.now.0);
+        let clocks = || world.nodes.iter().map(|node| node.true_time().0);
         let apart = clocks().max().unwrap_or(0) - clocks().min().unwrap_or(0);
         match self.limits.drift {
             Some(most) if apart > most => Err(Refused::Bound("drift")),

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use quorate::id::NodeId;
-use quorate::machine::{Input, InputOf};
+use quorate::machine::{Input, InputOf, Machine as _};
 
 use super::{Action, ActionOf, Rules, Script, World};
-use crate::network::Envelope;
+use crate::network::{Envelope, InFlight};
 use crate::node::{Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
-use crate::spec::Spec;
+use crate::spec::{MessageOf, Spec};
 
 /// How many actions each bound withheld.
 pub type Withheld = BTreeMap<&'static str, u64>;
@@ -66,8 +66,15 @@ impl<S: Spec> Rules<S> {
 
     fn add_message_actions(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>, withheld: &mut Withheld) {
         let again = self.limits.duplicates.is_none_or(|most| world.spent.duplicates < most);
-        for envelope in world.network.iter() {
+        for flying in world.network.messages() {
+            let envelope = flying.envelope();
             let Some(node) = world.node(envelope.to) else { continue };
+            let admitting = if self.spec.extensions().environment.makes_choices() {
+                self.node_after_admission(node, flying)
+            } else {
+                None
+            };
+            let node = admitting.as_ref().unwrap_or(node);
             let input = || Some(Input::Message { from: envelope.from, message: envelope.message.clone() });
             self.for_each_script(node, input, |script| {
                 actions.push(Action::Deliver(envelope.clone(), script.clone()));
@@ -78,6 +85,14 @@ impl<S: Spec> Rules<S> {
                 }
             });
         }
+    }
+
+    /// The node whose step makes the choices for a message: `admit_message` may change the machine. `None` if it is not called,
+    /// or panics.
+    fn node_after_admission(&self, node: &Node<S>, flying: &InFlight<MessageOf<S>>) -> Option<Node<S>> {
+        let Envelope { from, message, .. } = flying.envelope();
+        let mut node = self.has_admission.then(|| node.clone())?;
+        catch_panic(|| node.machine.admit_message(*from, flying.origin(), message)).map(|_| node)
     }
 
     fn add_request_actions(
@@ -232,23 +247,27 @@ impl<S: Spec> Rules<S> {
         }
         let Some(node) = action.node().and_then(|id| Some((id, world.node(id)?))) else { return };
         let (id, node): (NodeId, &Node<S>) = (node.0, node.1);
-        let reborn = match action {
+        let prepared = match action {
+            Action::Deliver(envelope, _) | Action::Duplicate(envelope, _) => {
+                world.network.get(envelope).and_then(|flying| self.node_after_admission(node, flying))
+            }
             Action::Crash(_, kept, _) => self.node_after_crash(id, node, *kept),
             Action::WrongStart(_, mistake, _) => self.node_after_wrong_start(id, node, *mistake),
             _ => None,
         };
-        let (node, input): (&Node<S>, InputOf<S::Machine>) = match &*action {
+        let node = prepared.as_ref().unwrap_or(node);
+        let input: InputOf<S::Machine> = match &*action {
             Action::Deliver(Envelope { from, message, .. }, _)
             | Action::Duplicate(Envelope { from, message, .. }, _) => {
-                (node, Input::Message { from: *from, message: message.clone() })
+                Input::Message { from: *from, message: message.clone() }
             }
-            Action::Fire(_, timer, _) => (node, Input::Timer(*timer)),
-            Action::Request(_, request, _) => (node, Input::Request(request.clone())),
+            Action::Fire(_, timer, _) => Input::Timer(*timer),
+            Action::Request(_, request, _) => Input::Request(request.clone()),
             Action::Inbox(..) => match node.inbox.front() {
-                Some(owed) => (node, into_input::<S>(id, owed.clone())),
+                Some(owed) => into_input::<S>(id, owed.clone()),
                 None => return,
             },
-            Action::Crash(..) | Action::WrongStart(..) => (reborn.as_ref().unwrap_or(node), Input::Start),
+            Action::Crash(..) | Action::WrongStart(..) => Input::Start,
             Action::Drop(_) | Action::Flush(_) | Action::Tick(..) => return,
         };
         let mut script = Script::new();

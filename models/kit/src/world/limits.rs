@@ -27,7 +27,7 @@ pub struct Limits {
     /// Steps of clocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ticks: Option<u64>,
-    /// The largest difference between two clocks, in nanoseconds.
+    /// The largest difference between the [true times](crate::node::Node::true_time) of two nodes, in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift: Option<u64>,
     /// Starts by an operator's mistake ([`Mistake`](super::Mistake)). `None` means none, because most protocols

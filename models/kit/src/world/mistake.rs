@@ -8,7 +8,7 @@ use quorate::durable::RecoverError;
 use quorate::id::{NodeId, Permutation, Permute};
 use serde::{Deserialize, Serialize};
 
-use super::{Rules, World, node_index};
+use super::{Breach, Rules, World, node_index};
 use crate::node::{ImageOf, Node};
 use crate::panics::catch_panic;
 use crate::spec::Spec;
@@ -91,8 +91,8 @@ pub(super) struct Restart<S: Spec> {
     pub(super) refused: bool,
     /// The stopped node, with the disk from which it continues.
     pub(super) stopped: Node<S>,
-    /// The restarted node; `None` if recovery from its disk fails.
-    pub(super) restarted: Option<Node<S>>,
+    /// The restarted node, or why recovery from its disk fails.
+    pub(super) restarted: Result<Node<S>, Breach>,
 }
 
 impl<S: Spec> Rules<S> {
@@ -132,11 +132,11 @@ impl<S: Spec> Rules<S> {
         left: &Node<S>,
         mistake: Mistake,
     ) -> Option<Restart<S>> {
-        let panicked = || Restart { refused: false, stopped: left.clone(), restarted: None };
         let Some(found) = catch_panic(|| {
             self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied)
         }) else {
-            return Some(panicked());
+            let restarted = Err(Breach::recovery_panicked());
+            return Some(Restart { refused: false, stopped: left.clone(), restarted });
         };
         let FoundState { disk, applied, recovered } = found?;
         let Ok(machine) = recovered else {
@@ -146,9 +146,10 @@ impl<S: Spec> Rules<S> {
                 restarted: self.recover_node(id, left),
             });
         };
-        let agrees = self.spec.check_durable_state(&machine, &disk).is_ok();
-        let restarted = agrees.then(|| Node::new(id, machine, disk.clone(), applied, left.now));
-        Some(Restart { refused: false, stopped: left.clone().with_disk(disk, applied), restarted })
+        let agreement = self.spec.check_durable_state(&machine, &disk).map_err(Breach::state_differs);
+        let stopped = left.clone().with_disk(disk, applied);
+        let restarted = agreement.map(|()| stopped.restarted(id, machine));
+        Some(Restart { refused: false, stopped, restarted })
     }
 
     /// The node after a start by `mistake` and recovery.
@@ -158,6 +159,6 @@ impl<S: Spec> Rules<S> {
         node: &Node<S>,
         mistake: Mistake,
     ) -> Option<Node<S>> {
-        self.start_by_mistake(id, node, mistake)?.restarted
+        self.start_by_mistake(id, node, mistake)?.restarted.ok()
     }
 }

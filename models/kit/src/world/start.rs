@@ -14,7 +14,7 @@ use quorate::time::Time;
 use smallvec::SmallVec;
 
 use super::transition::Cause;
-use super::{RECOVERY_RESTORES_STATE, Rules, Script, Spent, Withheld, World};
+use super::{Breach, Rules, Script, Spent, Withheld, World};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
@@ -114,6 +114,7 @@ impl<S: Spec> Rules<S> {
             spent: Spent::default(),
             ghost_state: Arc::new(GhostState::new(origin.history)),
             violated_property: None,
+            reason: None,
             silent_node: None,
         };
         for id in (0..self.spec.nodes()).map(|at| NodeId(at as u64)) {
@@ -125,9 +126,15 @@ impl<S: Spec> Rules<S> {
                 }
                 // An initial disk must recover. Report a violation, so that the author of the spec notices the
                 // mistake.
-                Err(_) => world.violated_property = Some(RECOVERY_RESTORES_STATE),
+                Err(error) => world.note_breach(&Breach::recovery_failed(&error)),
             }
         }
+        // No step may be computed from these values, if an earlier initial state has the same fingerprints.
+        let interner = &mut self.step_cache.local().interner;
+        for node in &world.nodes {
+            interner.node(Arc::clone(node));
+        }
+        interner.history::<S>(Arc::clone(&world.ghost_state));
         world
     }
 

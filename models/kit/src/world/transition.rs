@@ -3,24 +3,20 @@
 //! A node's step is a pure function of the node and of the event that it receives. The observer's result
 //! depends on the history as well. So each worker caches both by their fingerprints, and most actions of an
 //! exploration are a look-up. A cached result could be wrong only if two nodes, two messages or two histories
-//! had the same fingerprint. The set of visited worlds uses the same fingerprints and would confuse them too,
-//! and there are far fewer of them than of worlds
-//! ([`Report::expected_collisions`](crate::check::Report::expected_collisions)).
+//! had the same fingerprint. The [`Interner`] looks for such pairs, and the check fails if it finds one.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
-use quorate::machine::{Input, InputOf, RecordOf};
+use quorate::machine::{Input, InputOf, Machine as _, RecordOf};
 use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
 
 use super::enabled::into_input;
-use super::{
-    CHOICES_DECLARED, Mistake, OBSERVERS_NEVER_PANIC, RECORDS_APPLY, RECOVERY_RESTORES_STATE, Refused, Rules,
-    STEPS_NEVER_PANIC, Script, node_index,
-};
+use super::interner::{CACHE_CAPACITY, Interner};
+use super::{Breach, CHOICES_DECLARED, Mistake, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, node_index};
 use crate::cache::{Cache, Shared, typed};
 use crate::coverage::{CounterIds, CoverageCounter, StepFacts};
 use crate::ghost_state::GhostState;
@@ -29,9 +25,6 @@ use crate::network::{Envelope, InFlight};
 use crate::node::{Frozen, Node, PendingInput, TimersSet};
 use crate::panics::{catch_panic, catch_property_panic};
 use crate::spec::{Event, MessageOf, Observation, RequestOf, Spec, TimerOf};
-
-/// The number of entries in each generation of a worker's caches.
-const CACHE_CAPACITY: usize = 1 << 15;
 
 type Outputs<S> = SmallVec<[OutputOf<<S as Spec>::Machine>; 2]>;
 type Records<S> = SmallVec<[RecordOf<<S as Spec>::Machine>; 1]>;
@@ -48,15 +41,8 @@ pub(crate) struct StepCache {
     transitions: Cache<(u64, u64, u64), Result<Shared, Refused>>,
     /// Each [`CachedStep`], by the fingerprints of the node and of the cause.
     steps: Cache<(u64, u64), Result<Shared, Refused>>,
-    interner: Interner,
+    pub(super) interner: Interner,
     pub(super) tally: CoverageCounter,
-}
-
-/// Shares equal nodes and messages by their fingerprints: many transitions lead to the same node.
-#[derive(Default)]
-struct Interner {
-    nodes: Cache<u64, Shared>,
-    messages: Cache<u64, Shared>,
 }
 
 /// The cause of a node's transition.
@@ -75,7 +61,7 @@ impl<S: Spec> Hash for Cause<'_, S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         std::mem::discriminant(self).hash(state);
         match self {
-            Self::Message(flying) => flying.fingerprint().hash(state),
+            Self::Message(flying) => flying.fingerprint_with_origin().hash(state),
             Self::Timer(timer) => timer.hash(state),
             Self::Request(request) => request.hash(state),
             Self::Crash(kept) => kept.hash(state),
@@ -89,10 +75,18 @@ impl<S: Spec> Cause<'_, S> {
     fn fingerprint(&self, script: &Script) -> u64 {
         match self {
             // Inverted, because the fields of a message may hash like those of another cause.
-            Self::Message(flying) if script.is_empty() => !flying.fingerprint(),
+            Self::Message(flying) if script.is_empty() => !flying.fingerprint_with_origin(),
             _ if script.is_empty() => fingerprint(self),
             _ => mix(fingerprint(self), fingerprint(script)),
         }
+    }
+
+    const fn timer(&self) -> Option<TimerOf<S>> {
+        if let Self::Timer(timer) = self { Some(*timer) } else { None }
+    }
+
+    const fn request(&self) -> Option<&RequestOf<S>> {
+        if let Self::Request(request) = self { Some(*request) } else { None }
     }
 
     /// The event that the observer receives for phase number `at`. `refused` says whether recovery refused a
@@ -126,7 +120,7 @@ pub(crate) struct Transition<S: Spec> {
     /// The history after the transition.
     pub(super) ghost_state: Arc<GhostState<S::History>>,
     /// The property that was violated.
-    pub(super) violated_property: Option<&'static str>,
+    pub(super) breach: Option<Breach>,
 }
 
 /// The part of a transition that does not depend on the history.
@@ -137,8 +131,14 @@ struct CachedStep<S: Spec> {
     counter_ids: CounterIds,
     /// Whether recovery refused a wrong start.
     refused: bool,
+    /// Whether the receiver did not admit the message. The machine takes no step then, and no observer learns of it.
+    is_dropped: bool,
     /// A property that was violated at the end.
-    violated_property: Option<&'static str>,
+    breach: Option<Breach>,
+    /// The timer that caused it, to be compared with another one of the same fingerprint.
+    timer: Option<TimerOf<S>>,
+    /// The request that caused it, for the same purpose. `None` in simulations.
+    request: Option<RequestOf<S>>,
 }
 
 /// One event of a node. A crash consists of three events, a wrong start of four.
@@ -149,7 +149,7 @@ struct Phase<S: Spec> {
     /// The timers that were set, with the range of each delay.
     timers_set: TimersSet<TimerOf<S>>,
     /// A property that was violated before the observer was called.
-    violated_property: Option<&'static str>,
+    breach: Option<Breach>,
 }
 
 impl<S: Spec> Transition<S> {
@@ -205,9 +205,18 @@ impl<S: Spec> Rules<S> {
                 let course = steps.get_or_insert_with((node, cause_print), CACHE_CAPACITY, || {
                     Ok(self.compute_step(id, before, cause, script, Some(interner), tally)?)
                 })?;
-                Ok(Arc::new(self.observe_step(id, before, past, cause, typed(course), tally)))
+                let mut passage = self.observe_step(id, before, past, cause, typed(course), tally);
+                interner.history::<S>(Arc::clone(past));
+                if !Arc::ptr_eq(&passage.ghost_state, past) {
+                    passage.ghost_state = interner.history::<S>(passage.ghost_state);
+                }
+                Ok(Arc::new(passage))
             });
-            cached.map(typed)
+            cached.map(typed::<Transition<S>>).inspect(|passage| {
+                let CachedStep { timer, request, .. } = &*passage.step;
+                interner.has_confused_causes |=
+                    *timer != cause.timer() || request.as_ref() != cause.request();
+            })
         };
         if let Ok(passage) = &passed {
             tally.count(&passage.step.counter_ids);
@@ -222,11 +231,23 @@ impl<S: Spec> Rules<S> {
         before: &Arc<Frozen<S>>,
         cause: &Cause<'_, S>,
         script: &Script,
-        interner: Option<&mut Interner>,
+        mut interner: Option<&mut Interner>,
         tally: &mut CoverageCounter,
     ) -> Outcome<CachedStep<S>> {
-        let (phases, sends, counter_ids) = (SmallVec::new(), SmallVec::new(), CounterIds::new());
-        let step = CachedStep { phases, sends, counter_ids, refused: false, violated_property: None };
+        if let Some(interner) = &mut interner {
+            // Another worker, a tick or a reduction may have made this node.
+            interner.node(Arc::clone(before));
+        }
+        let step = CachedStep {
+            phases: SmallVec::new(),
+            sends: SmallVec::new(),
+            counter_ids: CounterIds::new(),
+            refused: false,
+            is_dropped: false,
+            breach: None,
+            timer: cause.timer(),
+            request: cause.request().filter(|_| !self.is_simulation).cloned(),
+        };
         let facts = StepFacts::default();
         let mut passing = StepRunner { rules: self, id, node: Arc::clone(before), step, facts, interner };
         passing.run(cause, script)?;
@@ -234,7 +255,7 @@ impl<S: Spec> Rules<S> {
             tally.step_facts.add(passing.facts_since(before, cause));
         }
         let mut course = passing.step;
-        if let Some(last) = course.phases.last() {
+        if let Some(last) = course.phases.last().filter(|_| !course.is_dropped) {
             let (event, outputs) =
                 (cause.event(id, before, 0, false), course.phases.iter().flat_map(|stage| &stage.outputs));
             course.counter_ids =
@@ -256,10 +277,14 @@ impl<S: Spec> Rules<S> {
         step: Arc<CachedStep<S>>,
         tally: &mut CoverageCounter,
     ) -> Transition<S> {
-        let (mut history, mut violated_property) = ((***past).clone(), None);
+        let mut history = (***past).clone();
+        let mut breach = None;
         let mut node = before;
         for (at, stage) in step.phases.iter().enumerate() {
-            violated_property = violated_property.or(stage.violated_property);
+            breach = breach.or_else(|| stage.breach.clone());
+            if step.is_dropped {
+                break;
+            }
             let seen = Observation {
                 node: id,
                 event: cause.event(id, before, at, step.refused),
@@ -274,16 +299,16 @@ impl<S: Spec> Rules<S> {
             self.record_premises(&seen, &history, tally);
             let verdict = catch_property_panic(|| self.spec.observe(&seen, &mut history));
             if let Err(property) = verdict.unwrap_or(Err(OBSERVERS_NEVER_PANIC)) {
-                violated_property.get_or_insert(property);
+                breach.get_or_insert(Breach::of(property));
             }
             node = &stage.after;
         }
-        violated_property = violated_property.or(step.violated_property);
+        breach = breach.or_else(|| step.breach.clone());
         let is_same = history == ***past;
         // A spec may run its protocol in the history, and use a machine only to receive the requests.
         tally.step_facts.has_progress |= !is_same && matches!(cause, Cause::Request(_));
         let ghost_state = if is_same { Arc::clone(past) } else { Arc::new(GhostState::new(history)) };
-        Transition { step, ghost_state, violated_property }
+        Transition { step, ghost_state, breach }
     }
 
     /// Records the properties whose premises are met by this event.
@@ -308,16 +333,18 @@ impl<S: Spec> Rules<S> {
         }
         // A record that does not fit is reported when the crash is applied.
         let _ = left.persist(durable);
-        self.recover_node(id, &left)
+        self.recover_node(id, &left).ok()
     }
 
-    pub(super) fn recover_node(&self, id: NodeId, left: &Node<S>) -> Option<Node<S>> {
-        let machine = catch_panic(|| self.spec.recover(id, left.disk(), left.applied))?.ok()?;
+    pub(super) fn recover_node(&self, id: NodeId, left: &Node<S>) -> Result<Node<S>, Breach> {
+        let recovered = catch_panic(|| self.spec.recover(id, left.disk(), left.applied));
+        let recovered = recovered.ok_or_else(Breach::recovery_panicked)?;
+        let machine = recovered.map_err(|error| Breach::recovery_failed(&error))?;
         // With an empty disk, this is a first start. Such a machine may agree with its records only after its first step.
         if !left.disk().is_empty() {
-            self.spec.check_durable_state(&machine, left.disk()).ok()?;
+            self.spec.check_durable_state(&machine, left.disk()).map_err(Breach::state_differs)?;
         }
-        Some(Node::new(id, machine, left.disk().clone(), left.applied, left.now))
+        Ok(left.restarted(id, machine))
     }
 }
 
@@ -336,10 +363,7 @@ impl<S: Spec> StepRunner<'_, S> {
     fn run(&mut self, cause: &Cause<'_, S>, script: &[u32]) -> Result<(), Refused> {
         let mut node = self.clone_node();
         let input = match cause {
-            Cause::Message(flying) => {
-                let Envelope { from, message, .. } = flying.envelope();
-                Input::Message { from: *from, message: message.clone() }
-            }
+            Cause::Message(flying) => return self.receive(node, flying, script),
             Cause::Timer(timer) => {
                 node.ledger.timers_mut().cancel(*timer);
                 Input::Timer(*timer)
@@ -365,17 +389,48 @@ impl<S: Spec> StepRunner<'_, S> {
         (**self.node).clone()
     }
 
+    /// Steps the machine with a message from the network, if the machine admits it.
+    fn receive(
+        &mut self,
+        mut node: Node<S>,
+        flying: &InFlight<MessageOf<S>>,
+        script: &[u32],
+    ) -> Result<(), Refused> {
+        let Envelope { from, message, .. } = flying.envelope();
+        let has_admission = self.rules.has_admission;
+        match catch_panic(|| !has_admission || node.machine.admit_message(*from, flying.origin(), message)) {
+            Some(true) => {
+                return self.step(node, Input::Message { from: *from, message: message.clone() }, script);
+            }
+            // The machine may remember its refusal, so the node can have changed.
+            Some(false) => {
+                if let Some(bound) = self.rules.spec.extensions().environment.exceeded_bound(&node.machine) {
+                    return Err(Refused::Bound(bound));
+                }
+                self.step.is_dropped = true;
+                self.end_phase(node, Outputs::<S>::new(), Records::<S>::new(), None);
+            }
+            None => self.note_panic(),
+        }
+        Ok(())
+    }
+
+    /// A method of the machine has just panicked.
+    fn note_panic(&mut self) {
+        self.step.breach.get_or_insert_with(Breach::machine_panicked);
+    }
+
     /// Steps the machine, and performs the effects that may leave immediately.
     fn step(&mut self, mut node: Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Result<(), Refused> {
         let spec = &self.rules.spec;
         let mut broken = None;
         let Some(stepped) = catch_panic(|| node.step(spec, input, script)) else {
             // After a panic the state is undefined, so the node stays as it was.
-            self.step.violated_property.get_or_insert(STEPS_NEVER_PANIC);
+            self.note_panic();
             return Ok(());
         };
         if !stepped.choice_ranges.is_empty() && !spec.extensions().environment.makes_choices() {
-            broken = Some(CHOICES_DECLARED);
+            broken = Some(Breach::of(CHOICES_DECLARED));
         }
         if let Some(bound) = spec.extensions().environment.exceeded_bound(&node.machine) {
             return Err(Refused::Bound(bound));
@@ -387,7 +442,7 @@ impl<S: Spec> StepRunner<'_, S> {
         self.facts.has_read_clock |= stepped.has_read_clock.get();
         self.facts.has_moved_clock |= node.now != Time::ZERO;
         self.facts.has_progress |= stepped.has_effect;
-        let broken = broken.or(node.check_durable_state(spec).err());
+        let broken = broken.or_else(|| node.check_durable_state(spec).err());
         self.release_outputs(node, Records::<S>::new(), broken);
         if let Some(stage) = self.step.phases.last_mut() {
             stage.timers_set = stepped.timers_set;
@@ -399,7 +454,7 @@ impl<S: Spec> StepRunner<'_, S> {
         let mut node = self.clone_node();
         let batch = node.ledger.begin_batch(1).ok_or(Refused::Impossible)?;
         let durable: Records<S> = node.ledger.batch().cloned().collect();
-        let broken = node.persist(durable.iter().cloned()).err().map(|_| RECORDS_APPLY);
+        let broken = node.persist(durable.iter().cloned()).err().map(|error| Breach::record_refused(&error));
         node.ledger.complete(batch);
         self.release_outputs(node, durable, broken);
         Ok(())
@@ -424,15 +479,24 @@ impl<S: Spec> StepRunner<'_, S> {
                 PendingEffect::Output(Output::Loopback(_) | Output::Load { .. }) => {}
             }
         }
-        let broken = left.persist(durable.iter().cloned()).err().map(|_| RECORDS_APPLY);
+        let broken = left.persist(durable.iter().cloned()).err().map(|error| Breach::record_refused(&error));
         let reborn = self.rules.recover_node(self.id, &left);
         self.end_phase(left, outputs, durable, broken);
-        let Some(node) = reborn else {
-            self.step.violated_property.get_or_insert(RECOVERY_RESTORES_STATE);
-            return Ok(());
-        };
-        self.end_phase(node.clone(), Outputs::<S>::new(), Records::<S>::new(), None);
-        self.step(node, Input::Start, script)
+        self.start(reborn, script)
+    }
+
+    /// Starts a node after its recovery, unless that has failed.
+    fn start(&mut self, recovered: Result<Node<S>, Breach>, script: &[u32]) -> Result<(), Refused> {
+        match recovered {
+            Ok(node) => {
+                self.end_phase(node.clone(), Outputs::<S>::new(), Records::<S>::new(), None);
+                self.step(node, Input::Start, script)
+            }
+            Err(breach) => {
+                self.step.breach.get_or_insert(breach);
+                Ok(())
+            }
+        }
     }
 
     /// Crashes the node, which loses all pending effects, and starts it with a wrong disk. If recovery refuses
@@ -443,16 +507,11 @@ impl<S: Spec> StepRunner<'_, S> {
         self.end_phase(left, Outputs::<S>::new(), Records::<S>::new(), None);
         self.step.refused = restart.refused;
         self.end_phase(restart.stopped, Outputs::<S>::new(), Records::<S>::new(), None);
-        let Some(node) = restart.restarted else {
-            self.step.violated_property.get_or_insert(RECOVERY_RESTORES_STATE);
-            return Ok(());
-        };
-        self.end_phase(node.clone(), Outputs::<S>::new(), Records::<S>::new(), None);
-        self.step(node, Input::Start, script)
+        self.start(restart.restarted, script)
     }
 
     /// Performs all outputs that are ready to leave.
-    fn release_outputs(&mut self, mut node: Node<S>, durable: Records<S>, broken: Option<&'static str>) {
+    fn release_outputs(&mut self, mut node: Node<S>, durable: Records<S>, broken: Option<Breach>) {
         let mut outputs = Outputs::<S>::new();
         while let Some(output) = node.ledger.next_output() {
             self.perform_output(&mut node, &output);
@@ -462,22 +521,14 @@ impl<S: Spec> StepRunner<'_, S> {
     }
 
     /// Ends a phase: records the node and the effects of the phase.
-    fn end_phase(
-        &mut self,
-        node: Node<S>,
-        outputs: Outputs<S>,
-        durable: Records<S>,
-        violated_property: Option<&'static str>,
-    ) {
+    fn end_phase(&mut self, node: Node<S>, outputs: Outputs<S>, durable: Records<S>, breach: Option<Breach>) {
         let after = Arc::new(Frozen::new(node));
         self.node = match &mut self.interner {
-            Some(parts) => {
-                typed(parts.nodes.get_or_insert_with(after.fingerprint(), CACHE_CAPACITY, || after))
-            }
+            Some(interner) => interner.node(after),
             None => after,
         };
         let (after, timers_set) = (Arc::clone(&self.node), SmallVec::new());
-        self.step.phases.push(Phase { after, outputs, durable, timers_set, violated_property });
+        self.step.phases.push(Phase { after, outputs, durable, timers_set, breach });
     }
 
     /// Performs one output. A message to a node that does not exist is lost.
@@ -488,20 +539,7 @@ impl<S: Spec> StepRunner<'_, S> {
                 if node_index(*to) < spec.nodes()
                     && spec.extensions().environment.is_connected(self.id, *to) =>
             {
-                let envelope = Envelope { from: self.id, to: *to, message: message.clone() };
-                // The signature is needed for symmetry reduction only.
-                let signature = if self.rules.symmetric {
-                    spec.extensions().reductions.message_signature(message)
-                } else {
-                    0
-                };
-                let sent = Arc::new(InFlight::new(envelope, signature));
-                self.step.sends.push(match &mut self.interner {
-                    Some(parts) => {
-                        typed(parts.messages.get_or_insert_with(sent.fingerprint(), CACHE_CAPACITY, || sent))
-                    }
-                    None => sent,
-                });
+                self.send(&node.machine, *to, message);
             }
             Output::Send { to, .. } => self.facts.has_unknown_receiver |= node_index(*to) >= spec.nodes(),
             Output::Loopback(message) => {
@@ -518,6 +556,24 @@ impl<S: Spec> StepRunner<'_, S> {
                 node.inbox.push_back(PendingInput::Loaded { log: *log, from: *from, entries });
             }
         }
+    }
+
+    /// Puts a message in flight as a driver does for a peer of the same release: adapted, and with the origin of its sender.
+    fn send(&mut self, sender: &S::Machine, to: NodeId, message: &MessageOf<S>) {
+        let Rules { spec, symmetric, has_admission, .. } = self.rules;
+        let departure = catch_panic(|| {
+            let origin = if *has_admission { sender.origin() } else { None };
+            (S::Machine::for_peer(message.clone(), S::Machine::CAPABILITIES), origin)
+        });
+        let Some((adapted, origin)) = departure else { return self.note_panic() };
+        let Some(message) = adapted else { return };
+        // The signature is needed for symmetry reduction only.
+        let signature = if *symmetric { spec.extensions().reductions.message_signature(&message) } else { 0 };
+        let sent = Arc::new(InFlight::new(Envelope { from: self.id, to, message }, origin, signature));
+        self.step.sends.push(match &mut self.interner {
+            Some(interner) => interner.message::<S>(sent),
+            None => sent,
+        });
     }
 }
 

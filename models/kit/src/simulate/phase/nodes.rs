@@ -168,8 +168,8 @@ impl Phase<'_> {
         let by = steps.draw_duration(&mut self.rng).min(largest.unwrap_or(u64::MAX));
         let by = i64::try_from(by).unwrap_or(i64::MAX);
         let back = self.rng.per_mille(500) && self.fault_model.clock_back;
-        if let Some(host) = self.hosts.get_mut(node_index(id)) {
-            host.clock.step(self.now, if back { -by } else { by });
+        if let (Some(host), Some(node)) = (self.hosts.get_mut(node_index(id)), self.world.node(id)) {
+            host.clock.step(self.now, if back { -by } else { by }, node.started_at());
             self.record.tally.clock_steps += 1;
         }
     }

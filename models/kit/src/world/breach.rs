@@ -1,0 +1,58 @@
+//! The reason why a step or a recovery violates one of the common properties.
+
+use std::sync::Arc;
+
+use quorate::durable::{ApplyError, RecoverError};
+
+use super::STEPS_NEVER_PANIC;
+use crate::node::{RECORDS_APPLY, RECOVERY_RESTORES_STATE};
+use crate::panics::last_suppressed;
+
+/// A violated property, with what the machine or its spec reported. A trace prints the reason, and no comparison reads it.
+#[derive(Clone, Debug)]
+pub(crate) struct Breach {
+    pub(crate) property: &'static str,
+    /// Behind a thin pointer, because each world has room for one.
+    pub(crate) reason: Option<Arc<Reason>>,
+}
+
+/// A sentence.
+#[derive(Debug)]
+pub(crate) struct Reason(pub(crate) String);
+
+impl Breach {
+    /// A violation that needs no reason.
+    pub(crate) const fn of(property: &'static str) -> Self {
+        Self { property, reason: None }
+    }
+
+    fn because(property: &'static str, reason: String) -> Self {
+        Self { property, reason: Some(Arc::new(Reason(reason))) }
+    }
+
+    /// A method of the machine has just panicked on this thread.
+    pub(crate) fn machine_panicked() -> Self {
+        Self::because(STEPS_NEVER_PANIC, format!("It {}", last_panic()))
+    }
+
+    /// Recovery has just panicked on this thread.
+    pub(crate) fn recovery_panicked() -> Self {
+        Self::because(RECOVERY_RESTORES_STATE, format!("`recover` {}", last_panic()))
+    }
+
+    pub(crate) fn recovery_failed(error: &RecoverError) -> Self {
+        Self::because(RECOVERY_RESTORES_STATE, format!("`recover` fails: {error}"))
+    }
+
+    pub(crate) fn state_differs(difference: &str) -> Self {
+        Self::because(RECOVERY_RESTORES_STATE, format!("`check_durable_state` fails: {difference}"))
+    }
+
+    pub(crate) fn record_refused(error: &ApplyError) -> Self {
+        Self::because(RECORDS_APPLY, format!("The disk refuses a record: {error}"))
+    }
+}
+
+fn last_panic() -> String {
+    last_suppressed().unwrap_or_else(|| "panicked".to_owned())
+}
