@@ -21,8 +21,8 @@ pub(crate) const CRDT: &[Waiver] = &[Repetition, UnmetPremises, OversizedSteps, 
 /// Raft reads the clock, and sends in bursts.
 pub(crate) const RAFT_WITH_IDENTITY: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps];
 
-/// For Raft on disks without a cluster identity. With admission, a leader would choose one among 2^64. Admission otherwise only drops
-/// messages, as the network may. Steps must be safe without it too, and it would hide their bugs after a wrong start.
+/// For Raft on disks without a cluster identity. Admission only drops messages, as the network may, and its record of senders would
+/// multiply the states. Steps must be safe without it too, and it would hide their bugs after a wrong start.
 pub(crate) const ON_RAFT: &[Waiver] = &[Repetition, UnmetPremises, FrozenClock, OversizedSteps, Admission];
 
 /// Nothing says that the code of an application is pure.

@@ -283,6 +283,13 @@ pub trait Context<Mc: Machine> {
     /// Emits one effect. The order of calls is the order of effects.
     fn emit(&mut self, effect: EffectOf<Mc>);
 
+    /// Whether a step may [choose](Self::choose) among all `u32`. A model check tries every result of a choice, so it cannot allow that.
+    /// Raft then gives no identity to a cluster that lacks one.
+    #[doc(hidden)]
+    fn can_draw(&self) -> bool {
+        true
+    }
+
     /// Whether the driver's encoding reads `message` back as written. A machine asks this about a message with the payload of
     /// a request, and refuses the request otherwise. The default is true, for drivers that encode nothing.
     fn can_encode(&self, message: &dyn Fn() -> Mc::Message) -> bool {

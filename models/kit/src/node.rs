@@ -253,6 +253,10 @@ struct ScriptedContext<'a, S: Spec> {
 }
 
 impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
+    fn can_draw(&self) -> bool {
+        false
+    }
+
     fn now(&self) -> Time {
         self.outcome.has_read_clock.set(true);
         self.now

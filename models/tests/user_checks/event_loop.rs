@@ -3,6 +3,7 @@
 mod clocks;
 mod hashes;
 mod messages;
+mod raft;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -326,7 +326,7 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// Receives a message of another replica.
     fn receive(&mut self, from: NodeId, message: Message<S>, cx: &mut impl Context<Self>) {
-        if self.runs.get_mut(&from).is_some_and(|runs| runs.count_return(cx.now())) {
+        if self.runs.get_mut(&from).is_some_and(|runs| runs.count_return(|| cx.now())) {
             // The report claims nothing about the disk.
             cx.notify_immediate(Notice::Duplicate { node: from });
         }

@@ -56,6 +56,10 @@ where
         (self.emit)(effect, self.cx);
     }
 
+    fn can_draw(&self) -> bool {
+        self.cx.can_draw()
+    }
+
     fn can_encode(&self, message: &dyn Fn() -> Inner::Message) -> bool {
         self.wrap.is_none_or(|wrap| self.cx.can_encode(&|| wrap(message())))
     }

@@ -265,6 +265,7 @@ impl<C: Payload> Raft<C> {
         let is_due = self.lineage.identity.is_none()
             && self.log.memberships().identity().is_none()
             && !self.lineage.has_origin.is_empty()
+            && cx.can_draw()
             && self.check_change_allowed().is_ok()
             && peers.all(|(member, peer)| {
                 let supports = self.shows_origin(member.node)

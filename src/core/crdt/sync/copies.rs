@@ -44,10 +44,15 @@ impl Runs {
     }
 
     /// Counts the latest message if it is a return. Returns whether a report is due.
-    pub(super) fn count_return(&mut self, now: Time) -> bool {
+    ///
+    /// Only a return reads the clock, so that a model check without one needs no ticks.
+    pub(super) fn count_return(&mut self, clock: impl FnOnce() -> Time) -> bool {
         let Some(run) = self.runs.front_mut() else { return false };
-        let has_returned = take(&mut self.has_returned);
-        if !has_returned || run.counted_at.is_some_and(|at| now.since(at) < BURST) {
+        if !take(&mut self.has_returned) {
+            return false;
+        }
+        let now = clock();
+        if run.counted_at.is_some_and(|at| now.since(at) < BURST) {
             return false;
         }
         run.counted_at = Some(now);
