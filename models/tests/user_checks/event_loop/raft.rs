@@ -1,5 +1,6 @@
 //! A user's own spec of Raft needs neither a waiver of admission nor a declaration of choices.
 
+use quorate::durable::Recover;
 use quorate::id::ClusterId;
 use quorate::raft::{Config, Member, Raft, Request};
 use quorate_check::hash::fingerprint;
