@@ -90,6 +90,41 @@ fn a_served_resource_tells_the_classes_apart() {
     });
 }
 
+/// Both coordinators give their only local resource the same id.
+#[test]
+fn a_served_resource_tells_its_coordinators_apart() {
+    scripted(|sim| {
+        let address =
+            |node: NodeId| SocketAddr::from((Ipv4Addr::LOCALHOST, 7100 + u16::try_from(node.0).unwrap()));
+        let setup = |node| patient(Setup::node(ClusterId(7), node, address(node)));
+        let coordinators = [NodeId(1), NodeId(2)];
+        let server = NodeId(3);
+        let alice = stalled(Some(4));
+        let serving =
+            coordinators.into_iter().fold(setup(server), |setup, node| setup.peer(node, address(node)));
+        serving.create("/server").unwrap();
+        let _server = serving.serve("alice", alice.clone(), "/server").unwrap();
+
+        let mut running = Vec::new();
+        let mut open = Vec::new();
+        for node in coordinators {
+            let setup =
+                setup(node).shared("bob", Account::default()).remote("alice", server, address(server));
+            let directory = format!("/data-{}", node.0);
+            setup.create(&directory).unwrap();
+            let transactions = setup.open(&directory).unwrap();
+            let replies = begin(sim, &transactions, "bob", 5);
+            running.push(alice.count("prepare"));
+            open.push((transactions, replies));
+        }
+        assert_eq!(running, [3, 4]);
+        alice.state().hanging.clear();
+        for (_transactions, replies) in open {
+            assert!(replies.into_iter().all(|reply| answer(reply).is_ok()));
+        }
+    });
+}
+
 #[test]
 fn a_leader_applies_the_share_of_a_class() {
     scripted(|sim| {

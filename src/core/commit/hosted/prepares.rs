@@ -1,6 +1,6 @@
 //! The prepares of one resource that wait or run, with a bulkhead for each class.
 //!
-//! Transactions over the same resources form a *class*. The prepares of one class may stall, for example at a locked row. So a class
+//! Transactions of one coordinator over the same resources form a *class*. The prepares of one class may stall, for example at a locked row. So a class
 //! runs at most three quarters of the prepares that the resource serves at once, and the rest remain for other classes. Several
 //! stalled classes can fill the resource.
 //!
@@ -9,13 +9,21 @@
 use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::commit::{Nodes, TxId};
+use crate::id::NodeId;
+
+/// The coordinator belongs to a class, because all coordinators give their local resources the same ids.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Class {
+    coordinator: NodeId,
+    participants: Nodes,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Prepares {
     /// A queue for each class, none of them empty. The class whose turn is next comes first.
-    waiting: VecDeque<(Nodes, VecDeque<TxId>)>,
+    waiting: VecDeque<(Class, VecDeque<TxId>)>,
     /// A prepare counts until it returns, also after its transaction has aborted.
-    running: BTreeMap<TxId, Nodes>,
+    running: BTreeMap<TxId, Class>,
     max_running: usize,
     max_per_class: usize,
 }
@@ -37,7 +45,8 @@ impl Prepares {
         self.max_per_class = (self.max_running - self.max_running.div_ceil(4)).max(1);
     }
 
-    pub(super) fn push(&mut self, tx: TxId, class: Nodes) {
+    pub(super) fn push(&mut self, tx: TxId, participants: Nodes) {
+        let class = Class { coordinator: tx.coordinator, participants };
         match self.waiting.iter_mut().find(|(other, _)| *other == class) {
             Some((_, queue)) => queue.push_back(tx),
             None => self.waiting.push_back((class, VecDeque::from([tx]))),
@@ -73,7 +82,7 @@ impl Prepares {
         self.running.remove(&tx);
     }
 
-    fn has_room(&self, class: &Nodes) -> bool {
+    fn has_room(&self, class: &Class) -> bool {
         self.running.values().filter(|other| *other == class).count() < self.max_per_class
     }
 }
