@@ -37,7 +37,17 @@ const KIT: Layout = Layout {
     folder: "models/kit/src",
     parent: &["crate"],
     layers: &[
-        &["basics", "cache", "encoding_properties", "hash", "panics", "per_thread", "planted", "usage"],
+        &[
+            "actor",
+            "basics",
+            "cache",
+            "encoding_properties",
+            "hash",
+            "panics",
+            "per_thread",
+            "planted",
+            "usage",
+        ],
         &["ghost_state", "history", "network"],
         &["coverage", "fairness", "node", "spec", "symmetry", "world"],
         &["draw", "report"],

@@ -214,6 +214,7 @@ impl History {
     ) -> Result<(), &'static str> {
         let mut candidates: Vec<_> = status.iter().filter(|of| of.is_eligible && !of.is_draining).collect();
         let untried = status.iter().filter(|of| of.is_up && !avoid.contains(&of.id));
+        let untried = untried.filter(|of| !(of.is_ejected && of.has_hung));
         let is_last_resort = untried.clone().all(|of| of.is_ejected);
         let untried = untried.filter(|of| is_last_resort || !of.is_ejected);
         let mut next_priority = untried.clone().map(|of| of.endpoint.priority).min();

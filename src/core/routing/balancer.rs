@@ -27,8 +27,9 @@
 //! - **Endpoints change while calls are in flight.** An endpoint retains its id, load and health for as long as each update
 //!   names it. A removed endpoint receives no more calls, and is [draining](EndpointStatus::is_draining) until its last call
 //!   ends. If it is added again, it has a new [`EndpointId`], which the old calls do not affect.
-//! - **An ejected endpoint is the last resort of a retry** that has tried all healthy ones. A success ends the ejection, unless
-//!   its call began before the ejection: a server that shuts down still completes its old calls.
+//! - **An ejected endpoint is the last resort of a retry** that has tried all healthy ones, unless its last call hung: the retry
+//!   would spend its whole deadline there. A success ends the ejection, unless its call began before the ejection: a server that
+//!   shuts down still completes its old calls.
 //! - **A pick and its end do not allocate**, except when more calls are in flight than ever before, or the eligible endpoints
 //!   change.
 
@@ -147,6 +148,8 @@ pub struct EndpointStatus {
     pub is_ejected: bool,
     /// Whether its calls fail, and only the limit on ejections saves it.
     pub is_failing: bool,
+    /// Whether its last judged call failed after [`Config::hang_after`] or later. While it is ejected, it then receives no retry.
+    pub has_hung: bool,
     /// Whether it receives new calls.
     pub is_eligible: bool,
     /// Whether it was removed, and remains only for its calls in flight.
@@ -206,6 +209,8 @@ struct Entry {
     ejected_from: u64,
     /// Whether a retry has picked it despite an ejection, and none of its calls has ended since.
     is_on_trial: bool,
+    /// See [`EndpointStatus::has_hung`].
+    has_hung: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -303,7 +308,7 @@ impl Balancer {
     /// Picks the endpoint of a call with a `key` for [`Strategy::Hash`]. The endpoints in `avoid`, such as those of earlier
     /// attempts, are picked last. If it names all eligible endpoints, the call goes to a healthy one of the best remaining
     /// priority: by its key, or else at random by weight. If it names all healthy endpoints, the call goes to an ejected one
-    /// that is up, chosen in the same way.
+    /// that is up and has not [hung](EndpointStatus::has_hung), chosen in the same way.
     ///
     /// # Errors
     /// As [`pick`](Self::pick).
@@ -384,6 +389,7 @@ impl Balancer {
             is_up: self.health.is_up(entry.id),
             is_ejected: self.health.is_ejected(entry.id),
             is_failing: self.position(entry.id).is_some_and(|at| self.health.is_failing_at(at)),
+            has_hung: entry.has_hung,
             is_eligible: entry.is_eligible,
             is_draining: self.draining.contains_key(&entry.id),
         })
@@ -418,6 +424,7 @@ impl Balancer {
             failures: 0,
             ejected_from: 0,
             is_on_trial: false,
+            has_hung: false,
         });
         self.entries.len() - 1
     }
@@ -446,7 +453,9 @@ impl Balancer {
         }
         if outcome == Outcome::Failed {
             entry.failures = (entry.failures + 1).min(CONCLUSIVE_FAILURES);
+            entry.has_hung = has_hung();
         } else if outcome != Outcome::Cancelled {
+            entry.has_hung = false;
             entry.failures = 0;
             entry.has_answered = true;
         }

@@ -23,10 +23,10 @@ pub fn is_isolated_failure(balancer: &Balancer, endpoint: EndpointId, is_unsent:
     is_dead && (healthy(balancer).any(|other| other.id != endpoint && works(other)) || awaits_trial())
 }
 
-/// Whether a pick that avoids `tried` would find an endpoint that is up, even an ejected one.
+/// Whether a pick that avoids `tried` would find another endpoint, which may be an ejected one.
 #[must_use]
 pub fn has_untried(balancer: &Balancer, tried: &[EndpointId]) -> bool {
-    balancer.entries.iter().any(|entry| balancer.health.is_up(entry.id) && !tried.contains(&entry.id))
+    balancer.entries.iter().any(|entry| balancer.takes_retries(entry) && !tried.contains(&entry.id))
 }
 
 /// The outcome of a call whose policy has timed it out. The balancer must have been polled.

@@ -73,8 +73,8 @@ impl Balancer {
         choose: &mut impl FnMut(u32) -> u32,
     ) -> Option<usize> {
         let rank = |at: usize| {
-            let Entry { id, endpoint, .. } = &self.entries[at];
-            (!avoid.contains(id) && self.health.is_up(*id))
+            let entry @ Entry { id, endpoint, .. } = &self.entries[at];
+            (!avoid.contains(id) && self.takes_retries(entry))
                 .then(|| (self.health.is_ejected(*id), endpoint.priority))
         };
         let best = Some((0..self.entries.len()).filter_map(rank).min()?);
@@ -84,6 +84,11 @@ impl Balancer {
             }
             None => self.by_weight((0..self.entries.len()).filter(|at| rank(*at) == best), choose),
         }
+    }
+
+    /// Whether a retry may go to this endpoint once it has tried the better ones.
+    pub(super) fn takes_retries(&self, entry: &Entry) -> bool {
+        self.health.is_up(entry.id) && !(entry.has_hung && self.health.is_ejected(entry.id))
     }
 
     /// The positions that this pick chooses from, in order. Never empty.
