@@ -91,7 +91,6 @@ use crate::config::ConfigError;
 use crate::durable::{Identity, Journal, Limits, compact};
 use crate::id::{NodeId, id, no_nodes_inside};
 use crate::machine::{Context, Input, InputOf, Machine, Never};
-use crate::shared::Shared;
 use crate::time::{Delay, nanos};
 use crate::versions::SAGA_LEVEL;
 
@@ -127,7 +126,8 @@ const MAX_NAP: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Engine {
     me: NodeId,
-    config: Shared<Config>,
+    /// It is hashed, because a restart may bring other plans. A model check must not take that engine for the one before.
+    config: Arc<Config>,
     /// Whether the identity has been emitted to disk.
     identified: bool,
     /// Whether this run has resumed its sagas. That needs the time, so it waits for the first request.
@@ -213,7 +213,7 @@ impl Engine {
         Ok(Self {
             me: member.me,
             lanes: Lanes::new(&member.config),
-            config: Shared(member.config),
+            config: member.config,
             identified: false,
             resumed: false,
             next_id: SagaId(1),

@@ -198,7 +198,7 @@ impl Engine {
         disk: &(impl DurableState<Cell, Entry> + ?Sized),
         simplify: impl Fn(&mut Workflow),
     ) -> Option<Canonicalized<Self, Entry>> {
-        let mut durable = Self::recover(self.config.member(self.me), disk, 0).ok()?;
+        let mut durable = Self::recover(self.member(), disk, 0).ok()?;
         let mut machine = self.clone();
         for saga in machine.sagas.values_mut().chain(durable.sagas.values_mut()) {
             simplify(Arc::make_mut(&mut saga.state));
@@ -265,6 +265,11 @@ impl Engine {
         }
         Ok(())
     }
+
+    /// The configuration with which this engine would recover.
+    fn member(&self) -> Member {
+        Member { me: self.me, config: Arc::clone(&self.config) }
+    }
 }
 
 impl Recover for Engine {
@@ -302,8 +307,7 @@ impl Recover for Engine {
     }
 
     fn check_durable_state(&self, image: &Image<Cell, Entry>) -> Result<(), &'static str> {
-        let twin =
-            Self::recover(self.config.member(self.me), image, 0).map_err(|_| "durable state is invalid")?;
+        let twin = Self::recover(self.member(), image, 0).map_err(|_| "durable state is invalid")?;
         if (twin.identified, twin.next_id, &twin.journal) != (self.identified, self.next_id, &self.journal) {
             return Err("the durable identity, next id or log differs");
         }
