@@ -63,7 +63,14 @@ fn waiting_group() -> Group {
         let member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine);
         group.add(
             me,
-            Config { member, run: 1, request_timeout: TIMEOUT, forwards: true, drain_time: TIMEOUT },
+            Config {
+                member,
+                run: 1,
+                request_timeout: TIMEOUT,
+                forwards: true,
+                drain_time: TIMEOUT,
+                may_yield: true,
+            },
         );
     }
     group.advance(TIMEOUT);

@@ -416,7 +416,7 @@ fn only_the_success_of_a_later_call_ends_an_ejection() {
 fn a_retry_spares_an_ejected_endpoint_that_has_hung() {
     let [first, other] = [0, 1].map(EndpointId);
     for (seconds, expected) in [(4, first), (5, other)] {
-        let mut balancer = balancer(Strategy::RoundRobin, &[1; 2], |config| config.health.eject_after = 1);
+        let mut balancer = balancer(RoundRobin, &[1; 2], |config| config.health.eject_after = 1);
         let token = balancer.pick_for(None, &[other], Time::ZERO, dice()).unwrap();
         let now = Time::ZERO.after(Duration::from_secs(seconds));
         balancer.finish(token, Outcome::Failed, now);

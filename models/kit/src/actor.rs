@@ -239,7 +239,7 @@ impl<M: Explorable> Actor for MachineActor<M> {
         match *action {
             LocalAction::Expire(timer) => next.expire(timer),
             LocalAction::Request(index) => {
-                next.step(Input::Request((self.requests)(state).swap_remove(index)))
+                next.step(Input::Request((self.requests)(state).swap_remove(index)));
             }
             LocalAction::Flush => next.flush(),
             LocalAction::Release => {}

@@ -50,6 +50,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     }
 
     /// All entries, in any order.
+    #[allow(clippy::disallowed_methods, reason = "the caller only asks whether any entry has a collision")]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&K, &V)> {
         self.young.iter().chain(&self.old)
     }

@@ -78,8 +78,14 @@ impl Run {
             let mut member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine.clone());
             member.compact_after_bytes = 4000;
             member.max_pending_steps = random.pick(&[4, 1024, 1024]);
-            let config =
-                Config { member, run: 1, request_timeout: 7 * TICK, forwards: true, drain_time: DRAIN_TIME };
+            let config = Config {
+                member,
+                run: 1,
+                request_timeout: 7 * TICK,
+                forwards: true,
+                drain_time: DRAIN_TIME,
+                may_yield: true,
+            };
             let mut node = Node::new(me, config);
             node.recovers_each_prefix = false;
             group.add_node(node);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate::durable::Image;
 use quorate::id::{LogId, NodeId};
-use quorate::ledger::{Ledger, Output};
+use quorate::ledger::{Ledger, LedgerOf, Output};
 use quorate::machine::{Context, Effect, Input, InputOf, Recorder};
 use quorate::time::Time;
 
@@ -17,7 +17,7 @@ use super::Explorable;
 pub struct ActorState<M: Explorable> {
     pub(super) id: NodeId,
     pub(super) machine: M,
-    pub(super) ledger: Ledger<M::Message, M::Timer, M::Cell, M::Entry, M::Notice>,
+    pub(super) ledger: LedgerOf<M>,
     /// The outputs that the ledger has released, and that have not left the node.
     pub(super) outputs: VecDeque<Output<M::Message, M::Notice>>,
     /// The reads that the machine has not received: the log, the first index and the entries of each.
