@@ -149,7 +149,7 @@ impl Spec for Chain {
     fn requests(&self, world: &World<Self>, me: NodeId, requests: &mut Vec<Call>) {
         if world.node(me).is_some_and(|node| node.machine == Node::Client { awaited: None }) {
             // Each write has a value of its own, so that a read shows which write it has seen.
-            let id = world.spent().requests + 1;
+            let id = world.history().len() as u64 + 1;
             requests.extend([Call::Read { id }, Call::Write { id, value: id }]);
         }
     }

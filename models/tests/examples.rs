@@ -10,6 +10,7 @@ use quorate::raft::{Notice, Request};
 use quorate_check::check::{Progress, RunOptions};
 use quorate_check::cli::{self, HOLDS, Registry, Screen, VIOLATED};
 use quorate_check::explore;
+use quorate_check::hash::fingerprint;
 use quorate_check::world::{Limits, Rules, World};
 use quorate_models::raft::properties::REPLICAS_AGREE;
 use quorate_models::raft::{Application, RaftSpec};
@@ -143,6 +144,26 @@ fn the_history_of_the_register_is_linearizable() {
 fn a_head_that_answers_writes_violates_linearizability() {
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(violated_property(&chain(true, 0), "world", folder.path()), LINEARIZABLE);
+}
+
+/// A shortened trace in which a busy client calls again would fail on the right register too.
+#[test]
+fn a_fuzzed_trace_of_the_register_passes_once_the_bug_is_fixed() {
+    let limits = Limits::faults(16, 8, 0);
+    let first_failure = |is_hasty| {
+        (0..20_u64).find_map(|seed| {
+            let bytes: Vec<u8> = (0..20).flat_map(|at| fingerprint(&(seed, at)).to_le_bytes()).collect();
+            quorate_check::fuzz::world(&Rules::new(Chain { is_hasty }, limits), &bytes).err()
+        })
+    };
+    assert_eq!(first_failure(false), None);
+    let text = first_failure(true).expect("the bug is found");
+    let (text, file) = text.rsplit_once("\nits trace file: ").unwrap();
+    let (_, drawing) = text.rsplit_once("its drawing: ").unwrap();
+    let [with_bug, fixed] = [true, false].map(|is_hasty| run(&chain(is_hasty, 0), &["replay", file]));
+    [file, drawing].into_iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    assert_eq!(with_bug.0, VIOLATED, "{}", with_bug.1);
+    assert_ne!(fixed.0, VIOLATED, "{}", fixed.1);
 }
 
 #[test]

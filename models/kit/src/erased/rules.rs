@@ -36,6 +36,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step>;
     /// The actions that fairness would demand, if no bound withheld them.
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
+    /// False for a request that the spec does not offer in this world. Rules apply such a request all the same.
+    fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool;
     fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>);
     /// The same action with its nodes renamed.
     fn renamed_action(&self, action: &AnyAction, by: &Permutation<'_>) -> AnyAction;
@@ -249,6 +251,13 @@ impl<S: Spec> AnyRules for Rules<S> {
             }
         }
         steps
+    }
+
+    fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool {
+        let Action::Request(id, request, _) = action.typed::<S>() else { return true };
+        let mut offered = Vec::new();
+        self.spec().requests(world.typed(), id, &mut offered);
+        offered.contains(&request)
     }
 
     fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>) {

@@ -10,7 +10,7 @@ use quorate::ledger::OutputOf;
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
-use super::events::record_input;
+use super::events::{record, record_input};
 
 /// The most steps before the last restart, and the most of their records that became durable.
 const EARLIER_STEPS_MAX: usize = 24;
@@ -208,6 +208,7 @@ pub fn disk_of_earlier_run<S: Subject>(subject: &S, u: &mut Unstructured<'_>) ->
     }
     let mut records = u.int_in_range(1..=EARLIER_RECORDS_MAX)?;
     let mut machine = recover(subject, &disk, applied).map_err(|_| arbitrary::Error::IncorrectFormat)?;
+    record(format_args!("an earlier run writes the disk, and crashes before the next recovery"));
     let mut next = Input::Start;
     for _ in 0..EARLIER_STEPS_MAX {
         let mut cx = Recorder::new(Time::ZERO, &[]);

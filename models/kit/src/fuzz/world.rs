@@ -20,7 +20,8 @@ use crate::world::{Limits, Rules};
 ///   whatever the limits of that world.
 /// - A gap that a single step shows, unless the spec has its [`Waiver`](crate::spec::Waiver): the step sends more messages than may
 ///   be in flight, or sends one to an unknown node. Only an exhaustive check reports a clock that never moves, or an unmet premise.
-/// - A world in which nothing can happen, whatever the input.
+/// - A world in which nothing can happen, whatever the input. That takes a search of at most 1,024 states, so it can miss a world
+///   whose ticks are unlimited.
 ///
 /// # Panics
 /// If the protocol has no initial world, or [too many](Rules::initial_worlds).
@@ -52,6 +53,17 @@ pub fn world_from_bytes<S: Spec>(
 
 /// Runs an input, and fails for a violation, or for a gap that one of its steps shows.
 fn checked_walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
+    let steps = steps_without_violation(rules, bytes)?;
+    if gap_of_steps(rules).is_none() {
+        return Ok(steps);
+    }
+    // The rules remember the steps of earlier inputs too, and those must not decide the outcome of this one.
+    let unused = rules.with_empty_caches();
+    let steps = steps_without_violation(&unused, bytes)?;
+    gap_of_steps(&unused).map_or(Ok(steps), Err)
+}
+
+fn steps_without_violation<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
     let mut steps = 0;
     for walk in walks(rules, bytes) {
         if let Some(property) = walk.violated {
@@ -59,13 +71,7 @@ fn checked_walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
         }
         steps += walk.steps() as u64;
     }
-    if gap_of_steps(rules).is_none() {
-        return Ok(steps);
-    }
-    // The rules remember the steps of earlier inputs too, and those must not decide the outcome of this one.
-    let unused = rules.with_empty_caches();
-    walks(&unused, bytes);
-    gap_of_steps(&unused).map_or(Ok(steps), Err)
+    Ok(steps)
 }
 
 /// The first walk does not depend on the number of initial worlds, so a corpus retains its meaning when a spec gains some.

@@ -6,12 +6,21 @@ use quorate::time::Time;
 
 use super::event_grouping::{self, merge_position, move_item};
 use super::{RecordedTrace, RecordedTraceOf, Trace, TraceOf};
-use crate::erased::{AnyAction, AnyRules, AnyTrace};
+use crate::erased::{AnyAction, AnyRules, AnyTrace, AnyWorld};
 use crate::spec::Spec;
 use crate::world::Rules;
 
 /// An action, and its virtual time, where known.
 type Timed = (Option<Time>, AnyAction);
+
+/// The requests that a trace may have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Requests {
+    /// Those that [`Spec::requests`] offers at their time.
+    Offered,
+    /// A simulation draws requests of its own.
+    Any,
+}
 
 /// The most actions that minimisation tries in total. After that, it returns the best trace so far.
 const TRIED_ACTIONS_MAX: usize = 20_000_000;
@@ -24,6 +33,9 @@ impl<S: Spec> Rules<S> {
     /// Removes actions from a trace until the property with this name is no longer violated if any single action is
     /// removed. The result is short, but not always the shortest. A trace that does not violate the property at its end
     /// is returned unchanged.
+    ///
+    /// If the spec offers each request of the trace, that holds for the result too. Otherwise a client could call twice at once, and
+    /// violate the property without any bug.
     #[must_use]
     pub fn minimise(&self, trace: &TraceOf<S>, name: &str) -> TraceOf<S> {
         self.erased().minimise(&AnyTrace::of::<S>(trace), name).typed::<S>()
@@ -88,6 +100,7 @@ impl dyn AnyRules {
             kept.into_iter().filter_map(|at| timed.get(at).cloned()).collect()
         };
         let mut best = fewer(timed);
+        let requests = self.requests_of(&trace(&best));
         for at in 0..best.len().min(MOVED_ACTIONS_MAX) {
             let Some(to) = merge_position(&best, at, |(_, action)| action) else { continue };
             let mut gathered = move_item(&best, at, to);
@@ -95,8 +108,7 @@ impl dyn AnyRules {
             if let (Some((time, _)), Some(before)) = (gathered.get_mut(to), before) {
                 *time = before;
             }
-            let is_violated =
-                self.last_world(&trace(&gathered)).is_some_and(|world| self.violates_named(name, &world));
+            let is_violated = self.ends_in_violation(&trace(&gathered), requests, name);
             if is_violated
                 && event_grouping::count_events(&trace(&gathered).actions)
                     < event_grouping::count_events(&trace(&best).actions)
@@ -140,11 +152,11 @@ impl dyn AnyRules {
 
     /// See [`Rules::is_minimal`].
     pub(crate) fn is_minimal(&self, trace: &AnyTrace, name: &str) -> bool {
+        let requests = self.requests_of(trace);
         let is_violated = |left_out: Option<usize>| {
             let kept = (0..trace.actions.len()).filter(|at| Some(*at) != left_out);
             let actions = kept.filter_map(|at| trace.actions.get(at).cloned()).collect();
-            self.last_world(&Trace { origin: trace.origin, actions })
-                .is_some_and(|world| self.violates_named(name, &world))
+            self.ends_in_violation(&Trace { origin: trace.origin, actions }, requests, name)
         };
         is_violated(None) && (0..trace.actions.len()).all(|at| !is_violated(Some(at)))
     }
@@ -152,14 +164,17 @@ impl dyn AnyRules {
     /// The indices of the actions that the violation needs; all of them if the property is not violated.
     fn needed_actions(&self, trace: &AnyTrace, name: &str) -> Vec<usize> {
         let mut budget = TRIED_ACTIONS_MAX;
+        let requests = self.requests_of(trace);
         let all: Vec<usize> = (0..trace.actions.len()).collect();
-        let Some(mut best) = self.replay_subset(trace, &all, 0..0, name, &mut budget) else { return all };
+        let Some(mut best) = self.replay_subset(trace, &all, 0..0, requests, name, &mut budget) else {
+            return all;
+        };
         let mut chunk = best.len().div_ceil(2).max(1);
         loop {
             let (length, mut from) = (best.len(), 0);
             while from < best.len() {
                 let left_out = from..(from + chunk).min(best.len());
-                match self.replay_subset(trace, &best, left_out, name, &mut budget) {
+                match self.replay_subset(trace, &best, left_out, requests, name, &mut budget) {
                     Some(shorter) => best = shorter,
                     None => from += chunk,
                 }
@@ -178,6 +193,7 @@ impl dyn AnyRules {
         trace: &AnyTrace,
         places: &[usize],
         left_out: Range<usize>,
+        requests: Requests,
         name: &str,
         budget: &mut usize,
     ) -> Option<Vec<usize>> {
@@ -191,12 +207,33 @@ impl dyn AnyRules {
                 continue;
             }
             *budget = budget.checked_sub(1)?;
-            if let Ok(next) = self.apply_keeping_names(&world, trace.actions.get(*place)?) {
+            if let Some(next) = self.next_world(&world, trace.actions.get(*place)?, requests) {
                 world = next;
                 taken.push(*place);
             }
         }
         self.violates_named(name, &world).then_some(taken)
+    }
+
+    /// The requests that a shorter form of `trace` may have.
+    fn requests_of(&self, trace: &AnyTrace) -> Requests {
+        if self.world_after(trace, Requests::Offered).is_some() { Requests::Offered } else { Requests::Any }
+    }
+
+    fn ends_in_violation(&self, trace: &AnyTrace, requests: Requests, name: &str) -> bool {
+        self.world_after(trace, requests).is_some_and(|world| self.violates_named(name, &world))
+    }
+
+    fn world_after(&self, trace: &AnyTrace, requests: Requests) -> Option<AnyWorld> {
+        let origin = self.initial_world(trace.origin)?;
+        trace.actions.iter().try_fold(origin, |world, action| self.next_world(&world, action, requests))
+    }
+
+    fn next_world(&self, world: &AnyWorld, action: &AnyAction, requests: Requests) -> Option<AnyWorld> {
+        if requests == Requests::Offered && !self.is_offered(world, action) {
+            return None;
+        }
+        self.apply_keeping_names(world, action).ok()
     }
 }
 

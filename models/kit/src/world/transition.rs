@@ -408,7 +408,8 @@ impl<S: Spec> StepRunner<'_, S> {
                     return Err(Refused::Bound(bound));
                 }
                 self.step.is_dropped = true;
-                self.end_phase(node, Outputs::<S>::new(), Records::<S>::new(), None);
+                let breach = node.check_durable_state(&self.rules.spec).err();
+                self.end_phase(node, Outputs::<S>::new(), Records::<S>::new(), breach);
             }
             None => self.note_panic(),
         }
