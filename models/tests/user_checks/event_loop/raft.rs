@@ -5,8 +5,11 @@ use quorate::id::ClusterId;
 use quorate::raft::{Config, Member, Raft, Request};
 use quorate_check::hash::fingerprint;
 use quorate_check::prelude::*;
+use quorate_check::spec::InitialState;
 use quorate_check::walk::walk_by;
 use quorate_check::world::Rules;
+
+const VOTERS: [NodeId; 2] = [NodeId(0), NodeId(1)];
 
 #[derive(Clone)]
 struct TwoVoters;
@@ -20,8 +23,7 @@ impl Spec for TwoVoters {
     }
 
     fn recover(&self, me: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Raft<u64>, RecoverError> {
-        let config = Config::new(ClusterId(1), [0, 1].map(NodeId));
-        Raft::recover(Member { me, config: config.into() }, disk, applied)
+        Raft::recover(member(me), disk, applied)
     }
 
     fn check_durable_state(&self, raft: &Raft<u64>, disk: &ImageOf<Self>) -> Result<(), &'static str> {
@@ -37,6 +39,28 @@ impl Spec for TwoVoters {
     fn properties(&self) -> Vec<Property<Self>> {
         Vec::new()
     }
+
+    fn extensions(&self) -> Extensions<'_, Self> {
+        Extensions { environment: self, ..Extensions::default() }
+    }
+}
+
+impl Environment<Self> for TwoVoters {
+    /// On an empty disk, a node would draw the id of its store.
+    fn initial_states(&self) -> Vec<InitialState<Self>> {
+        let disks = VOTERS.map(|me| {
+            let mut disk = ImageOf::<Self>::default();
+            for record in member(me).registered_records() {
+                disk.apply(record).unwrap();
+            }
+            (disk, 0)
+        });
+        vec![InitialState { disks: disks.into(), history: () }]
+    }
+}
+
+fn member(me: NodeId) -> Member {
+    Member { me, config: Config::new(ClusterId(1), VOTERS).into() }
 }
 
 /// Under a driver, this leader would draw a cluster identity once it has seen the origin of its follower.
