@@ -295,6 +295,8 @@ fn a_success_ends_the_growth_of_the_pause() {
     };
     for outage in 1..=3 {
         call(&mut group, Returned::Done([2].into()));
+        // A yield takes three sagas, and its patience begins with the second.
+        call(&mut group, Returned::Failed("no route".into()));
         call(&mut group, Returned::Failed("no route".into()));
         group.advance(Duration::from_secs(31));
         call(&mut group, Returned::Failed("no route".into()));
