@@ -6,16 +6,13 @@ use crate::basics::Kind;
 use crate::erased::AnyRules;
 use crate::report::{Report, Verdict, failed};
 use crate::spec::Waiver;
-use crate::world::{CHOICES_DECLARED, COMMON_PROPERTIES};
+use crate::world::{CHOICES_DECLARED, COMMON_PROPERTIES, HISTORIES_HASH, INPUTS_HASH, NODES_HASH};
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
 const CLOCK_MOVES: &str = "the clock that the steps read moves";
 const RECEIVERS_EXIST: &str = "each message goes to a node of the world";
 const STEPS_FIT: &str = "the messages of each step fit in flight";
 const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`";
-pub(crate) const NODES_HASH: &str = "unequal machines and disks have different hashes";
-pub(crate) const INPUTS_HASH: &str = "unequal messages, requests and timers have different hashes";
-pub(crate) const HISTORIES_HASH: &str = "unequal histories have different hashes";
 /// A property of liveness worlds.
 pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
 

@@ -33,6 +33,7 @@ use breach::Reason;
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
 use interner::Interner;
+pub(crate) use interner::{HISTORIES_HASH, INPUTS_HASH, NODES_HASH};
 pub(crate) use limits::bounds;
 pub use limits::{Limits, Spent};
 pub use mistake::{FoundState, Mistake, disk_of};

@@ -8,11 +8,14 @@ use std::any::Any;
 use std::sync::Arc;
 
 use crate::cache::{Cache, Shared, typed};
-use crate::gaps::{HISTORIES_HASH, INPUTS_HASH, NODES_HASH};
 use crate::ghost_state::GhostState;
 use crate::network::InFlight;
 use crate::node::Frozen;
 use crate::spec::{MessageOf, Spec};
+
+pub(crate) const NODES_HASH: &str = "unequal machines and disks have different hashes";
+pub(crate) const INPUTS_HASH: &str = "unequal messages, requests and timers have different hashes";
+pub(crate) const HISTORIES_HASH: &str = "unequal histories have different hashes";
 
 /// The number of entries in each generation of a worker's caches.
 pub(super) const CACHE_CAPACITY: usize = 1 << 15;
