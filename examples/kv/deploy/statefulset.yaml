@@ -120,7 +120,7 @@ spec:
                 matchLabels: { app: kv }
       containers:
         - name: kv
-          image: registry.example/kv:0.1.1
+          image: registry.example/kv:0.1.2
           command: [sh, /etc/kv/start]
           env:
             - name: POD
