@@ -35,7 +35,7 @@ impl Machine for Server {
                 cx.send(from, RegisterMsg::PutOk(id));
             }
             Input::Message { from, message: RegisterMsg::Get(id) } => {
-                cx.send(from, RegisterMsg::GetOk(id, self.0))
+                cx.send(from, RegisterMsg::GetOk(id, self.0));
             }
             _ => {}
         }

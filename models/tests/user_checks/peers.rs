@@ -65,7 +65,7 @@ impl Machine for Peer {
             (Habit::DrawsEpoch, Input::Request(())) => cx.send(ahead(1), self.number),
             (Habit::DrawsEpoch, Input::Message { message, .. }) => self.has_failed = message != self.number,
             (Habit::Broadcasts, Input::Request(())) => {
-                (1..PEERS).for_each(|places| cx.send(ahead(places), 0))
+                (1..PEERS).for_each(|places| cx.send(ahead(places), 0));
             }
             (Habit::CallsStranger, Input::Request(())) => cx.send(NodeId(PEERS), 0),
             (Habit::Heartbeats, Input::Start | Input::Timer(())) if self.me == NodeId(1) => {

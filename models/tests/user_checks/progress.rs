@@ -69,7 +69,7 @@ fn stateright_prints_its_progress() {
 #[test]
 fn the_command_line_prints_its_progress_without_a_terminal() {
     assert_prints_progress(|spec, limits| {
-        run_command(&Registry::of_world("counters", spec, limits), &["check"])
+        run_command(&Registry::of_world("counters", spec, limits), &["check"]);
     });
 }
 

@@ -58,10 +58,10 @@ impl Machine for Register {
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
         match input {
             Input::Request(number) => {
-                cx.send(NodeId(1), self.omission.number(Omission::Message, number.value))
+                cx.send(NodeId(1), self.omission.number(Omission::Message, number.value));
             }
             Input::Message { message, .. } => {
-                self.latest = self.omission.number(Omission::Machine, message.value)
+                self.latest = self.omission.number(Omission::Machine, message.value);
             }
             _ => {}
         }
