@@ -85,7 +85,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
         #[cfg(feature = "driver-tls")]
         if let Some(tls) = options.tls.take() {
-            tls.watch(options.on_link_error.clone(), Arc::clone(&self.is_closed))?;
+            tls.watch(
+                options.on_link_error.clone(),
+                Arc::clone(&self.counters),
+                Arc::clone(&self.is_closed),
+            )?;
         }
         let (link, accept_remedy) = match (options.link.take(), options.take_socket()) {
             (Some(link), _) => {

@@ -26,6 +26,7 @@ use std::sync::{Arc, Mutex};
 
 use super::link_error::{LinkError, LinkErrorKind, OnLinkError};
 use crate::config::ConfigError;
+use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::{Monitor, block_for};
 use crate::driver::runtime::{Stopwatch, lock, spawn_thread};
 use crate::durable::Identity;
@@ -60,6 +61,9 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 /// and retains the last valid ones. It also reports a certificate in the last tenth of its lifetime, at most 30 days before its end.
 /// An intermediate authority that expires earlier sets that end. Open connections outlive an expiry.
 ///
+/// **While the files are refused, the old authorities stay trusted.** [`Metrics::tls_reloads_failed`](crate::driver::Metrics) then
+/// rises every second, and the health of a node with Raft has the reason.
+///
 /// There are no revocation lists. To replace an authority, add the new one to the file on all nodes, renew all certificates, and
 /// remove the old one. When an authority is removed, the node closes its connections, so that all peers are verified again.
 #[derive(Clone)]
@@ -67,6 +71,8 @@ pub struct Tls {
     files: Arc<Files>,
     /// A panic cannot leave it half changed, since it is only replaced as a whole.
     current: Arc<AssertUnwindSafe<Mutex<Arc<Credentials>>>>,
+    /// The error of the latest reload.
+    refusal: Arc<Mutex<Option<TlsError>>>,
     mode: TlsMode,
 }
 
@@ -95,6 +101,7 @@ impl Tls {
         Ok(Self {
             files: Arc::new(files),
             current: Arc::new(AssertUnwindSafe(Mutex::new(current))),
+            refusal: Arc::default(),
             mode: TlsMode::Require,
         })
     }
@@ -117,6 +124,12 @@ impl Tls {
     /// # Errors
     /// As [`from_pem_files`](Self::from_pem_files), or the new certificate names another node. The last valid files remain in use.
     pub fn reload(&self) -> Result<(), TlsError> {
+        let outcome = self.replace_credentials();
+        *lock(&self.refusal) = outcome.clone().err();
+        outcome
+    }
+
+    fn replace_credentials(&self) -> Result<(), TlsError> {
         // Handshakes must not wait for the disk, so the lock is not held.
         let (contents, old) = (self.files.read()?, self.credentials());
         if contents == old.contents {
@@ -142,6 +155,18 @@ impl Tls {
         self.credentials().validity.map(|validity| validity.chain_end)
     }
 
+    /// Whether the chain in use has expired.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn has_expired(&self) -> bool {
+        self.expiry().is_some_and(|end| end < credentials::wall_time().as_secs())
+    }
+
+    /// Why the files on the disk are not those in use.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn refusal(&self) -> Option<String> {
+        lock(&self.refusal).as_ref().map(TlsError::to_string)
+    }
+
     pub(in crate::driver) fn validate(&self, own: Identity) -> Result<(), ConfigError> {
         let (found, file) = (self.credentials().identity, self.files.certificate.display());
         require!(found == own, "tls", "has the certificate {file}, which {}", name::mismatch(found, own));
@@ -152,6 +177,7 @@ impl Tls {
     pub(in crate::driver) fn watch(
         self,
         on_error: OnLinkError,
+        counters: Arc<Counters>,
         is_closed: Arc<Monitor<bool>>,
     ) -> io::Result<()> {
         let name = format!("{}-tls", self.credentials().identity.node);
@@ -159,7 +185,7 @@ impl Tls {
             let mut previous = Vec::new();
             let mut reported = Vec::<(LinkError, Stopwatch)>::new();
             while block_for(RELOAD_INTERVAL, is_closed.until(|is_closed| is_closed.then_some(()))).is_none() {
-                let problems = self.reload_and_check();
+                let problems = self.reload_and_check(&counters);
                 reported
                     .retain(|(problem, at)| problems.contains(problem) && at.elapsed() < REMINDER_INTERVAL);
                 // A problem counts once it was seen twice: a renewal writes certificate and key one after the other.
@@ -174,8 +200,12 @@ impl Tls {
         })
     }
 
-    fn reload_and_check(&self) -> Vec<LinkError> {
-        let invalid = self.reload().err().map(|error| {
+    fn reload_and_check(&self, counters: &Counters) -> Vec<LinkError> {
+        let refusal = self.reload().err();
+        if refusal.is_some() {
+            counters.tls_reloads_failed.increment();
+        }
+        let invalid = refusal.map(|error| {
             LinkError::new(
                 LinkErrorKind::Reload,
                 None,

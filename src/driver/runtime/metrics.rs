@@ -150,6 +150,8 @@ counters! {
     rejected_damaged,
     /// Connections closed because of a certificate, another error of TLS, or plain text where TLS is required. Both sides count.
     rejected_tls,
+    /// Reloads of the TLS files that were refused, one each second. Meanwhile the old files and their authorities remain in use.
+    tls_reloads_failed,
     /// Connections accepted.
     connections_accepted,
     /// Connections of peers that were accepted without TLS, and that no link has verified.

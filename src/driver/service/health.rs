@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::{Condition, MemberHealth};
 use crate::driver::event_loop::disk::{DiskState, StoreDamage};
+use crate::driver::network::peers::PeerHealth;
 use crate::driver::runtime::metrics::Metrics;
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::replicated::{Vitals, with_disk};
@@ -44,11 +45,18 @@ pub struct Health {
     pub group: Option<GroupId>,
     /// The entries, chunks and pages that this node's disk cannot read, up to 32.
     pub damage: Vec<StoreDamage>,
+    /// The connections that this node opens to its peers, by ascending id. A group has none: they belong to its
+    /// [host](super::Host::health).
+    pub peers: Vec<PeerHealth>,
+    /// Whether [`certificate_expiry`](Self::certificate_expiry) has passed. Open connections go on, but new ones fail.
+    pub is_certificate_expired: bool,
+    /// Why the TLS files on the disk are refused. Meanwhile the node uses the last valid ones, and trusts their authorities.
+    pub tls_refusal: Option<String>,
     disk_timeout: Duration,
 }
 
 impl Health {
-    pub(super) fn new(vitals: Vitals, metrics: Metrics, certificate_expiry: Option<u64>) -> Self {
+    pub(super) fn new(vitals: Vitals, metrics: Metrics) -> Self {
         Self {
             cluster: vitals.cluster,
             node: vitals.node,
@@ -59,12 +67,27 @@ impl Health {
             members: vitals.members,
             room_bytes: vitals.room_bytes,
             full_disk: vitals.full_disk,
-            certificate_expiry,
+            certificate_expiry: None,
             metrics,
             cluster_identity: vitals.cluster_identity,
             group: None,
             damage: Vec::new(),
+            peers: Vec::new(),
+            is_certificate_expired: false,
+            tls_refusal: None,
             disk_timeout: vitals.disk_timeout,
+        }
+    }
+
+    /// Adds the state of the node's certificates.
+    #[cfg(feature = "driver-tls")]
+    pub(super) fn with_tls(self, tls: Option<&crate::driver::network::tls::Tls>) -> Self {
+        let Some(tls) = tls else { return self };
+        Self {
+            certificate_expiry: tls.expiry(),
+            is_certificate_expired: tls.has_expired(),
+            tls_refusal: tls.refusal(),
+            ..self
         }
     }
 
@@ -110,7 +133,23 @@ impl fmt::Display for Health {
         if let Some(index) = self.status.diverged {
             write!(f, "\nthe state has differed from that of other replicas since {index}")?;
         }
+        if self.is_certificate_expired {
+            f.write_str(
+                "\nits certificate, or an intermediate one, has expired, so new connections fail: renew it",
+            )?;
+        }
+        if let Some(refusal) = &self.tls_refusal {
+            write!(
+                f,
+                "\nits TLS files are refused, so the old ones and their authorities remain in use: {refusal}"
+            )?;
+        }
         self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
-        self.members.iter().try_for_each(|member| write!(f, "\n{member}"))
+        self.members.iter().try_for_each(|member| write!(f, "\n{member}"))?;
+        for peer in &self.peers {
+            let state = if peer.is_connected { "connected" } else { "not connected" };
+            write!(f, "\n{} at {}: {state}", peer.node, peer.endpoint)?;
+        }
+        Ok(())
     }
 }

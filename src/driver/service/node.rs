@@ -108,11 +108,12 @@ impl Node {
         let is_stopping = self.handle.is_stopping();
         let joining = lock(&self.state.view).book.joining;
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
+        let mut health = Health::new(vitals, self.handle.metrics());
+        if self.state.group.get().is_none() {
+            health.peers = self.handle.shared.peers.health();
+        }
         #[cfg(feature = "driver-tls")]
-        let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::network::tls::Tls::expiry);
-        #[cfg(not(feature = "driver-tls"))]
-        let certificate_expiry = None;
-        let health = Health::new(vitals, self.handle.metrics(), certificate_expiry);
+        let health = health.with_tls(self.state.tls.as_ref());
         health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())
     }
 

@@ -25,6 +25,7 @@ impl Health {
         let mut last = None;
         for group in groups {
             group.add_gauges(&mut page);
+            group.add_certificates(&mut page);
             group.add_members(&mut page);
             last = Some(group);
         }
@@ -68,6 +69,21 @@ impl Health {
                 Some(status.diverged.is_some().into()),
             ),
             ("room_bytes", "The bytes of commands that the quota still admits.", self.room_bytes),
+        ];
+        for (name, help, value) in gauges {
+            page.family(name, "gauge", help, value.map(|value| (String::new(), value)));
+        }
+    }
+
+    fn add_certificates(&self, page: &mut Page) {
+        let is_refused = self.tls_refusal.is_some();
+        let has_tls = is_refused || self.certificate_expiry.is_some();
+        let gauges = [
+            (
+                "tls_files_refused",
+                "Whether the TLS files on the disk are refused, so that the old authorities stay trusted.",
+                has_tls.then_some(u64::from(is_refused)),
+            ),
             (
                 "certificate_expiry_timestamp_seconds",
                 "When the first certificate of the node's chain expires, in Unix time.",

@@ -73,8 +73,7 @@ fn overall(shared: &Shared, replicas: &[(GroupId, Health)]) -> Health {
     health.room_bytes = space.map(|space| space.room);
     health.full_disk = space.is_some_and(|space| space.is_full).then_some(health.node);
     health.damage = replicas.iter().flat_map(|(_, replica)| replica.damage.clone()).collect();
-    health.certificate_expiry = replicas.iter().find_map(|(_, replica)| replica.certificate_expiry);
-    health
+    shared.host.with_network(health)
 }
 
 fn condition(shared: &Shared, replicas: &[(GroupId, Health)]) -> Condition {

@@ -40,7 +40,7 @@ impl Files {
 }
 
 /// Certificates expire in real time, also under a paused clock.
-fn wall_time() -> UnixTime {
+pub(super) fn wall_time() -> UnixTime {
     UnixTime::since_unix_epoch(Runtime::Threads.wall_time())
 }
 
@@ -50,7 +50,15 @@ fn read(path: &Path) -> Result<String, TlsError> {
         TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
     })?;
     let text = String::from_utf8_lossy(&bytes);
-    Ok(text.lines().flat_map(|line| [line.trim_start_matches('\u{feff}').trim(), "\n"]).collect())
+    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
+    Ok(lines.flat_map(split_joined_markers).flat_map(|line| [line, "\n"]).collect())
+}
+
+/// If a file lacks its last newline, an appended section begins in the line that ends the previous one. The parser would skip it.
+fn split_joined_markers(line: &str) -> impl Iterator<Item = &str> {
+    let joint = line.find("-----BEGIN ").filter(|_| line.starts_with("-----END "));
+    let (first, rest) = line.split_at(joint.unwrap_or(line.len()));
+    core::iter::once(first).chain(joint.map(|_| rest))
 }
 
 /// One valid version of the files.

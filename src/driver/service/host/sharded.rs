@@ -55,7 +55,15 @@ impl Host {
     /// The ids and the counters of this host, as the health of a replica that has done nothing.
     pub(in crate::driver) fn health_without_log(&self) -> Health {
         let identity = Identity { cluster: self.config().raft.cluster, node: self.id() };
-        Health::new(Vitals::alone(identity, Time::ZERO), self.metrics(), None)
+        Health::new(Vitals::alone(identity, Time::ZERO), self.metrics())
+    }
+
+    /// Adds the connections and the certificates of this host.
+    pub(in crate::driver) fn with_network(&self, mut health: Health) -> Health {
+        health.peers = self.health().peers;
+        #[cfg(feature = "driver-tls")]
+        let health = health.with_tls(self.0.core.site.tls.as_ref());
+        health
     }
 
     /// Counts a damaged file that is no part of the store.
