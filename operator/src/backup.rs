@@ -1,7 +1,8 @@
 //! The commands `backup` and `verify`. The command writes the file, so no path of a client reaches the node.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate::driver::service::{BackupError, BackupInfo, Inspection};
@@ -11,13 +12,17 @@ use crate::error::cannot;
 use crate::output::{Ticker, log, print};
 use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
 
-/// Writes a backup of a running cluster to a new file, through any node.
+/// The bytes at the start of a backup that show whether it has shards.
+#[cfg(feature = "sharding")]
+const MAGIC_BYTES: u64 = 8;
+
+/// Writes a backup of a running cluster to a new file or to the standard output, through any node.
 ///
 /// The file holds every write that was acknowledged before the command began. It appears only once it is complete and verified.
 /// It is not encrypted, and only its owner can read it.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct Backup {
-    /// The file to create.
+    /// The file to create, or `-` for the standard output. That is verified too, but discard it if the command fails.
     file: PathBuf,
     /// The directory of a running node.
     #[arg(long)]
@@ -30,6 +35,22 @@ impl Backup {
     /// # Errors
     /// The file exists or cannot be written, or the node does not reach a majority.
     pub fn run(&self) -> Result<(), Error> {
+        if self.file.as_os_str() == "-" { self.write_to_stdout() } else { self.write_file() }
+    }
+
+    fn write_to_stdout(&self) -> Result<(), Error> {
+        let mut output = io::stdout().lock();
+        if output.is_terminal() {
+            let problem = "the standard output is a terminal, which would corrupt a backup: redirect it, and with \
+                           `kubectl exec` or `docker exec`, omit -t";
+            return Err(Error::Invalid(problem.to_owned()));
+        }
+        let info = Download::start(&self.dir, &mut output, "to the standard output")?.run(describe)?;
+        log(format_args!("wrote the backup to the standard output: {info}"));
+        Ok(())
+    }
+
+    fn write_file(&self) -> Result<(), Error> {
         let (file, parent) = (&self.file, parent(&self.file));
         let failed = cannot(format!("write {}", file.display()));
         if file.symlink_metadata().is_ok() {
@@ -41,29 +62,83 @@ impl Backup {
                 format!("{} is inside the node's directory: choose another disk", file.display()).into()
             );
         }
-        let mut call = Call::start(&self.dir, &Request::Backup, SILENCE_TIMEOUT)?;
         // A command that is killed leaves this file behind, so its name shows what it is.
         let name = file.file_name().unwrap_or_default();
         let partial = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(parent);
         let mut partial = partial.map_err(&failed)?;
-        log("waiting for a majority to confirm the latest write");
-        let (mut received, mut ticker) = (0, Ticker::default());
-        loop {
-            match call.response()? {
-                Response::Bytes(bytes) => {
-                    received += io::copy(&mut (&mut call.0).take(bytes), &mut partial).map_err(&failed)?;
-                    ticker.show(format_args!("received {received} bytes"));
-                }
-                Response::Done => break,
-                _ => return Err(unexpected()),
-            }
-        }
+        let download = Download::start(&self.dir, &mut partial, file.display())?;
+        download.run(|bytes| io::copy(bytes, &mut io::sink()).map_err(&failed))?;
         partial.as_file().sync_all().map_err(&failed)?;
         let info = verify(partial.path())?;
         partial.persist_noclobber(file).map_err(|refused| failed(refused.error))?;
         sync_directory(parent).map_err(&failed)?;
         print(format_args!("wrote {}: {info}", file.display()));
         Ok(())
+    }
+}
+
+/// The bytes of a backup, as the node sends them. Each byte that is read is also written to `output`.
+struct Download<'a> {
+    call: Call,
+    output: &'a mut dyn Write,
+    /// The action that an error of `output` names.
+    action: String,
+    /// The bytes that the node has announced, and that were not read yet. `None` after its last piece.
+    announced: Option<u64>,
+    received: u64,
+    ticker: Ticker,
+    /// The cause of a failed read. A reader would take it for a fault of a file.
+    failure: Option<Error>,
+}
+
+impl<'a> Download<'a> {
+    fn start(directory: &Path, output: &'a mut dyn Write, name: impl Display) -> Result<Self, Error> {
+        let call = Call::start(directory, &Request::Backup, SILENCE_TIMEOUT)?;
+        log("waiting for a majority to confirm the latest write");
+        Ok(Self {
+            call,
+            output,
+            action: format!("write {name}"),
+            announced: Some(0),
+            received: 0,
+            ticker: Ticker::default(),
+            failure: None,
+        })
+    }
+
+    /// `consume` must read to the end, or fail.
+    fn run<T>(mut self, consume: impl FnOnce(&mut dyn Read) -> Result<T, Error>) -> Result<T, Error> {
+        let consumed = consume(&mut self).map_err(|error| self.failure.take().unwrap_or(error))?;
+        self.output.flush().map_err(cannot(&self.action))?;
+        Ok(consumed)
+    }
+
+    fn pass_on(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
+        while self.announced == Some(0) {
+            self.announced = match self.call.response()? {
+                Response::Bytes(bytes) => Some(bytes),
+                Response::Done => None,
+                _ => return Err(unexpected()),
+            };
+        }
+        let Some(announced) = self.announced else { return Ok(0) };
+        let count = buffer.len().min(usize::try_from(announced).unwrap_or(usize::MAX));
+        let piece = &mut buffer[..count];
+        self.call.0.read_exact(piece).map_err(cannot("read the backup from the node"))?;
+        self.output.write_all(piece).map_err(cannot(&self.action))?;
+        self.announced = Some(announced - count as u64);
+        self.received += count as u64;
+        self.ticker.show(format_args!("received {} bytes", self.received));
+        Ok(count)
+    }
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.pass_on(buffer).map_err(|error| {
+            self.failure = Some(error);
+            io::ErrorKind::Other.into()
+        })
     }
 }
 
@@ -102,14 +177,26 @@ fn inspect(directory: &Path) -> Result<(), Error> {
 
 /// Returns the description of the backup.
 fn verify(path: &Path) -> Result<String, Error> {
-    let open = || File::open(path).map(BufReader::new).map_err(cannot(format!("read {}", path.display())));
-    let file = open()?;
+    let file = File::open(path).map_err(cannot(format!("read {}", path.display())))?;
     log("verifying the checksum");
-    match BackupInfo::verify(file) {
-        #[cfg(feature = "sharding")]
-        Err(BackupError::NotABackup) => Ok(quorate::driver::sharding::verify_backup(open()?)?.to_string()),
-        verified => Ok(verified?.to_string()),
-    }
+    describe(&mut BufReader::new(file))
+}
+
+/// Verifies a backup in one pass, because a stream cannot be read again.
+#[cfg(feature = "sharding")]
+fn describe(input: &mut dyn Read) -> Result<String, Error> {
+    let mut magic = Vec::new();
+    Read::take(&mut *input, MAGIC_BYTES).read_to_end(&mut magic).map_err(cannot("read the backup"))?;
+    let whole = magic.as_slice().chain(input);
+    Ok(match BackupInfo::verify(magic.as_slice()) {
+        Err(BackupError::NotABackup) => quorate::driver::sharding::verify_backup(whole)?.to_string(),
+        _ => BackupInfo::verify(whole)?.to_string(),
+    })
+}
+
+#[cfg(not(feature = "sharding"))]
+fn describe(input: &mut dyn Read) -> Result<String, Error> {
+    Ok(BackupInfo::verify(input)?.to_string())
 }
 
 fn parent(path: &Path) -> &Path {

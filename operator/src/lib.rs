@@ -11,6 +11,7 @@
 //! # Access
 //! [`Status`], [`Members`] and [`Backup`] reach a running node through the Unix socket `operator/socket` in its directory. Only the
 //! node's user and the superuser can open it. Other systems have no such socket, and these three commands fail there.
+//! They also fail on a volume that holds no sockets, such as CIFS. The node then logs that, and runs without its socket.
 //! The [HTTP endpoint](Monitoring) changes nothing, and exports no data of the state machine.
 #![allow(
     clippy::disallowed_methods,
@@ -22,6 +23,7 @@ mod acceptor;
 mod backup;
 #[cfg(feature = "tls")]
 mod certificates;
+mod election;
 mod error;
 mod http;
 mod members;
@@ -45,6 +47,7 @@ use quorate::driver::service::Served;
 pub use backup::{Backup, Verify};
 #[cfg(feature = "tls")]
 pub use certificates::Certificates;
+pub use election::ElectionTimeout;
 pub use error::Error;
 pub use http::Monitoring;
 pub use members::Members;
@@ -56,7 +59,7 @@ pub use sagas::{SagaAdmin, SagaCommand};
 pub use server::{Mounted, Server};
 #[cfg(feature = "sharding")]
 pub use shards::{Salvage, ShardAdmin, ShardOrder};
-pub use signals::{on_stop_signal, stop_on_signals};
+pub use signals::{exit_on_early_signals, on_stop_signal, stop_on_signals};
 pub use status::Status;
 
 /// All operator commands, for `#[command(flatten)]`. A command of the program must not share a name with one of them.

@@ -336,6 +336,7 @@ fn list(report: &Report) {
         let role = if is_leader { "leader".to_owned() } else { format!("{:?}", member.role).to_lowercase() };
         let [address, metadata] =
             [&member.address, &member.metadata].map(|text| text.as_deref().unwrap_or("-"));
-        print(format_args!("{:<3} {role:<9} {address} {metadata}", member.node.0));
+        let remark = if report.is_disconnected_from(member.node) { " (not connected)" } else { "" };
+        print(format_args!("{:<3} {role:<9} {address} {metadata}{remark}", member.node.0));
     }
 }

@@ -13,9 +13,9 @@ use quorate::durable::RecoverError;
 use quorate::id::{ClusterId, NodeId};
 
 use crate::output::{log_event, print};
-use crate::{Error, Monitoring, Server, stop_on_signals};
+use crate::{ElectionTimeout, Error, Monitoring, Server, exit_on_early_signals, stop_on_signals};
 
-/// The command-line options that describe a node. To add options or change timeouts, flatten [`NodeArgs`] into a type of your own.
+/// The command-line options that describe a node. To add options or change limits, flatten [`NodeArgs`] into a type of your own.
 pub trait NodeOptions: clap::Args {
     /// The directory of the node's store.
     fn directory(&self) -> &Path;
@@ -27,7 +27,7 @@ pub trait NodeOptions: clap::Args {
     fn setup(&self) -> Result<Setup, Error>;
 }
 
-/// The usual options of a node: its directory, ids, addresses and certificate.
+/// The usual options of a node: its directory, ids, addresses, election timeout and certificate.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
 pub struct NodeArgs {
@@ -61,6 +61,8 @@ pub struct NodeArgs {
     /// The same for the version of the state machine. `status --json` shows the active level and version.
     #[arg(long, value_name = "VERSION")]
     stay_at_version: Option<u32>,
+    #[command(flatten)]
+    election_timeout: ElectionTimeout,
     /// Switches on mutual TLS between the nodes: the authority that signs their certificates, as PEM.
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
@@ -96,6 +98,7 @@ impl NodeOptions for NodeArgs {
         setup.config.enforce_quota = !self.no_quota;
         setup.config.max_level = self.stay_at_level.unwrap_or(setup.config.max_level);
         setup.config.max_version = self.stay_at_version.unwrap_or(setup.config.max_version);
+        self.election_timeout.apply(&mut setup);
         if let Some(listen) = self.listen {
             setup = setup.listen_on(listen);
         }
@@ -177,12 +180,14 @@ impl<N: NodeOptions> Run<N> {
     /// # Errors
     /// The options are invalid, the store cannot be opened, or a port is in use.
     pub fn start<S: Served>(&self) -> Result<Server<S>, Error> {
+        exit_on_early_signals()?;
         let server = self.start_without_signals()?;
         stop_on_signals(server.service())?;
         Ok(server)
     }
 
-    /// As [`start`](Self::start), for a program with work of its own before a stop. Pass that to [`on_stop_signal`](crate::on_stop_signal).
+    /// As [`start`](Self::start), for a program with work of its own before a stop. Pass that to [`on_stop_signal`](crate::on_stop_signal),
+    /// and call [`exit_on_early_signals`] first.
     ///
     /// # Errors
     /// As `start`.
@@ -205,8 +210,8 @@ pub(crate) fn log_opening(NodeId(me): NodeId, directory: &Path) {
 pub(crate) fn explain_start(error: StartError, NodeId(me): NodeId, directory: &Path) -> Error {
     match error {
         StartError::Store(StoreError::Missing { .. }) => Error::Invalid(format!(
-            "{} holds no store. For a new node, run `init` first. If node {me} had a store, replace it by a node with a \
-             new number: `init --join`, then `members replace`",
+            "{} holds no store. If node {me} had one, mount its volume, and check --dir. If that store is lost, replace the \
+             node by one with a new number: `init --join`, then `members replace`. For a new node, run `init` first",
             directory.display()
         )),
         StartError::Store(StoreError::Foreign { found }) => Error::Invalid(format!(

@@ -1,5 +1,6 @@
 //! The health of a node as JSON. Scripts read it, so fields are only ever added.
 
+use quorate::driver::PeerHealth;
 use quorate::driver::service::{Health, Member, MemberHealth, Obstacle};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{Status, StoreId};
@@ -32,6 +33,20 @@ pub(crate) struct Report {
     #[serde(default)]
     damage: Vec<String>,
     pub(crate) members: Vec<MemberReport>,
+    /// The connections that the node opens.
+    #[serde(default)]
+    peers: Vec<PeerReport>,
+    #[serde(default)]
+    certificate_expired: bool,
+    /// Why the TLS files on the disk are not those in use.
+    tls_refusal: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct PeerReport {
+    node: NodeId,
+    address: String,
+    connected: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,11 +96,25 @@ impl Report {
             full_disk: health.full_disk,
             damage: health.damage.iter().map(ToString::to_string).collect(),
             members: health.members.iter().filter_map(|member| MemberReport::new(member, members)).collect(),
+            peers: health.peers.iter().map(PeerReport::new).collect(),
+            certificate_expired: health.is_certificate_expired,
+            tls_refusal: health.tls_refusal.clone(),
         }
     }
 
     pub(crate) fn member(&self, node: NodeId) -> Option<&MemberReport> {
         self.members.iter().find(|member| member.node == node)
+    }
+
+    /// Whether `node` is a peer to which no connection is open.
+    pub(crate) fn is_disconnected_from(&self, node: NodeId) -> bool {
+        self.peers.iter().any(|peer| peer.node == node && !peer.connected)
+    }
+}
+
+impl PeerReport {
+    fn new(peer: &PeerHealth) -> Self {
+        Self { node: peer.node, address: peer.endpoint.to_string(), connected: peer.is_connected }
     }
 }
 

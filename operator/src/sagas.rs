@@ -11,7 +11,10 @@ use quorate::driver::{StartError, StoreError};
 use crate::error::cannot;
 use crate::node::{explain_start, log_opening};
 use crate::output::log;
-use crate::{Error, Init, Members, Mounted, NodeArgs, NodeOptions, Run, Status, ask_node, on_stop_signal};
+use crate::{
+    Error, Init, Members, Mounted, NodeArgs, NodeOptions, Run, Status, ask_node, exit_on_early_signals,
+    on_stop_signal,
+};
 use node::{SagaRequest, SagaView};
 
 /// The most sagas that a running node lists by default.
@@ -54,7 +57,8 @@ impl<N: NodeOptions> Run<N> {
     ///
     /// # Errors
     /// The options are invalid, the store cannot be opened, or a port is in use.
-    pub fn start_sagas(&self, setup: Setup) -> Result<Mounted<Sagas>, Error> {
+    pub fn start_sagas(&self, mut setup: Setup) -> Result<Mounted<Sagas>, Error> {
+        exit_on_early_signals()?;
         let directory = self.node.directory();
         let node = self.node.setup()?;
         if node.config.max_disk_bytes != u64::MAX {
@@ -65,6 +69,10 @@ impl<N: NodeOptions> Run<N> {
         if node.config.max_version != u32::MAX {
             let problem = "--stay-at-version is set, but each saga has its own version: use --stay-at-level";
             return Err(Error::Invalid(problem.to_owned()));
+        }
+        // A long --election-timeout needs longer waits. A value that the program has chosen remains.
+        if setup.request_timeout == Setup::new().request_timeout {
+            setup.request_timeout = setup.request_timeout.max(node.config.request_timeout);
         }
         let me = node.options.identity.node;
         log_opening(me, directory);

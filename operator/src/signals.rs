@@ -1,8 +1,21 @@
 //! Graceful shutdown on a signal.
 
+#[cfg(unix)]
+use std::sync::atomic::{AtomicBool, Ordering};
+#[cfg(unix)]
+use std::sync::{Arc, LazyLock};
+
 use quorate::driver::service::{Served, Service};
 
 use crate::Error;
+
+/// A shell reports the end by a signal as this status, plus the number of the signal.
+#[cfg(unix)]
+const SIGNAL_STATUS: i32 = 128;
+
+/// True until [`on_stop_signal`] has registered its handlers.
+#[cfg(unix)]
+static IS_EARLY: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
 /// Makes SIGTERM and SIGINT [stop the node gracefully](Service::shutdown_gracefully): a leader first transfers its leadership.
 /// A second signal ends the process at once. The program must exit when [`Service::join`] returns.
@@ -27,15 +40,18 @@ pub fn on_stop_signal(stop: impl Fn() + Send + 'static) -> Result<(), Error> {
     #[cfg(unix)]
     {
         use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
-        use signal_hook::{iterator::Signals, low_level::emulate_default_handler};
+        use signal_hook::iterator::Signals;
+        use signal_hook::low_level::{emulate_default_handler, exit};
 
         let failed = crate::error::cannot("handle signals");
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGXFSZ]).map_err(&failed)?;
+        IS_EARLY.store(false, Ordering::SeqCst);
         let handle = move || {
             let stops = signals.forever().filter(|signal| matches!(*signal, SIGTERM | SIGINT));
             for (earlier, signal) in stops.enumerate() {
                 match earlier {
                     0 => stop(),
+                    _ if is_process_1() => exit(SIGNAL_STATUS + signal),
                     _ => drop(emulate_default_handler(signal)),
                 }
             }
@@ -45,4 +61,31 @@ pub fn on_stop_signal(stop: impl Fn() + Send + 'static) -> Result<(), Error> {
     #[cfg(not(unix))]
     let _ = stop;
     Ok(())
+}
+
+/// Makes SIGTERM and SIGINT end process 1 of a container, until [`on_stop_signal`] or [`stop_on_signals`] takes them over. Call it
+/// before a node starts, as [`Run::start`](crate::Run::start) does. An interrupted start loses nothing.
+///
+/// The kernel drops these signals while process 1 has no handler. They end any other process, so there this function does nothing.
+///
+/// # Errors
+/// The operating system refuses the handlers.
+pub fn exit_on_early_signals() -> Result<(), Error> {
+    #[cfg(unix)]
+    if is_process_1() {
+        use signal_hook::consts::{SIGINT, SIGTERM};
+        use signal_hook::flag::register_conditional_shutdown;
+
+        for signal in [SIGTERM, SIGINT] {
+            register_conditional_shutdown(signal, SIGNAL_STATUS + signal, Arc::clone(&IS_EARLY))
+                .map_err(crate::error::cannot("handle signals"))?;
+        }
+    }
+    Ok(())
+}
+
+/// No signal has its default action in this process, not even one that it raises itself.
+#[cfg(unix)]
+fn is_process_1() -> bool {
+    std::process::id() == 1
 }

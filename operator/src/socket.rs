@@ -14,6 +14,7 @@ mod system {
     pub(crate) use std::os::unix::net::UnixStream as Stream;
 
     use crate::acceptor::Acceptor;
+    use crate::output::log_event;
 
     const DIRECTORY: &str = "operator";
     const SOCKET: &str = "socket";
@@ -23,14 +24,14 @@ mod system {
         with_short_path(&node_directory.join(DIRECTORY), |path| Stream::connect(path))
     }
 
-    /// Dropping the result removes the socket. On a volume without room for it, the node runs without one: it can still serve reads.
+    /// Dropping the result removes the socket. On a volume that has no room for it, or holds no sockets, the node runs without one.
     pub(crate) fn listen(
         node_directory: &Path,
         serve: impl Fn(Stream) -> io::Result<()> + Send + Sync + 'static,
     ) -> io::Result<Option<Acceptor>> {
         match bind(node_directory, serve) {
-            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                crate::output::log_event(format_args!(
+            Err(error) if is_full(&error) => {
+                log_event(format_args!(
                     "cannot listen for operators in {}: {error}. Free space or inodes, and restart the node",
                     node_directory.display()
                 ));
@@ -65,7 +66,20 @@ mod system {
         if fs::symlink_metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
             fs::remove_file(&socket)?;
         }
-        let listener = with_short_path(&private, |path| UnixListener::bind(path))?;
+        let listener = match with_short_path(&private, |path| UnixListener::bind(path)) {
+            // File systems without sockets agree on no error, so all are tolerated except those with a known cause.
+            Err(error) if error.kind() != ErrorKind::AddrInUse && !is_full(&error) => {
+                // The next start would set the permissions of this directory, which such a volume may refuse too.
+                let _ = fs::remove_dir(&private);
+                log_event(format_args!(
+                    "cannot listen for operators in {}: {error}. The node runs, but `status`, `members` and `backup` do not \
+                     reach it: they need a volume that holds Unix sockets",
+                    node_directory.display()
+                ));
+                return Ok(None);
+            }
+            bound => bound?,
+        };
         let own = inode(&socket);
         let close = move || {
             // The directory may have been moved aside. The path then leads to the socket of another node, or to none.
@@ -77,6 +91,10 @@ mod system {
             is_woken
         };
         Acceptor::spawn("operator", move || Ok(listener.accept()?.0), close, serve).map(Some)
+    }
+
+    fn is_full(error: &io::Error) -> bool {
+        matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
     }
 
     fn inode(path: &Path) -> Option<(u64, u64)> {

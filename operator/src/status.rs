@@ -15,7 +15,7 @@ use crate::report::Report;
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shows whether a running node is ready, its leader, and the members.
+/// Shows whether a running node is ready, its leader, the members, its connections, and problems with its certificate.
 ///
 /// Only the leader knows the lag and the last contact of every member.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]

@@ -1,8 +1,11 @@
-//! Support for the demos and tests of the examples: processes, ports, random choices, and stores of old releases.
+//! Support for the examples, their demos and tests: processes, ports, random choices, stores of old releases, and TLS for clients.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes run in real time")]
 
+mod container;
 mod processes;
 mod random;
+#[cfg(feature = "tls")]
+pub mod tls;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -10,6 +13,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use container::Container;
 pub use processes::{Processes, run};
 pub use random::Random;
 

@@ -52,7 +52,8 @@ pub(crate) fn init(table: &Registry, setup: Setup) -> Result<(), StartError> {
 pub(crate) fn start(table: &Registry, setup: Setup) -> Result<KeyspaceNode, String> {
     let node = KeyspaceNode::start(setup, &table.dir).map_err(|error| match error {
         StartError::Store(StoreError::Missing { .. }) => {
-            format!("registry: {} holds no store: for a new node, run `gateway init`", table.dir.display())
+            let dir = table.dir.display();
+            format!("registry: {dir} holds no store: mount its volume, or for a new node, run `gateway init`")
         }
         error => format!("registry: {error}"),
     })?;

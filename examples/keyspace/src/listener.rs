@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use example_support::tls::Reloader;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::api::Api;
-use crate::tls::CurrentTls;
 use crate::{gateway, grpc, log};
 
 /// How often the node checks that it is still a member.
@@ -36,14 +36,14 @@ trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// Accepts clients. While the descriptors are used up, further clients wait.
-pub(crate) async fn serve(socket: TcpListener, tls: Option<CurrentTls>, api: Arc<Api>) {
+pub(crate) async fn serve(socket: TcpListener, tls: Option<Reloader>, api: Arc<Api>) {
     let places = Arc::new(Semaphore::new(api.limits.max_connections()));
     let is_removed = watch::Sender::new(false);
     tokio::spawn(follow_membership(Arc::clone(&api), is_removed.clone()));
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         match socket.accept().await {
             Ok((stream, _)) => {
-                let acceptor = tls.as_ref().map(|tls| tls.borrow().clone());
+                let acceptor = tls.as_ref().map(Reloader::acceptor);
                 let client = serve_client(stream, acceptor, Arc::clone(&api));
                 let mut is_removed = is_removed.subscribe();
                 tokio::spawn(async move {

@@ -11,7 +11,7 @@ use quorate::driver::Runtime;
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::driver::service::Setup;
 use quorate::id::NodeId;
-use quorate_operator::{Error, NodeArgs, NodeOptions, Run, on_stop_signal};
+use quorate_operator::{Error, NodeArgs, NodeOptions, Run, exit_on_early_signals, on_stop_signal};
 
 use crate::api::Api;
 use crate::limits::{ClientLimits, ClusterLimits, RequestLimit};
@@ -79,6 +79,7 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn run(mut self) -> Result<(), Error> {
+        exit_on_early_signals()?;
         let tls = self.tls.start()?;
         if self.advertise.is_none() && self.client.ip().is_unspecified() {
             return Err(

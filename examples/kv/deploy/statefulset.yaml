@@ -10,11 +10,14 @@ data:
   kv-2: 3 found
   start: |
     set -eu
+    # As process 1, the shell would otherwise lose a SIGTERM.
+    trap 'exit 143' TERM
     line=$(cat "/etc/kv/$POD")
     id=${line%% *}
     creation=${line##* }
     dir=/var/lib/kv/data
     domain="kv-nodes.$NAMESPACE.svc"
+    # These addresses are IPv4. Where pods have only IPv6, replace each 0.0.0.0 in this script by [::].
     node="--id $id --dir $dir --listen 0.0.0.0:7000 --client 0.0.0.0:6379"
     node="$node --advertise $POD.$domain:7000 --advertise-client $POD.$domain:6379"
     # The pod of recovery.yaml passes `recover` or `restore`.

@@ -10,7 +10,8 @@ use clap::{Args, CommandFactory, Error, Parser, ValueEnum, value_parser};
 use quorate::driver::{Endpoint, TlsMode};
 use quorate::id::{ClusterId, NodeId};
 use quorate_operator::{
-    Backup, Certificates, Members, Monitoring, Recover, Restore, Salvage, ShardAdmin, Status, Verify,
+    Backup, Certificates, ElectionTimeout, Members, Monitoring, Recover, Restore, Salvage, ShardAdmin,
+    Status, Verify,
 };
 
 /// The default of `--compact-after`.
@@ -166,7 +167,7 @@ pub(crate) struct ClientArgs {
     /// A file with the password that clients and operators must send. The default is the environment variable KV_PASSWORD.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Requires TLS of clients, and shows them the certificate chain in this PEM file. It is read again when it changes.
+    /// Requires TLS of clients, and shows them the certificate chain in this PEM file. It is read again every second.
     #[arg(long, value_name = "FILE", requires = "client_key")]
     pub(crate) client_cert: Option<PathBuf>,
     /// A PEM file with the key of --client-cert.
@@ -245,6 +246,8 @@ pub(crate) struct NodeArgs {
     /// The same for the version of the state machine. `status --json` shows the active level and version.
     #[arg(long, value_name = "VERSION")]
     pub(crate) stay_at_version: Option<u32>,
+    #[command(flatten)]
+    pub(crate) election_timeout: ElectionTimeout,
     /// Mutual TLS between the nodes: a PEM file with the authority of their certificates. See `kv certificates`.
     #[arg(long, value_name = "FILE", requires_all = ["tls_cert", "tls_key"])]
     pub(crate) tls_ca: Option<PathBuf>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
+use example_support::tls::{Reloader, ServerTls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -15,13 +16,12 @@ use tokio_rustls::TlsAcceptor;
 use crate::args::ClientArgs;
 use crate::backend::Node;
 use crate::command::{Op, Outcome};
-use crate::describe;
 use crate::password::Password;
 use crate::pipeline::{Batch, Pending, Pipeline};
 use crate::reply::{Protocol, Reply};
 use crate::requests::{self, Local};
 use crate::socket::{Backlog, CHUNK_BYTES, Socket, Stream};
-use crate::tls::Certificate;
+use crate::{describe, print_error};
 
 /// The most clients at a time, if the limit of open files allows.
 const CLIENTS_MAX: usize = 512;
@@ -38,17 +38,20 @@ type Results = vec::IntoIter<Result<Outcome, Reply>>;
 /// The conditions for clients.
 pub(crate) struct Admission {
     pub(crate) password: Option<Password>,
-    certificate: Option<Certificate>,
+    certificate: Option<Reloader>,
     backlog: Backlog,
     clients_max: usize,
 }
 
 impl Admission {
     pub(crate) fn load(args: &ClientArgs) -> Result<Self, String> {
-        let files = args.client_cert.as_ref().zip(args.client_key.as_ref());
+        let files = args.client_cert.clone().zip(args.client_key.clone());
+        // Only the node has a certificate: clients prove themselves with the password.
+        let tls =
+            files.map(|(certificate, key)| ServerTls { certificate, key, authorities: None, protocols: &[] });
         Ok(Self {
             password: Password::load(args.password_file.as_deref())?,
-            certificate: files.map(|(certificate, key)| Certificate::load(certificate, key)).transpose()?,
+            certificate: tls.map(|tls| Reloader::start(tls, print_error)).transpose()?,
             backlog: Backlog::new(args.max_backlog),
             clients_max: CLIENTS_MAX,
         })
@@ -61,7 +64,7 @@ impl Admission {
 }
 
 /// Accepts clients until the process ends.
-pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Admission) {
+pub(crate) async fn accept(node: Node, listener: TcpListener, admission: Admission) {
     let places = Arc::new(Semaphore::new(admission.clients_max));
     for id in 1.. {
         let Ok((stream, _)) = listener.accept().await else {
@@ -76,7 +79,7 @@ pub(crate) async fn accept(node: Node, listener: TcpListener, mut admission: Adm
             continue;
         };
         let (node, backlog) = (node.clone(), admission.backlog.clone());
-        let tls = admission.certificate.as_mut().map(Certificate::acceptor);
+        let tls = admission.certificate.as_ref().map(Reloader::acceptor);
         let mut pipeline = Pipeline::new(admission.password.clone());
         pipeline.is_sharded = matches!(node, Node::Sharded(_));
         // An error is not reported: the client notices itself when its connection breaks.

@@ -20,7 +20,7 @@
 //! | `client.rs` | one client connection: passes its requests to the service |
 //! | `backend.rs`, `shards.rs` | the service: one Raft group, or a node with shards |
 //! | `socket.rs` | its bytes, and pipelines that are written before any reply is read |
-//! | `password.rs`, `tls.rs` | the password, and TLS for clients |
+//! | `password.rs` | the password. TLS for clients is in `examples/common` |
 //! | `pipeline.rs` | pipelines and transactions become batches |
 //! | `requests.rs` | the table of Redis commands |
 //! | `describe.rs`, `topology.rs` | `HELLO`, `INFO` and `CLUSTER` |
@@ -87,7 +87,6 @@ mod setup;
 mod shards;
 mod socket;
 mod state;
-mod tls;
 mod topology;
 
 use std::io::Write;
@@ -126,6 +125,7 @@ fn refuse_for_shards() -> Result<(), String> {
 }
 
 fn run(invocation: Invocation) -> Result<(), String> {
+    quorate_operator::exit_on_early_signals().map_err(|error| error.to_string())?;
     let outcome = match invocation {
         Invocation::Cluster(args) => return cluster::run(&args),
         Invocation::Init(InitArgs { run, join }) => return node::init(&run, join),

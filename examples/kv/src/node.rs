@@ -173,8 +173,9 @@ pub(crate) fn explain_start(error: StartError, args: &NodeArgs) -> String {
             "init".clone_into(&mut init[1]);
             format!(
                 "{dir} holds no store of node {id}.\n\
-                 - In a new cluster, create it first:\n    {}\n\
-                 - If there was one, its disk is lost. Do not create a new store: the others go on without this node.",
+                 - If there was one, mount its volume, and check --dir.\n\
+                 - If its disk is lost, do not create a new store: the others go on without this node.\n\
+                 - In a new cluster, create it first:\n    {}",
                 init.join(" ")
             )
         }

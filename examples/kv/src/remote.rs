@@ -5,6 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use example_support::tls;
 use quorate::driver::Endpoint;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
@@ -12,10 +13,11 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::args::AccessArgs;
 use crate::password::Password;
-use crate::tls;
 
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The first byte of the reply to a client that does not speak TLS.
+const TLS_ALERT: u8 = 21;
 
 /// What an operator needs to reach the nodes.
 pub(crate) struct Access {
@@ -71,7 +73,7 @@ pub(crate) fn call(stream: &mut dyn Stream, words: &[impl AsRef<str>]) -> io::Re
     loop {
         let read = stream.read(&mut chunk)?;
         received.extend_from_slice(&chunk[..read]);
-        if received.starts_with(&[tls::ALERT]) {
+        if received.starts_with(&[TLS_ALERT]) {
             return refused("it requires TLS: name its authority with --client-ca");
         }
         match decode(&received).map_err(io::Error::other)? {

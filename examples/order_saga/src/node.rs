@@ -73,7 +73,7 @@ pub(crate) fn check_directory(NodeArgs { role, dir, .. }: &NodeArgs) -> Result<(
         (false, false) => Err(format!(
             "{dir} holds no store of {name}.\n\
              - In a new shop, create it first: order-saga init {name} --dir {dir}\n\
-             - If there was one, its disk is lost. Do not create a new one: the others rely on the lost data."
+             - If there was one, mount its volume. If it is lost, do not create a new one: the others rely on its data."
         )),
         (has_orders, _) if has_orders == (*role == Role::Orders) => Ok(()),
         _ => Err(format!("{dir} belongs to another process of the shop, not to {name}: check --dir")),

@@ -10,7 +10,7 @@ use example_support::{Processes, TIMEOUT, free_ports, wait};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_operated");
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_operated");
 /// Each cluster has ten ports for nodes, ten for clients, and ten for monitors.
 const PORTS: u16 = 30;
 
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// `@NAME` is a path in the temporary directory.
-    fn words(&self, line: &str) -> Vec<PathBuf> {
+    pub(crate) fn words(&self, line: &str) -> Vec<PathBuf> {
         let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.into(), |name| self.path(name));
         self.program.split_whitespace().chain(line.split_whitespace()).map(word).collect()
     }
@@ -129,6 +129,13 @@ impl Cluster {
 
     pub(crate) fn status(&self, id: u16) -> Option<Value> {
         Some(serde_json::from_str(&self.run(&format!("status --json --dir @{id}")).ok()?).unwrap())
+    }
+
+    /// The value of a metric without further labels.
+    pub(crate) fn metric(&self, id: u16, name: &str) -> Option<u64> {
+        let page = exchange(self.metrics_port(id), "GET /metrics HTTP/1.1\r\n\r\n")?;
+        let line = page.lines().find(|line| line.starts_with(&format!("quorate_{name}{{")))?;
+        line.rsplit(' ').next()?.parse().ok()
     }
 
     pub(crate) fn await_ready(&self, id: u16) {

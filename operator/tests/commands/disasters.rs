@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use example_support::wait;
 
-use crate::cluster::{Cluster, assert_contains, exchange};
+use crate::cluster::{Cluster, PROGRAM, assert_contains, exchange};
 
 #[test]
 fn a_backup_under_writes_has_every_acknowledged_write() {
@@ -53,6 +54,7 @@ fn one_disk_of_three_recovers_and_old_nodes_are_rejected() {
     assert_eq!(cluster.read(1), all);
     cluster.processes.kill([2, 3]);
     cluster.fails("backup file --dir @1", "cannot confirm");
+    cluster.fails("backup - --dir @1", "cannot confirm");
     wait("the loss of the leader", || cluster.status(1).filter(|status| status["leader"].is_null()));
     cluster.fails("members remove 2 --dir @1 --timeout 0", "see `recover`");
     cluster.fails(&format!("recover {} --cluster 2", cluster.node(1)), "open in another process");
@@ -80,6 +82,31 @@ fn one_disk_of_three_recovers_and_old_nodes_are_rejected() {
     cluster.create("recover --from @1.old", 4, "--cluster 3");
     cluster.start(4);
     assert_eq!(cluster.read(4), all, "the old store is intact");
+}
+
+#[test]
+fn a_backup_goes_to_the_standard_output() {
+    let mut cluster = Cluster::of(1);
+    cluster.write(1, 0..30);
+    let backup = |output: Stdio| {
+        let mut command = Command::new(PROGRAM);
+        command.args(cluster.words("backup - --dir @1")).current_dir(cluster.path(""));
+        command.stdout(output).output().unwrap()
+    };
+    let written = backup(Stdio::piped());
+    assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
+    assert!(!cluster.path("-").exists());
+    fs::write(cluster.path("file"), written.stdout).unwrap();
+
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let broken = backup(writer.into());
+    assert!(!broken.status.success());
+    assert_contains(&String::from_utf8_lossy(&broken.stderr), "cannot write to the standard output");
+
+    cluster.create("restore file", 2, "--cluster 2");
+    cluster.start(2);
+    assert_eq!(cluster.read(2), (0..30).collect());
 }
 
 /// The runbook chooses between a backup and a store by the term first.

@@ -4,6 +4,9 @@
 
 mod cluster;
 mod disasters;
+mod election;
+#[cfg(target_os = "linux")]
+mod hosts;
 mod members;
 mod running;
 #[cfg(feature = "saga")]

@@ -56,6 +56,28 @@ fn the_option_for_the_version_limits_the_configuration() {
 }
 
 #[test]
+fn status_and_members_show_the_connections() {
+    for program in ["", "shop"] {
+        let mut cluster = Cluster::empty();
+        cluster.program = program;
+        cluster.found(2, |_| String::new());
+        let await_line = |command: &str, line: &str| {
+            wait(line, || cluster.succeeds(&format!("{command} --dir @1")).contains(line).then_some(()));
+        };
+        let address = &cluster.named(2)[2..];
+        await_line("status", &format!("n2 at {address}: connected"));
+        assert!(!cluster.succeeds("members --dir @1").contains("not connected"));
+
+        cluster.processes.kill([2]);
+        await_line("status", &format!("n2 at {address}: not connected"));
+        await_line("members", "(not connected)");
+        let expected = serde_json::json!([{ "node": 2, "address": address, "connected": false }]);
+        assert_eq!(cluster.status(1).unwrap()["peers"], expected);
+        assert_eq!(cluster.metric(1, "tls_files_refused"), None);
+    }
+}
+
+#[test]
 fn http_reports_readiness_and_changes_nothing() {
     let mut cluster = Cluster::empty();
     let store = cluster.prepare(2, "");
@@ -105,6 +127,7 @@ fn bad_options_are_refused_with_a_remedy() {
     let cluster = Cluster::empty();
     let node = cluster.node(1);
     cluster.fails(&format!("run {node}"), "run `init` first");
+    cluster.fails(&format!("run {node}"), "mount its volume");
     cluster.fails(&format!("init {node} --peer {}", cluster.named(1)), "names node 1 again");
     cluster.fails(&format!("init {node} --peer 2"), "ID=HOST:PORT");
     cluster.fails(&format!("init {node} --peer 2=0.0.0.0:7100"), "name a host");

@@ -94,6 +94,10 @@ fn launch(
     }
     setup = setup.in_domain(domain.clone().unwrap_or_default());
     setup.max_node_bytes = args.max_disk_bytes;
+    // Requests and moves must outlast an election, also with a long --election-timeout.
+    let request_timeout = setup.service.config.request_timeout;
+    setup.timing.request_timeout = setup.timing.request_timeout.max(request_timeout);
+    setup.timing.stuck_after = setup.timing.stuck_after.max(request_timeout);
     if *restoring {
         setup = setup.restoring();
     }

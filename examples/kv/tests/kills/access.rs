@@ -18,6 +18,10 @@ fn restart(cluster: &mut Cluster, options: &[&str]) {
     wait("the node", || Connection::open(cluster.clients()[0]).ok());
 }
 
+fn await_log(cluster: &Cluster, text: &str) {
+    wait(text, || cluster.log(0).contains(text).then_some(()));
+}
+
 /// Writes `text` to a file in `directory`, and returns its path.
 fn file(directory: &Path, name: &str, text: &str) -> String {
     fs::write(directory.join(name), text).unwrap();
@@ -89,10 +93,47 @@ fn operators_need_the_authority_and_the_password() {
     assert!(String::from_utf8_lossy(&command.output().unwrap().stderr).contains("the cluster refuses"));
 
     let second = issue("second");
+    await_log(&cluster, "were reloaded");
     expect(&["--client-ca", &first, "--password-file", &password], "invalid peer certificate");
     expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
     file("key", "");
+    await_log(&cluster, "name a PEM file with a private key. The previous files remain");
     expect(&["--client-ca", &second, "--password-file", &password], "the cluster refuses");
     cluster.kill(0);
     assert!(refused(&cluster.args(0)).contains("name a PEM file with a private key"));
+}
+
+/// `chown` makes a key readable, and changes no time. A directory stands for the unreadable key, because root reads every file.
+#[cfg(unix)]
+#[test]
+fn a_key_that_was_unreadable_is_loaded_later() {
+    let (mut cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    for name in ["old", "new"] {
+        output("certificates --nodes 1 --out", &[path(name)]);
+    }
+    let (certificate, key) = (path("old/node-1.pem"), path("old/node-1.key"));
+    restart(&mut cluster, &["--client-cert", &certificate, "--client-key", &key]);
+    let at = cluster.clients()[0].to_string();
+    let is_trusted_by = |file| {
+        refused(&["remove", "7", "--at", &at, "--client-ca", &path(file)]).contains("the cluster refuses")
+    };
+
+    let renewed = fs::metadata(path("new/node-1.key")).unwrap().modified().unwrap();
+    fs::remove_file(&key).unwrap();
+    fs::create_dir(&key).unwrap();
+    fs::File::open(&key).unwrap().set_modified(renewed).unwrap();
+    fs::rename(path("new/node-1.pem"), &certificate).unwrap();
+    await_log(&cluster, "check the path and its permissions");
+    assert!(is_trusted_by("old/ca.pem"));
+
+    fs::remove_dir(&key).unwrap();
+    fs::rename(path("new/node-1.key"), &key).unwrap();
+    await_log(&cluster, "were reloaded");
+    assert!(is_trusted_by("new/ca.pem"));
+
+    // The new authority is appended to a file without a last newline.
+    let [old, new] = ["old/ca.pem", "new/ca.pem"].map(|name| fs::read_to_string(path(name)).unwrap());
+    fs::write(path("joined.pem"), [old.trim_end(), &new].concat()).unwrap();
+    assert!(is_trusted_by("joined.pem"));
 }

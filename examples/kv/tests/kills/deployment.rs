@@ -54,6 +54,20 @@ fn a_pod_recovers_and_then_starts_without_the_founders() {
     wait("the data", || replies(client, "GET a").contains("$1 1").then_some(()));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn sigterm_ends_a_pod_during_its_start() {
+    let (mut cluster, directory) = (Cluster::new(1, free_ports(2)), tempfile::tempdir().unwrap());
+    // The start waits for the content of this file.
+    let password = directory.path().join("password");
+    example_support::run("mkfifo", [&password]).unwrap();
+    cluster.options.push(format!("--password-file={}", password.display()));
+    let Some(mut pod) = example_support::Container::start(program(), cluster.args(0)) else { return };
+    let _opened_by_the_node = fs::File::options().write(true).open(&password).unwrap();
+    pod.terminate().unwrap();
+    assert_eq!(wait("the exit", || pod.exit_status()).code(), Some(143));
+}
+
 /// Serves one connection with each reply. Returns the address.
 fn scripted_node(replies: Vec<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

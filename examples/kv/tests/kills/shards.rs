@@ -156,6 +156,15 @@ fn a_backup_and_stopped_stores_fill_new_clusters() {
     assert!(output("shards maintenance 2 --dir", &directory).contains("is in maintenance"));
     assert_eq!(follow(old.clients()[0], "INCR visits"), ":1");
     assert!(output(&format!("backup {backup} --dir"), &directory).contains("a backup of the shards"));
+    let streamed = std::process::Command::new(crate::processes::program())
+        .args(["backup", "-", "--dir"])
+        .args(&directory)
+        .output()
+        .unwrap();
+    assert!(streamed.status.success(), "{}", String::from_utf8_lossy(&streamed.stderr));
+    std::fs::write(files.path().join("streamed"), streamed.stdout).unwrap();
+    assert!(output("verify", &[files.path().join("streamed")]).contains("a backup of the shards"));
+    assert!(output("status --dir", &directory).contains(": connected"));
     assert_eq!(follow(old.clients()[0], "INCR visits"), ":2");
     old.kill_all();
     let salvage = format!("salvage {salvaged} --backup {backup} --with {}", old.directory(1).display());

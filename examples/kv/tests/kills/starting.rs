@@ -42,6 +42,16 @@ fn command_line_errors_name_the_wrong_argument() {
 }
 
 #[test]
+fn the_election_timeout_scales_the_defaults_of_kv() {
+    let line = "node --id 1 --dir d --listen 127.0.0.1:1 --client 127.0.0.1:2 --election-timeout 2s";
+    let Ok(Invocation::Node(run)) = parsed(line) else { panic!("{line} is refused") };
+    let raft = crate::setup::setup(&run.node, None).unwrap().config.raft;
+    let found =
+        [raft.election_timeout.min, raft.election_timeout.max, raft.heartbeat_interval, raft.disk_timeout];
+    assert_eq!(found.map(|time| time.as_millis()), [2000, 4000, 400, 8000]);
+}
+
+#[test]
 fn a_directory_in_use_or_of_another_node_is_refused() {
     let mut cluster = Cluster::start(1);
     let args = cluster.args(0);
@@ -71,6 +81,7 @@ fn a_node_is_created_by_init_and_never_by_starting_it() {
     let command = |name| [&[name], &options[..], &[&listen, "--client", &client]].concat();
     let error = refused(&command("node"));
     assert!(error.contains("the others go on without this node"), "{error}");
+    assert!(error.contains("mount its volume"), "{error}");
     assert!(!dir.exists(), "it was created by starting it");
 
     // The message contains the command that creates the store.

@@ -1,0 +1,99 @@
+//! The option `--election-timeout`, and the timeouts that follow from it.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use quorate::driver::service::Setup;
+use quorate::time::Delay;
+
+/// No field of a program has this name.
+const ID: &str = "quorate-election-timeout";
+const NAME: &str = "election-timeout";
+/// At the upper end, a request still times out before a command stops waiting for the node.
+const PERMITTED: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(10);
+const HELP: &str = "The shortest election timeout, such as 500ms or 2s. Raise it on all nodes if they are far apart, or \
+                    their disks are slow. The longest timeout and the heartbeat grow in proportion";
+
+/// The option `--election-timeout`, for `#[command(flatten)]`. [`NodeArgs`](crate::NodeArgs) contains it.
+///
+/// If the program has an option of that name in the same command, the name refers to the program's option.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ElectionTimeout(Option<Duration>);
+
+impl ElectionTimeout {
+    /// Applies the option, if it was given. Set your own defaults first.
+    ///
+    /// | setting | becomes |
+    /// |---|---|
+    /// | the shortest `election_timeout` | the value |
+    /// | the longest one, and `heartbeat_interval` | scaled by the same factor |
+    /// | `disk_timeout` and `request_timeout` | at least twice the longest election timeout |
+    /// | `limits.connect_timeout` | at least the value |
+    ///
+    /// For sagas, 150 ms is the default of a service, and so selects their own default of 1 s.
+    pub fn apply(self, setup: &mut Setup) {
+        let Some(shortest) = self.0 else { return };
+        let raft = &mut setup.config.raft;
+        let default = raft.election_timeout;
+        let scale = |time: Duration| {
+            let nanos = time.as_nanos().saturating_mul(shortest.as_nanos()) / default.min.as_nanos().max(1);
+            Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        };
+        let longest = scale(default.max).max(shortest);
+        raft.election_timeout = Delay::between(shortest, longest);
+        raft.heartbeat_interval = scale(raft.heartbeat_interval);
+
+        // A request outlasts the loss of a leader: the wait for the timeout, and then the election.
+        let failover = longest.saturating_mul(2);
+        raft.disk_timeout = raft.disk_timeout.max(failover);
+        setup.config.request_timeout = setup.config.request_timeout.max(failover);
+
+        // An attempt to connect takes a round trip, which is shorter than an election timeout.
+        let limits = &mut setup.options.limits;
+        limits.connect_timeout = limits.connect_timeout.max(shortest);
+    }
+}
+
+impl Args for ElectionTimeout {
+    fn augment_args(command: Command) -> Command {
+        let option = Arg::new(ID).long(NAME).value_name("TIME").value_parser(parse).help(HELP);
+        // The options of the program may follow this one, so the comparison waits until all are known.
+        command.arg(option).defer(yield_to_program)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ElectionTimeout {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.get_one(ID).copied()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0 = matches.get_one(ID).copied().or(self.0);
+        Ok(())
+    }
+}
+
+/// Renames and hides this option if the program has its own. Two options with one name would make clap panic.
+fn yield_to_program(command: Command) -> Command {
+    let has_name = |option: &Arg| {
+        option.get_long() == Some(NAME) || option.get_all_aliases().is_some_and(|all| all.contains(&NAME))
+    };
+    let is_taken = command.get_arguments().any(|option| option.get_id() != ID && has_name(option));
+    if is_taken { command.mut_arg(ID, |option| option.long(ID).hide(true)) } else { command }
+}
+
+/// A number without a unit counts milliseconds.
+fn parse(text: &str) -> Result<Duration, String> {
+    let time = match text.strip_suffix("ms").unwrap_or(text).parse() {
+        Ok(millis) => Some(Duration::from_millis(millis)),
+        Err(_) => text.strip_suffix('s').and_then(|it| Duration::try_from_secs_f64(it.parse().ok()?).ok()),
+    };
+    time.filter(|time| PERMITTED.contains(time)).ok_or_else(|| {
+        format!("give a time from {:?} to {:?}, such as 500ms or 1.5s", PERMITTED.start(), PERMITTED.end())
+    })
+}
