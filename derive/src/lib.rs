@@ -35,15 +35,29 @@ pub fn derive_permute(input: proc_macro::TokenStream) -> proc_macro::TokenStream
     implement(input).unwrap_or_else(|error| error.to_compile_error()).into()
 }
 
-/// Defines a module for each page in the folder `docs` of the calling package. Only for the documentation of `quorate`.
+/// Defines a module for each page below the folder `docs` of the calling package. Only for the documentation of `quorate`.
 #[cfg(feature = "manual")]
 #[doc(hidden)]
-#[allow(clippy::disallowed_methods, reason = "cargo names the package in the environment")]
 #[proc_macro]
 pub fn manual(_input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let modules = read_manual().map(|manual| manual.modules());
+    modules.unwrap_or_else(|error| quote!(::core::compile_error!(#error);)).into()
+}
+
+/// The text of `docs/README.md` in the calling package, with links to those modules.
+#[cfg(feature = "manual")]
+#[doc(hidden)]
+#[proc_macro]
+pub fn manual_index(_input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let index = read_manual().and_then(|manual| manual.index());
+    index.unwrap_or_else(|error| quote!(::core::compile_error!(#error))).into()
+}
+
+#[cfg(feature = "manual")]
+#[allow(clippy::disallowed_methods, reason = "cargo names the package in the environment")]
+fn read_manual() -> std::result::Result<manual::Manual, String> {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
-    let folder = std::path::Path::new(&package).join("docs");
-    manual::modules(&folder).unwrap_or_else(|error| quote!(::core::compile_error!(#error);)).into()
+    manual::Manual::read(package.into())
 }
 
 fn implement(input: DeriveInput) -> Result<TokenStream> {

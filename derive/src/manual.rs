@@ -1,81 +1,181 @@
 //! Turns the Markdown pages of the manual into modules for rustdoc.
 //!
-//! The pages link to each other by file name, so that they can be read in the repository. rustdoc needs paths of items instead.
-//! It also copies no files, so each picture is embedded in its page.
-//! A link to a missing page, section or picture is an error, so the build of the documentation also checks the manual.
+//! A module is named after the file of its page, whatever its folder. So a page can change its folder, and retains its address.
+//!
+//! The pages link to files, so that they can be read in the repository. rustdoc needs paths of items instead. A link to a source file
+//! has that path as its title:
+//!
+//! ```text
+//! [`WalStore`]: ../../src/driver/store/wal_store.rs "quorate::driver::WalStore"
+//! ```
+//!
+//! rustdoc also copies no files, so each picture is embedded in its page.
+//! A link to a missing page, section, picture or item is an error, so the build of the documentation also checks the manual.
 #![allow(clippy::disallowed_methods, reason = "it reads the pages at compile time")]
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use proc_macro2::TokenStream;
-use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use pulldown_cmark::{Event, LinkType, Options, Parser, Tag, TagEnd};
 use quote::{format_ident, quote};
 
-/// The text of each page, by the name of its file.
-type Pages = BTreeMap<String, String>;
+const FOLDER: &str = "docs";
+/// The page that describes the module `manual` itself.
+const INDEX: &str = "docs/README.md";
 
-/// One module for each page in `folder`.
-pub(crate) fn modules(folder: &Path) -> Result<TokenStream, String> {
-    let pages = read(folder).map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
-    let mut modules = TokenStream::new();
-    for file in pages.keys() {
-        let name = format_ident!("{}", module_name(file));
-        modules.extend(match with_item_links(file, &pages, folder) {
-            Ok(text) => quote!(#[doc = #text] pub mod #name {}),
-            Err(error) => quote!(::core::compile_error!(#error);),
-        });
-    }
-    Ok(modules)
+/// The manual of a package. All paths of pages and targets are relative to that package.
+pub(crate) struct Manual {
+    package: PathBuf,
+    /// The text of each page, by its path.
+    pages: BTreeMap<String, String>,
 }
 
-fn read(folder: &Path) -> io::Result<Pages> {
-    let mut pages = Pages::new();
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let file = entry.file_name().to_string_lossy().into_owned();
-        if file.ends_with(".md") {
-            pages.insert(file, fs::read_to_string(entry.path())?);
+/// A link into the repository, or a picture there.
+struct Link {
+    place: Range<usize>,
+    label: String,
+    target: String,
+    title: String,
+    is_picture: bool,
+}
+
+impl Manual {
+    pub(crate) fn read(package: PathBuf) -> Result<Self, String> {
+        let mut manual = Self { package, pages: BTreeMap::new() };
+        manual.read_folder(FOLDER).map_err(|error| format!("cannot read the folder {FOLDER}: {error}"))?;
+        Ok(manual)
+    }
+
+    /// The text of the index, as a string literal.
+    pub(crate) fn index(&self) -> Result<TokenStream, String> {
+        let text = self.with_item_links(INDEX)?;
+        Ok(quote!(#text))
+    }
+
+    /// One module for each other page. The compiler refuses two pages with one name.
+    pub(crate) fn modules(&self) -> TokenStream {
+        let mut modules = TokenStream::new();
+        for page in self.pages.keys().filter(|page| *page != INDEX) {
+            let name = format_ident!("{}", module_name(page));
+            modules.extend(match self.with_item_links(page) {
+                Ok(text) => quote!(#[doc = #text] pub mod #name {}),
+                Err(error) => quote!(::core::compile_error!(#error);),
+            });
         }
+        modules
     }
-    Ok(pages)
+
+    fn read_folder(&mut self, folder: &str) -> io::Result<()> {
+        for entry in fs::read_dir(self.package.join(folder))? {
+            let entry = entry?;
+            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            if entry.file_type()?.is_dir() {
+                self.read_folder(&path)?;
+            } else if path.ends_with(".md") {
+                self.pages.insert(path, fs::read_to_string(entry.path())?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The text of `page`, with links that work in rustdoc.
+    fn with_item_links(&self, page: &str) -> Result<String, String> {
+        let mut text = self.pages.get(page).ok_or_else(|| format!("{page} is missing"))?.clone();
+        // From the end, so that a replacement moves no link that is still to come.
+        for link in relative_links(&text).into_iter().rev() {
+            let replacement = self.for_rustdoc(&link, page).map_err(|reason| {
+                format!("{page} links to {}, but {reason}: correct the link", link.target)
+            })?;
+            text.replace_range(link.place, &replacement);
+        }
+        Ok(text)
+    }
+
+    fn for_rustdoc(&self, link: &Link, from: &str) -> Result<String, &'static str> {
+        let label = &link.label;
+        let (relative, section) = link.target.split_once('#').unwrap_or((&link.target, ""));
+        let path = resolve(from, relative).ok_or("that is outside of the repository")?;
+        if link.is_picture {
+            return embedded_picture(label, &self.package.join(path));
+        }
+        if let Some(item) = link.title.strip_prefix("quorate::") {
+            return Ok(format!("[{label}](crate::{item})"));
+        }
+        // rustdoc has no page for an example or a script, so the reader gets its path.
+        if !Path::new(&path).starts_with(FOLDER) {
+            return Ok(format!("{label} (`{path}` in the repository)"));
+        }
+        let page = self.pages.get(&path).ok_or("the manual has no such page")?;
+        let module = match path.as_str() {
+            INDEX => "crate::manual".to_owned(),
+            _ => format!("crate::manual::{}", module_name(&path)),
+        };
+        if section.is_empty() {
+            return Ok(format!("[{label}]({module})"));
+        }
+        if !sections(page).iter().any(|id| id == section) {
+            return Err("that page has no such section");
+        }
+        Ok(format!("[{label}]({module}#{section})"))
+    }
 }
 
-fn module_name(file: &str) -> String {
+fn module_name(page: &str) -> String {
+    let file = page.rsplit_once('/').map_or(page, |(_, file)| file);
     file.trim_end_matches(".md").replace('-', "_")
 }
 
-/// The page `file`, with links that work in rustdoc.
-fn with_item_links(file: &str, pages: &Pages, folder: &Path) -> Result<String, String> {
-    let mut text = pages[file].clone();
-    // From the end, so that a replacement moves no link that is still to come.
-    for (range, target) in relative_links(&text).into_iter().rev() {
-        let Some((label, _)) = text[range.clone()].rsplit_once("](") else { continue };
-        let link = match label.strip_prefix("![") {
-            Some(description) => embedded_picture(description, &folder.join(&target)),
-            None => item_link(&label[1..], &target, file, pages),
-        };
-        let link =
-            link.map_err(|reason| format!("{file} links to {target}, but {reason}: correct the link"))?;
-        text.replace_range(range, &link);
+/// The path that `relative` names on the page `from`, unless it leaves the package.
+fn resolve(from: &str, relative: &str) -> Option<String> {
+    if relative.is_empty() {
+        return Some(from.to_owned());
     }
-    Ok(text)
+    let mut parts: Vec<_> = from.split('/').collect();
+    parts.pop();
+    for part in relative.split('/') {
+        if part == ".." {
+            parts.pop()?;
+        } else {
+            parts.push(part);
+        }
+    }
+    Some(parts.join("/"))
 }
 
-/// The place and the target of each link into the repository, and of each picture there.
-fn relative_links(text: &str) -> Vec<(Range<usize>, String)> {
-    let events = Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter();
-    let links = events.filter_map(|(event, range)| match event {
-        Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-            Some((range, dest_url.into_string()))
+fn relative_links(text: &str) -> Vec<Link> {
+    let mut links = Vec::new();
+    for (event, place) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
+        let Event::Start(
+            Tag::Link { link_type, dest_url, title, .. } | Tag::Image { link_type, dest_url, title, .. },
+        ) = event
+        else {
+            continue;
+        };
+        let source = &text[place.clone()];
+        let end_of_label = match link_type {
+            LinkType::Inline => "](",
+            LinkType::Reference => "][",
+            _ => "]",
+        };
+        if let Some((start, _)) = source.rsplit_once(end_of_label)
+            && let Some((_, label)) = start.split_once('[')
+            && !dest_url.contains("://")
+        {
+            links.push(Link {
+                place,
+                label: label.to_owned(),
+                target: dest_url.into_string(),
+                title: title.into_string(),
+                is_picture: source.starts_with('!'),
+            });
         }
-        _ => None,
-    });
-    links.filter(|(_, target)| !target.contains("://")).collect()
+    }
+    links
 }
 
 fn embedded_picture(description: &str, file: &Path) -> Result<String, &'static str> {
@@ -84,24 +184,6 @@ fn embedded_picture(description: &str, file: &Path) -> Result<String, &'static s
     }
     let picture = fs::read(file).map_err(|_| "that picture cannot be read")?;
     Ok(format!("![{description}](data:image/svg+xml;base64,{})", BASE64_STANDARD.encode(picture)))
-}
-
-fn item_link(label: &str, target: &str, from: &str, pages: &Pages) -> Result<String, &'static str> {
-    let (path, section) = target.split_once('#').unwrap_or((target, ""));
-    // rustdoc has no page for an example or a script, so the reader gets its path.
-    if let Some(path) = path.strip_prefix("../") {
-        return Ok(format!("{label} (`{path}` in the repository)"));
-    }
-    let file = if path.is_empty() { from } else { path };
-    let page = pages.get(file).ok_or("the manual has no such page")?;
-    let module = module_name(file);
-    if section.is_empty() {
-        return Ok(format!("[{label}](crate::manual::{module})"));
-    }
-    if !sections(page).iter().any(|id| id == section) {
-        return Err("that page has no such section");
-    }
-    Ok(format!("[{label}](crate::manual::{module}#{section})"))
 }
 
 /// The id of each heading: its words in lower case, joined by hyphens.
