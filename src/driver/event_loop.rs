@@ -101,7 +101,7 @@ pub(super) struct LaneId(u64);
 pub(super) type Call = (LaneId, Visit);
 
 /// What other tasks ask of the loop.
-pub(super) struct Agenda {
+pub(super) struct LoopHandle {
     news: Monitor<News>,
     lanes: AtomicU64,
     runtime: Runtime,
@@ -124,7 +124,7 @@ impl News {
     }
 }
 
-impl Agenda {
+impl LoopHandle {
     pub(super) fn new(runtime: &Runtime) -> Arc<Self> {
         Arc::new(Self {
             news: Monitor::default(),
@@ -177,8 +177,8 @@ impl Agenda {
 
     /// A function that stops this event loop, because the task with that role has panicked.
     pub(super) fn on_panic(self: &Arc<Self>) -> impl Fn(&'static str) + Send + Sync + use<> {
-        let agenda = Arc::clone(self);
-        move |role| agenda.stop(Stop::Failed(NodeError::Panicked(role)))
+        let loop_handle = Arc::clone(self);
+        move |role| loop_handle.stop(Stop::Failed(NodeError::Panicked(role)))
     }
 
     /// Why the loop stops, if it does.
@@ -207,7 +207,7 @@ struct Slot {
 
 /// See the [module](self).
 pub(super) struct EventLoop {
-    agenda: Arc<Agenda>,
+    loop_handle: Arc<LoopHandle>,
     runtime: Runtime,
     /// Timers are rounded up to a multiple of this, so that many lanes share a wake-up and a write to each peer.
     grid: Duration,
@@ -219,28 +219,28 @@ pub(super) struct EventLoop {
 
 impl EventLoop {
     pub(super) fn new(
-        agenda: Arc<Agenda>,
+        loop_handle: Arc<LoopHandle>,
         runtime: Runtime,
         grid: Duration,
         commons: Box<dyn Commons>,
     ) -> Self {
         let (slots, timers, backlog) = Default::default();
-        Self { agenda, runtime, grid, slots, timers, backlog, commons }
+        Self { loop_handle, runtime, grid, slots, timers, backlog, commons }
     }
 
-    /// Runs until the agenda is stopped.
+    /// Runs until it is stopped through its [`LoopHandle`].
     pub(super) async fn run(mut self) {
         event!(info, "started");
-        let (agenda, mut taken) = (Arc::clone(&self.agenda), News::default());
+        let (loop_handle, mut taken) = (Arc::clone(&self.loop_handle), News::default());
         let mut slice = SLICE;
         loop {
             let timeout = match self.timers.first() {
                 _ if !self.backlog.is_empty() => Duration::ZERO,
-                Some((due, _)) => due.since(agenda.now()),
+                Some((due, _)) => due.since(loop_handle.now()),
                 None => Duration::MAX,
             };
-            self.runtime.yield_if(|| timeout.is_zero() || agenda.news.read(News::is_ready)).await;
-            let take = agenda.news.until(|news| {
+            self.runtime.yield_if(|| timeout.is_zero() || loop_handle.news.read(News::is_ready)).await;
+            let take = loop_handle.news.until(|news| {
                 news.is_ready().then(|| {
                     // After a stop, `drop` takes the arrivals.
                     if news.stop.is_none() {
@@ -280,7 +280,7 @@ impl EventLoop {
                 break;
             }
         }
-        let now = self.agenda.now();
+        let now = self.loop_handle.now();
         // Bounded, so that a timer which is set again without a delay waits for the next round.
         for _ in 0..self.timers.len() {
             let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
@@ -313,7 +313,7 @@ impl EventLoop {
             }
             return;
         };
-        let has_work = work.is_some_and(|at| at <= self.agenda.now());
+        let has_work = work.is_some_and(|at| at <= self.loop_handle.now());
         let timer = timer.map(|due| round_up(due, self.grid));
         let next = timer.into_iter().chain(work.filter(|_| !has_work)).min();
         if let Some(next) = next.filter(|next| wake_at.is_none_or(|at| *next < at)) {
@@ -333,10 +333,10 @@ fn round_up(due: Time, grid: Duration) -> Time {
 /// However the loop ends, its lanes stop.
 impl Drop for EventLoop {
     fn drop(&mut self) {
-        *lock(&self.agenda.stop_hold) = self.agenda.runtime.hold_clock();
+        *lock(&self.loop_handle.stop_hold) = self.loop_handle.runtime.hold_clock();
         let cause =
             if std::thread::panicking() { NodeError::Panicked("machine") } else { NodeError::RuntimeStopped };
-        let (stop, arrivals) = self.agenda.news.change(|news| {
+        let (stop, arrivals) = self.loop_handle.news.change(|news| {
             (news.stop.get_or_insert(Stop::Failed(cause)).clone(), core::mem::take(&mut news.arrivals))
         });
         let running = core::mem::take(&mut self.slots).into_values().map(|slot| slot.lane);

@@ -357,6 +357,6 @@ impl Node {
 
     /// The time of the machine.
     fn now(&self) -> Time {
-        self.handle().shared.inbox.agenda.now()
+        self.handle().shared.inbox.loop_handle.now()
     }
 }

@@ -154,7 +154,7 @@ fn each_kind_of_wrong_import_is_found() {
     let count = |path, text| DRIVER.violations(&Source::new(path, text)).len();
     let file = "src/driver/network/peer.rs";
     assert_eq!(count(file, "use crate::driver::runtime::lock; use super::peers::Peers;"), 0);
-    assert_eq!(count(file, "use crate::driver::event_loop::Agenda;"), 1);
+    assert_eq!(count(file, "use crate::driver::event_loop::LoopHandle;"), 1);
     assert_eq!(count(file, "fn f(_: super::super::store::StoreError) {}"), 1);
     assert_eq!(count(file, "use crate::driver::{runtime::{lock, random}, Limits, self};"), 2);
     assert_eq!(count("src/driver/loose.rs", ""), 1);

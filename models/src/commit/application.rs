@@ -104,8 +104,10 @@ pub(super) fn operator_requests(
         let in_doubt = participant::Phase::InDoubt { heuristic: None };
         // An operator only learns of the doubt once the vote was sent.
         let voted = |tx| {
-            let deal = world.history().transaction(tx);
-            deal.and_then(|deal| deal.participant(participant.id())).is_some_and(|part| part.vote.is_some())
+            let transaction = world.history().transaction(tx);
+            transaction
+                .and_then(|transaction| transaction.participant(participant.id()))
+                .is_some_and(|part| part.vote.is_some())
         };
         let undecided = participant.transactions().filter(|(tx, phase)| *phase == in_doubt && voted(*tx));
         for (tx, _) in undecided {

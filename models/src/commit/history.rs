@@ -156,11 +156,11 @@ impl History {
     /// The transaction with this id.
     #[must_use]
     pub fn transaction(&self, tx: TxId) -> Option<&TransactionHistory> {
-        self.transactions.iter().find(|deal| deal.tx == tx)
+        self.transactions.iter().find(|transaction| transaction.tx == tx)
     }
 
     pub(super) fn transaction_mut(&mut self, tx: TxId) -> Option<&mut TransactionHistory> {
-        self.transactions.iter_mut().find(|deal| deal.tx == tx)
+        self.transactions.iter_mut().find(|transaction| transaction.tx == tx)
     }
 
     pub(super) fn participant_mut(&mut self, tx: TxId, node: NodeId) -> Option<&mut ParticipantHistory> {
@@ -181,12 +181,14 @@ impl History {
             outcome_notified: false,
             participants: parts,
         });
-        self.transactions.sort_by_key(|deal| deal.tx);
+        self.transactions.sort_by_key(|transaction| transaction.tx);
     }
 
     /// All transactions in which `node` is a participant.
     pub(super) fn transactions_of(&self, node: NodeId) -> impl Iterator<Item = (TxId, &ParticipantHistory)> {
-        self.transactions.iter().filter_map(move |deal| Some((deal.tx, deal.participant(node)?)))
+        self.transactions
+            .iter()
+            .filter_map(move |transaction| Some((transaction.tx, transaction.participant(node)?)))
     }
 }
 
@@ -198,11 +200,11 @@ impl Permute for History {
             pending.participants.iter_mut().for_each(|node| node.permute(by));
             pending.participants.sort_unstable();
         }
-        for deal in &mut self.transactions {
-            deal.tx.permute(by);
-            deal.participants.iter_mut().for_each(|part| part.node.permute(by));
-            deal.participants.sort_unstable_by_key(|part| part.node);
+        for transaction in &mut self.transactions {
+            transaction.tx.permute(by);
+            transaction.participants.iter_mut().for_each(|part| part.node.permute(by));
+            transaction.participants.sort_unstable_by_key(|part| part.node);
         }
-        self.transactions.sort_unstable_by_key(|deal| deal.tx);
+        self.transactions.sort_unstable_by_key(|transaction| transaction.tx);
     }
 }

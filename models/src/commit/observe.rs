@@ -70,13 +70,15 @@ fn on_request(
             history.pending.push(Pending { id, coordinator, mode, participants });
         }
         Either::Right(participant::Request::Vote { tx, vote }) => {
-            let Some(deal) = history.transaction_mut(*tx) else { return };
-            let one_phase = deal.is_one_phase();
+            let Some(transaction) = history.transaction_mut(*tx) else { return };
+            let one_phase = transaction.is_one_phase();
             let awaited = seen
                 .before
                 .right()
                 .is_some_and(|participant| participant.phase(*tx) == Some(participant::Phase::Preparing));
-            let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else { return };
+            let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
+                return;
+            };
             part.app = if *vote == Vote::Yes { ApplicationState::Ready } else { ApplicationState::Declined };
             if one_phase && awaited {
                 part.vote = Some(*vote);
@@ -111,13 +113,13 @@ fn on_request(
 /// A crash loses what is not on disk; what an application has prepared survives.
 fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut History) {
     history.pending.retain(|pending| pending.coordinator != seen.node);
-    for deal in &mut history.transactions {
-        if deal.tx.coordinator == seen.node {
-            deal.outcome_notified = false;
+    for transaction in &mut history.transactions {
+        if transaction.tx.coordinator == seen.node {
+            transaction.outcome_notified = false;
         }
-        let one_phase = deal.is_one_phase();
-        let written = last_participant_entry(seen.node_after.disk(), deal.tx).is_some();
-        for part in deal.participants.iter_mut().filter(|part| part.node == seen.node) {
+        let one_phase = transaction.is_one_phase();
+        let written = last_participant_entry(seen.node_after.disk(), transaction.tx).is_some();
+        for part in transaction.participants.iter_mut().filter(|part| part.node == seen.node) {
             part.app = match part.app {
                 ApplicationState::Preparing | ApplicationState::Ready | ApplicationState::Inquiring => {
                     ApplicationState::Recovered
@@ -138,7 +140,7 @@ fn on_crash(spec: &CommitSpec, seen: &CommitObservation<'_>, history: &mut Histo
 
 /// An application that sends nothing after its vote behaves like one that does not know the transaction.
 fn reset_minimal_applications(spec: &CommitSpec, history: &mut History) {
-    let parts = history.transactions.iter_mut().flat_map(|deal| &mut deal.participants);
+    let parts = history.transactions.iter_mut().flat_map(|transaction| &mut transaction.participants);
     for part in parts.filter(|_| spec.minimal_applications) {
         if part.app != ApplicationState::Preparing
             && (part.vote.is_some() || part.instruction.is_some() || part.cannot_vote_yes)
@@ -149,10 +151,10 @@ fn reset_minimal_applications(spec: &CommitSpec, history: &mut History) {
 }
 
 /// Checks that an outcome is valid and agrees with every earlier one.
-pub(super) fn check_outcome(deal: &mut TransactionHistory, outcome: Outcome) -> CheckResult {
+pub(super) fn check_outcome(transaction: &mut TransactionHistory, outcome: Outcome) -> CheckResult {
     let in_favour = |part: &ParticipantHistory| matches!(part.vote, Some(Vote::Yes | Vote::ReadOnly));
-    ensure(outcome == Outcome::Abort || deal.participants.iter().all(in_favour), VALIDITY)?;
-    ensure(*deal.outcome.get_or_insert(outcome) == outcome, AGREEMENT)
+    ensure(outcome == Outcome::Abort || transaction.participants.iter().all(in_favour), VALIDITY)?;
+    ensure(*transaction.outcome.get_or_insert(outcome) == outcome, AGREEMENT)
 }
 
 fn check_message(
@@ -162,36 +164,36 @@ fn check_message(
     history: &mut History,
 ) -> CheckResult {
     let tx = message.tx();
-    let Some(deal) = history.transaction_mut(tx) else { return Ok(()) };
+    let Some(transaction) = history.transaction_mut(tx) else { return Ok(()) };
     match (seen.after, message) {
-        (Either::Left(_), Message::Prepare { .. }) if deal.mode == Mode::PresumedCommit => {
+        (Either::Left(_), Message::Prepare { .. }) if transaction.mode == Mode::PresumedCommit => {
             ensure(has_coordinator_entry(seen, tx, |_| true), COLLECTING_DURABLE)
         }
         (Either::Left(_), Message::Decision { outcome, .. }) => {
-            check_outcome(deal, *outcome)?;
-            decision_is_durable(seen, deal, *outcome)
+            check_outcome(transaction, *outcome)?;
+            decision_is_durable(seen, transaction, *outcome)
         }
         // Of a forgotten transaction, the answer is the presumption. Whether it is true for those who may still ask
         // is another property (`REMEMBERED`).
         (Either::Left(coordinator), Message::Answer { outcome: Some(outcome), .. }) => {
             if coordinator.phase(tx) == Some(coordinator::Phase::Decided(*outcome)) {
-                check_outcome(deal, *outcome)?;
-                decision_is_durable(seen, deal, *outcome)?;
+                check_outcome(transaction, *outcome)?;
+                decision_is_durable(seen, transaction, *outcome)?;
             }
             Ok(())
         }
-        (Either::Right(_), Message::Vote { vote, .. }) => check_vote(seen, deal, *vote),
+        (Either::Right(_), Message::Vote { vote, .. }) => check_vote(seen, transaction, *vote),
         (Either::Right(_), Message::Answer { outcome: Some(outcome), .. }) => {
             ensure(learned_is_durable(seen, tx, *outcome), LEARNED_DURABLE)?;
-            mark_cannot_vote_yes(seen, deal);
-            ensure(to_coordinator == deal.is_one_phase(), VALID_MESSAGES_ACCEPTED)?;
-            check_outcome(deal, *outcome)
+            mark_cannot_vote_yes(seen, transaction);
+            ensure(to_coordinator == transaction.is_one_phase(), VALID_MESSAGES_ACCEPTED)?;
+            check_outcome(transaction, *outcome)
         }
         (Either::Right(_), Message::Acknowledge { heuristic_outcome, .. }) => {
-            let known = deal.outcome;
+            let known = transaction.outcome;
             ensure(known.is_some_and(|known| learned_is_durable(seen, tx, known)), LEARNED_DURABLE)?;
-            mark_cannot_vote_yes(seen, deal);
-            let damaged = deal.participant(seen.node).filter(|part| part.is_damaged_by(known));
+            mark_cannot_vote_yes(seen, transaction);
+            let damaged = transaction.participant(seen.node).filter(|part| part.is_damaged_by(known));
             ensure(
                 heuristic_outcome.is_none() || damaged.and_then(|part| part.heuristic) == *heuristic_outcome,
                 DAMAGE,
@@ -202,8 +204,8 @@ fn check_message(
 }
 
 /// Checks a vote that is sent.
-fn check_vote(seen: &CommitObservation<'_>, deal: &mut TransactionHistory, vote: Vote) -> CheckResult {
-    let (tx, outcome) = (deal.tx, deal.outcome);
+fn check_vote(seen: &CommitObservation<'_>, transaction: &mut TransactionHistory, vote: Vote) -> CheckResult {
+    let (tx, outcome) = (transaction.tx, transaction.outcome);
     let written = has_participant_entry(seen, tx, |entry| match (vote, entry) {
         // The participant may have learned the outcome by now.
         (Vote::Yes, _) | (_, participant::Entry::Finished { .. }) => true,
@@ -211,7 +213,9 @@ fn check_vote(seen: &CommitObservation<'_>, deal: &mut TransactionHistory, vote:
         _ => false,
     });
     ensure(written || is_forgotten(seen, tx), VOTE_DURABLE)?;
-    let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else { return Ok(()) };
+    let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
+        return Ok(());
+    };
     part.cannot_vote_yes |= vote != Vote::Yes;
     match part.vote {
         None => part.vote = Some(vote),
@@ -222,11 +226,11 @@ fn check_vote(seen: &CommitObservation<'_>, deal: &mut TransactionHistory, vote:
             ensure(vote == Vote::No && said == Vote::Yes && outcome != Some(Outcome::Commit), ONE_VOTE)?;
         }
     }
-    if vote == Vote::No { check_outcome(deal, Outcome::Abort) } else { Ok(()) }
+    if vote == Vote::No { check_outcome(transaction, Outcome::Abort) } else { Ok(()) }
 }
 
-fn mark_cannot_vote_yes(seen: &CommitObservation<'_>, deal: &mut TransactionHistory) {
-    if let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) {
+fn mark_cannot_vote_yes(seen: &CommitObservation<'_>, transaction: &mut TransactionHistory) {
+    if let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) {
         part.cannot_vote_yes = true;
     }
 }
@@ -240,32 +244,36 @@ fn on_coordinator_notice(
         coordinator::Notice::Begun { id, tx } => history.begin(*id, *tx),
         coordinator::Notice::Refused { id, .. } => history.pending.retain(|pending| pending.id != *id),
         coordinator::Notice::Decided { tx, outcome } => {
-            let Some(deal) = history.transaction_mut(*tx) else { return Ok(()) };
-            ensure(!std::mem::replace(&mut deal.outcome_notified, true), OUTCOME_ONCE)?;
-            check_outcome(deal, *outcome)?;
-            decision_is_durable(seen, deal, *outcome)?;
+            let Some(transaction) = history.transaction_mut(*tx) else { return Ok(()) };
+            ensure(!std::mem::replace(&mut transaction.outcome_notified, true), OUTCOME_ONCE)?;
+            check_outcome(transaction, *outcome)?;
+            decision_is_durable(seen, transaction, *outcome)?;
         }
         coordinator::Notice::OutcomeUnknown { tx } => {
-            let Some(deal) = history.transaction_mut(*tx) else { return Ok(()) };
+            let Some(transaction) = history.transaction_mut(*tx) else { return Ok(()) };
             ensure(
-                deal.is_one_phase() && !std::mem::replace(&mut deal.outcome_notified, true),
+                transaction.is_one_phase() && !std::mem::replace(&mut transaction.outcome_notified, true),
                 OUTCOME_ONCE,
             )?;
         }
         coordinator::Notice::Forgotten { tx } => {
-            let Some(deal) = history.transaction(*tx) else { return Ok(()) };
-            ensure(deal.outcome_notified, OUTCOME_ONCE)?;
-            let awaited = deal.outcome.is_some_and(|outcome| deal.mode.requires_acknowledgement(outcome));
+            let Some(transaction) = history.transaction(*tx) else { return Ok(()) };
+            ensure(transaction.outcome_notified, OUTCOME_ONCE)?;
+            let awaited =
+                transaction.outcome.is_some_and(|outcome| transaction.mode.requires_acknowledgement(outcome));
             let untold = |part: &ParticipantHistory| {
                 let is_lost = seen.after.left().is_some_and(|after| after.is_written_off(part.node));
-                part.is_damaged_by(deal.outcome) && !part.damage_notified_at_coordinator && !is_lost
+                part.is_damaged_by(transaction.outcome) && !part.damage_notified_at_coordinator && !is_lost
             };
-            ensure(!awaited || deal.is_one_phase() || !deal.participants.iter().any(untold), DAMAGE)?;
+            ensure(
+                !awaited || transaction.is_one_phase() || !transaction.participants.iter().any(untold),
+                DAMAGE,
+            )?;
         }
         coordinator::Notice::HeuristicDamage { tx, participant, heuristic_outcome } => {
-            let Some(deal) = history.transaction_mut(*tx) else { return Ok(()) };
-            let outcome = deal.outcome;
-            let part = deal.participants.iter_mut().find(|part| part.node == *participant);
+            let Some(transaction) = history.transaction_mut(*tx) else { return Ok(()) };
+            let outcome = transaction.outcome;
+            let part = transaction.participants.iter_mut().find(|part| part.node == *participant);
             let Some(part) = part.filter(|part| part.is_damaged_by(outcome)) else { return Err(DAMAGE) };
             ensure(part.heuristic == Some(*heuristic_outcome), DAMAGE)?;
             part.damage_notified_at_coordinator = true;
@@ -323,9 +331,9 @@ fn on_participant_notice(
             }
         }
         participant::Notice::HeuristicDamage { tx, heuristic_outcome, outcome } => {
-            let Some(deal) = history.transaction_mut(*tx) else { return Ok(()) };
-            check_outcome(deal, *outcome)?;
-            let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else {
+            let Some(transaction) = history.transaction_mut(*tx) else { return Ok(()) };
+            check_outcome(transaction, *outcome)?;
+            let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
                 return Ok(());
             };
             ensure(part.heuristic == Some(*heuristic_outcome) && heuristic_outcome != outcome, DAMAGE)?;
@@ -352,8 +360,10 @@ fn on_refusal(
     reason: participant::Refusal,
     history: &mut History,
 ) -> CheckResult {
-    let Some(deal) = history.transaction_mut(tx) else { return Ok(()) };
-    let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else { return Ok(()) };
+    let Some(transaction) = history.transaction_mut(tx) else { return Ok(()) };
+    let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
+        return Ok(());
+    };
     let lets_go = match reason {
         participant::Refusal::NoVoteWanted => {
             matches!(part.app, ApplicationState::Ready | ApplicationState::Declined)
@@ -370,7 +380,7 @@ fn on_refusal(
     // the damage was reported.
     let done = part.instruction.is_some_and(|told| told.outcome == Outcome::Commit) && !part.damage_notified;
     ensure(!done, ONE_INSTRUCTION)?;
-    check_outcome(deal, Outcome::Abort)
+    check_outcome(transaction, Outcome::Abort)
 }
 
 /// Checks an instruction to an application, to apply or to undo.
@@ -386,13 +396,15 @@ fn on_instruction(
         .filter_map(|(_, part)| part.instruction)
         .map(|told| told.position)
         .max();
-    let Some(deal) = history.transaction_mut(tx) else { return Ok(()) };
+    let Some(transaction) = history.transaction_mut(tx) else { return Ok(()) };
     let written = has_participant_entry(seen, tx, |entry| match entry {
         participant::Entry::Prepared { heuristic: taken, .. } => heuristic && taken.is_some(),
         _ => true,
     });
     ensure(written || is_forgotten(seen, tx), LEARNED_DURABLE)?;
-    let Some(part) = deal.participants.iter_mut().find(|part| part.node == seen.node) else { return Ok(()) };
+    let Some(part) = transaction.participants.iter_mut().find(|part| part.node == seen.node) else {
+        return Ok(());
+    };
     if heuristic {
         part.heuristic.get_or_insert(told.outcome);
     }
@@ -417,7 +429,7 @@ fn on_instruction(
         Some(taken) => ensure(taken == told.outcome, ONE_INSTRUCTION),
         None => {
             part.cannot_vote_yes = true;
-            check_outcome(deal, told.outcome)
+            check_outcome(transaction, told.outcome)
         }
     }
 }
@@ -450,18 +462,18 @@ fn check_no_unilateral_decision(seen: &CommitObservation<'_>) -> CheckResult {
 /// Checks that a decision is on the coordinator's disk, if forgetting it would contradict it.
 fn decision_is_durable(
     seen: &CommitObservation<'_>,
-    deal: &TransactionHistory,
+    transaction: &TransactionHistory,
     outcome: Outcome,
 ) -> CheckResult {
-    let awaited = deal.participants.iter().any(|part| part.vote == Some(Vote::Yes));
-    let needed = match deal.mode {
+    let awaited = transaction.participants.iter().any(|part| part.vote == Some(Vote::Yes));
+    let needed = match transaction.mode {
         Mode::PresumedAbort => outcome == Outcome::Commit && awaited,
         Mode::PresumedCommit | Mode::PresumedNothing => true,
     };
-    if !needed || deal.is_one_phase() {
+    if !needed || transaction.is_one_phase() {
         return Ok(());
     }
-    let written = has_coordinator_entry(seen, deal.tx, |entry| match entry {
+    let written = has_coordinator_entry(seen, transaction.tx, |entry| match entry {
         coordinator::Entry::Decided { outcome: known, .. }
         | coordinator::Entry::Finished { outcome: known, .. } => *known == outcome,
         _ => false,

@@ -106,14 +106,14 @@ fn expected(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
                 .history()
                 .transactions
                 .iter()
-                .flat_map(|deal| &deal.participants)
+                .flat_map(|transaction| &transaction.participants)
                 .any(|part| part.damage_notified_at_coordinator)
         }));
     }
     if expect.forgets {
         all.push(Property::sometimes("a transaction is below the low watermark", |world| {
             let below = |participant: &super::Participant| {
-                let of = |deal: &super::TransactionHistory| participant.phase(deal.tx);
+                let of = |transaction: &super::TransactionHistory| participant.phase(transaction.tx);
                 world
                     .history()
                     .transactions
@@ -128,27 +128,40 @@ fn expected(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
 }
 
 fn ends(world: &World<CommitSpec>, outcome: Outcome) -> bool {
-    let forgotten = |deal: &super::TransactionHistory| {
-        coordinator_of(world, deal.tx).is_some_and(|coordinator| coordinator.phase(deal.tx).is_none())
+    let forgotten = |transaction: &super::TransactionHistory| {
+        coordinator_of(world, transaction.tx)
+            .is_some_and(|coordinator| coordinator.phase(transaction.tx).is_none())
     };
-    world.history().transactions.iter().any(|deal| deal.outcome == Some(outcome) && forgotten(deal))
+    world
+        .history()
+        .transactions
+        .iter()
+        .any(|transaction| transaction.outcome == Some(outcome) && forgotten(transaction))
 }
 
 /// Whether every participant in doubt would get the right answer: the coordinator remembers the outcome, or the
 /// presumption equals it.
 fn nothing_is_forgotten(world: &World<CommitSpec>) -> bool {
-    world.history().transactions.iter().filter(|deal| !deal.is_one_phase()).all(|deal| {
-        let contradicts = deal.outcome.is_some_and(|outcome| outcome != deal.mode.presumption());
-        let holds =
-            || coordinator_of(world, deal.tx).is_none_or(|coordinator| coordinator.phase(deal.tx).is_some());
+    world.history().transactions.iter().filter(|transaction| !transaction.is_one_phase()).all(|transaction| {
+        let contradicts =
+            transaction.outcome.is_some_and(|outcome| outcome != transaction.mode.presumption());
+        let holds = || {
+            coordinator_of(world, transaction.tx)
+                .is_none_or(|coordinator| coordinator.phase(transaction.tx).is_some())
+        };
         let counts = |part: &&super::ParticipantHistory| {
-            coordinator_of(world, deal.tx).is_none_or(|coordinator| !coordinator.is_written_off(part.node))
+            coordinator_of(world, transaction.tx)
+                .is_none_or(|coordinator| !coordinator.is_written_off(part.node))
         };
         !contradicts
             || holds()
-            || !deal.participants.iter().filter(counts).filter_map(|part| world.node(part.node)).any(|node| {
-                node.machine.right().is_some_and(|participant| is_in_doubt(participant, node.disk(), deal.tx))
-            })
+            || !transaction.participants.iter().filter(counts).filter_map(|part| world.node(part.node)).any(
+                |node| {
+                    node.machine
+                        .right()
+                        .is_some_and(|participant| is_in_doubt(participant, node.disk(), transaction.tx))
+                },
+            )
     })
 }
 
@@ -160,7 +173,9 @@ fn answers_are_true(world: &World<CommitSpec>) -> bool {
             }
             _ => return true,
         };
-        let Some(known) = world.history().transaction(tx).and_then(|deal| deal.outcome) else { return true };
+        let Some(known) = world.history().transaction(tx).and_then(|transaction| transaction.outcome) else {
+            return true;
+        };
         let Some(node) = world.node(envelope.to) else { return true };
         known == outcome
             || !node.machine.right().is_some_and(|participant| is_in_doubt(participant, node.disk(), tx))
@@ -169,14 +184,17 @@ fn answers_are_true(world: &World<CommitSpec>) -> bool {
 
 /// Whether damage was reported to the application before the transaction finished at a participant.
 fn damage_is_told(world: &World<CommitSpec>) -> bool {
-    world.history().transactions.iter().all(|deal| {
-        deal.participants.iter().filter(|part| part.is_damaged_by(deal.outcome) && !part.damage_notified).all(
-            |part| {
-                let entry =
-                    world.node(part.node).and_then(|node| last_participant_entry(node.disk(), deal.tx));
+    world.history().transactions.iter().all(|transaction| {
+        transaction
+            .participants
+            .iter()
+            .filter(|part| part.is_damaged_by(transaction.outcome) && !part.damage_notified)
+            .all(|part| {
+                let entry = world
+                    .node(part.node)
+                    .and_then(|node| last_participant_entry(node.disk(), transaction.tx));
                 !matches!(entry, Some(participant::Entry::Finished { .. }))
-            },
-        )
+            })
     })
 }
 
@@ -202,8 +220,9 @@ fn sends_outcome(seen: &CommitObservation<'_>, _: &History) -> bool {
 
 /// An outcome is reported again.
 fn repeats_outcome(seen: &CommitObservation<'_>, history: &History) -> bool {
-    sent_outcome(seen)
-        .is_some_and(|(tx, _)| history.transaction(tx).is_some_and(|deal| deal.outcome.is_some()))
+    sent_outcome(seen).is_some_and(|(tx, _)| {
+        history.transaction(tx).is_some_and(|transaction| transaction.outcome.is_some())
+    })
 }
 
 fn sent_vote(seen: &CommitObservation<'_>) -> Option<(quorate::commit::TxId, Vote)> {
@@ -221,7 +240,7 @@ fn repeats_vote(seen: &CommitObservation<'_>, history: &History) -> bool {
     sent_vote(seen).is_some_and(|(tx, _)| {
         history
             .transaction(tx)
-            .and_then(|deal| deal.participant(seen.node))
+            .and_then(|transaction| transaction.participant(seen.node))
             .is_some_and(|part| part.vote.is_some())
     })
 }
@@ -284,7 +303,7 @@ fn repeats_instruction(seen: &CommitObservation<'_>, history: &History) -> bool 
             participant::Notice::Commit { tx, .. } | participant::Notice::Abort { tx, .. },
         )) => history
             .transaction(*tx)
-            .and_then(|deal| deal.participant(seen.node))
+            .and_then(|transaction| transaction.participant(seen.node))
             .is_some_and(|part| part.instruction.is_some()),
         _ => false,
     })
@@ -297,7 +316,7 @@ fn receives_repeated_prepare(seen: &CommitObservation<'_>, history: &History) ->
     else {
         return false;
     };
-    let part = history.transaction(*tx).and_then(|deal| deal.participant(seen.node));
+    let part = history.transaction(*tx).and_then(|transaction| transaction.participant(seen.node));
     part.is_some_and(|part| part.vote.is_some() || part.cannot_vote_yes)
 }
 

@@ -38,7 +38,12 @@ impl CommitSpec {
         let (votes, readiness) = (resend * to_u32(of(&[16, 30, 60])), resend * to_u32(of(&[16, 30, 60])));
         let (transactions, tombstones) = (of(&[1, 2, 8, 64]), of(&[1, 2, 8, 64]));
         let (reserved, slack) = (of(&[1, 3, 1_024]), of(&[1, 4, 16]));
-        let switches = of(&[0, 1, 2, 3]);
+        let (positions, has_resolutions) = match of(&[0, 1, 2, 3]) {
+            0 => (false, false),
+            1 => (true, false),
+            2 => (false, true),
+            _ => (true, true),
+        };
         let votes_given = if of(&[0, 1]) == 0 {
             vec![Vote::Yes, Vote::No]
         } else {
@@ -53,8 +58,8 @@ impl CommitSpec {
             config.numbers_reserved = reserved;
             config.journal_slack = to_usize(slack);
         });
-        let resolutions = if switches & 2 == 0 { 0 } else { usize::MAX };
-        Self { votes: votes_given, positions: switches & 1 != 0, resolutions, expect: EXPECT, ..spec }
+        let resolutions = if has_resolutions { usize::MAX } else { 0 };
+        Self { votes: votes_given, positions, resolutions, expect: EXPECT, ..spec }
     }
 }
 
@@ -125,7 +130,7 @@ impl Simulated for CommitSpec {
             world
                 .history()
                 .transaction(tx)
-                .and_then(|deal| deal.participant(node))
+                .and_then(|transaction| transaction.participant(node))
                 .is_some_and(|part| part.app == app)
         };
         match request {
@@ -189,7 +194,7 @@ impl Simulated for CommitSpec {
                     | ApplicationState::Finished
             )
         };
-        let mut parts = world.history().transactions.iter().flat_map(|deal| &deal.participants);
+        let mut parts = world.history().transactions.iter().flat_map(|transaction| &transaction.participants);
         world.machines().all(is_idle) && parts.all(|part| free(part.app)) && has_committed_probe(world)
     }
 
@@ -264,7 +269,8 @@ fn is_idle(node: &Node) -> bool {
 }
 
 fn has_committed_probe(world: &World<CommitSpec>) -> bool {
-    let probe =
-        |deal: &super::TransactionHistory| deal.id.0 >= REQUESTS && deal.outcome == Some(Outcome::Commit);
+    let probe = |transaction: &super::TransactionHistory| {
+        transaction.id.0 >= REQUESTS && transaction.outcome == Some(Outcome::Commit)
+    };
     world.history().transactions.iter().any(probe)
 }

@@ -37,8 +37,8 @@ pub(super) fn observe(
 ) -> Result<(), &'static str> {
     for output in seen.outputs.iter().filter(|_| spec.is_in_order()) {
         let Output::Send { to, message: Message::Prepare { tx, .. } } = output else { continue };
-        let Some(deal) = history.transaction(*tx) else { continue };
-        let mut earlier = deal.participants.iter().filter(|part| part.node > *to);
+        let Some(transaction) = history.transaction(*tx) else { continue };
+        let mut earlier = transaction.participants.iter().filter(|part| part.node > *to);
         ensure(earlier.all(|part| matches!(part.vote, Some(Vote::Yes | Vote::ReadOnly))), IN_ORDER)?;
     }
     check_announced(seen, history)
@@ -52,7 +52,7 @@ fn check_announced(seen: &Observation<'_, CommitSpec>, history: &History) -> Res
         Event::Received { message, .. } => Some(message),
         _ => None,
     };
-    for tx in history.transactions.iter().map(|deal| deal.tx) {
+    for tx in history.transactions.iter().map(|transaction| transaction.tx) {
         let own_message = received.filter(|message| message.tx() == tx);
         if !has_announcement(before, tx) && !matches!(own_message, Some(Message::Announce { .. })) {
             continue;

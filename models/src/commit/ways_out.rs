@@ -127,7 +127,7 @@ fn observe_coordinator(
                 ..
             })) => {
                 let asked = history.transaction_mut(TxId { coordinator: seen.node, number: id.0 });
-                asked.map_or(Ok(()), |deal| check_outcome(deal, *outcome))?;
+                asked.map_or(Ok(()), |transaction| check_outcome(transaction, *outcome))?;
             }
             _ => {}
         }
@@ -145,10 +145,10 @@ fn check_report(report: &coordinator::WriteOff, history: &mut History) -> Result
     let listed = report.transactions.iter().map(|(tx, _)| &tx.number);
     ensure(history.write_off.as_ref().is_some_and(|expected| listed.eq(&expected.numbers)), REPORTED)?;
     for (tx, outcome) in &report.transactions {
-        let Some(deal) = history.transaction_mut(*tx) else { continue };
+        let Some(transaction) = history.transaction_mut(*tx) else { continue };
         match outcome {
-            Some(outcome) => check_outcome(deal, *outcome)?,
-            None => ensure(deal.is_one_phase(), REPORTED)?,
+            Some(outcome) => check_outcome(transaction, *outcome)?,
+            None => ensure(transaction.is_one_phase(), REPORTED)?,
         }
     }
     Ok(())

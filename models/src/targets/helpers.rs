@@ -7,7 +7,7 @@ use quorate::coordination::UnixMillis;
 use quorate::coordination::ids::{IdConfig, IdError, Minter, Snowflake};
 use quorate::id::{GroupId, NodeId};
 use quorate::internal::coordination::{Dispenser, WorkerMark};
-use quorate::internal::replicated::{Census, Content, Letter, Parcels, SnapshotTurns};
+use quorate::internal::replicated::{Content, Letter, Parcels, SnapshotTurns, WriterCount};
 use quorate::replicated::Message;
 use quorate::resilience::{self, policy::Shedder};
 use quorate::sharding::{Key, KeyRange, SLOTS, slot_of};
@@ -21,7 +21,7 @@ use quorate_check::spec::ensure;
 /// The violated property.
 #[inline]
 pub fn driver_parts(bytes: &[u8]) -> Outcome {
-    one_of(bytes, &[local_ids, shedder, last_key, hash_slots, parcels, census, snapshot_turns])
+    one_of(bytes, &[local_ids, shedder, last_key, hash_slots, parcels, writer_count, snapshot_turns])
 }
 
 /// A generator with a local mark restarts, and its clock jumps. Its ids ascend, and its callers are answered in order.
@@ -156,20 +156,20 @@ fn parcels(bytes: &[u8]) -> Outcome {
 }
 
 /// The groups that write share one cache: their parts together never exceed it.
-fn census(bytes: &[u8]) -> Outcome {
+fn writer_count(bytes: &[u8]) -> Outcome {
     const GROUPS: u8 = 6;
-    let mut census = Census::new(None);
+    let mut writer_count = WriterCount::new(None);
     let mut busy = BTreeSet::new();
     for byte in bytes {
         let group = GroupId((byte % GROUPS).into());
         if *byte < 200 {
             let is_first = busy.insert(group);
-            let divisor = census.on_batch(group);
+            let divisor = writer_count.on_batch(group);
             ensure(divisor.is_some() == is_first, "a group gets its part with its first batch")?;
-            let least = divisor.unwrap_or(usize::MAX).min(census.writers());
+            let least = divisor.unwrap_or(usize::MAX).min(writer_count.writers());
             ensure(least >= busy.len(), "each writer is counted")?;
         } else {
-            let survey = census.survey(GROUPS.into(), Some((*byte).into()));
+            let survey = writer_count.survey(GROUPS.into(), Some((*byte).into()));
             let sharers = if busy.contains(&group) { busy.len() } else { GROUPS.into() };
             ensure((sharers..2 * sharers).contains(&survey.sharers(group)), "a part is fair within a half")?;
             ensure(!survey.is_paced || busy.len() > 1, "a single writer is not paced")?;

@@ -38,7 +38,7 @@ impl SnapshotTurns {
 
 /// Counts the groups that write, to divide the cache among them. Divisors are powers of two, so that limits seldom change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Census {
+pub struct WriterCount {
     /// The groups that have written since the last survey, their batches, and the divisor of the busy groups at that survey.
     busy: BTreeSet<GroupId>,
     batches: usize,
@@ -58,7 +58,7 @@ pub struct Survey {
     running: usize,
 }
 
-impl Census {
+impl WriterCount {
     /// The groups begin with this `free` space.
     #[must_use]
     pub const fn new(free: Option<u64>) -> Self {
@@ -117,19 +117,23 @@ mod tests {
     #[test]
     fn only_many_busy_groups_are_paced() {
         for (groups, batches, is_paced) in [(4, 256, true), (3, 999, false), (99, 255, false)] {
-            let mut census = Census::new(None);
-            (0..batches).for_each(|batch| _ = census.on_batch(GroupId(batch % groups)));
-            assert_eq!(census.survey(100, None).is_paced, is_paced, "{groups} groups, {batches} batches");
-            assert!(!census.survey(100, None).is_paced);
+            let mut writer_count = WriterCount::new(None);
+            (0..batches).for_each(|batch| _ = writer_count.on_batch(GroupId(batch % groups)));
+            assert_eq!(
+                writer_count.survey(100, None).is_paced,
+                is_paced,
+                "{groups} groups, {batches} batches"
+            );
+            assert!(!writer_count.survey(100, None).is_paced);
         }
     }
 
     proptest! {
         #[test]
         fn all_groups_together_get_at_most_two_caches(writers in prop::collection::vec(0..40_u32, 0..99)) {
-            let mut census = Census::new(None);
-            writers.into_iter().for_each(|group| _ = census.on_batch(GroupId(group)));
-            let survey = census.survey(40, None);
+            let mut writer_count = WriterCount::new(None);
+            writers.into_iter().for_each(|group| _ = writer_count.on_batch(GroupId(group)));
+            let survey = writer_count.survey(40, None);
             let shares: usize = (0..40).map(|group| 1024 / survey.sharers(GroupId(group))).sum();
             prop_assert!((512..=2048).contains(&shares), "{shares}");
         }
@@ -138,10 +142,10 @@ mod tests {
         fn small_losses_of_space_add_up_to_news(losses in prop::collection::vec(0..2000_u64, 0..99)) {
             let mut free = 200_000;
             let mut known = free;
-            let mut census = Census::new(Some(free));
+            let mut writer_count = WriterCount::new(Some(free));
             for loss in losses {
                 free -= loss;
-                if census.survey(1, Some(free)).is_space_news {
+                if writer_count.survey(1, Some(free)).is_space_news {
                     known = free;
                 }
                 prop_assert!(known - free <= known / 64);

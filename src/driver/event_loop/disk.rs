@@ -101,7 +101,7 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
                 self.measure();
                 let mut calls = Calls::new();
                 self.inbox.push_written(records, &mut calls);
-                self.inbox.agenda.call(&calls);
+                self.inbox.loop_handle.call(&calls);
             }
             Job::Load { log, from, upto } => {
                 let read =

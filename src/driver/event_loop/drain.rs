@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::inbox::{Inbox, Stop};
-use super::{Agenda, Driven};
+use super::{Driven, LoopHandle};
 use crate::driver::runtime::lock;
 use crate::time::Time;
 
@@ -31,7 +31,7 @@ pub(in crate::driver) struct Drain {
     /// Whether a clean stop has begun. It changes only under the lock of `state`.
     is_stopping: AtomicBool,
     timeout: Duration,
-    agenda: Arc<Agenda>,
+    loop_handle: Arc<LoopHandle>,
     node: Weak<dyn Stoppable>,
 }
 
@@ -108,7 +108,7 @@ impl Drain {
 
     /// Delays a clean stop, so that a message with a payload of `bytes` can leave.
     pub(in crate::driver) fn linger(&self, bytes: usize) {
-        let now = self.agenda.now();
+        let now = self.loop_handle.now();
         let transfer = TIME_FOR_A_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
         let mut state = lock(&self.state);
         let begins = state.sent_at.map_or(now, |sent_at| sent_at.max(now));
@@ -118,7 +118,7 @@ impl Drain {
 
     /// Delays a clean stop, because a message may have to leave within `duration`.
     pub(in crate::driver) fn linger_for(&self, duration: Duration) {
-        let end = self.agenda.now().after(duration.min(self.timeout));
+        let end = self.loop_handle.now().after(duration.min(self.timeout));
         let mut state = lock(&self.state);
         state.sent_at = state.sent_at.max(Some(end));
     }
@@ -137,7 +137,7 @@ impl Drain {
     /// Begins a clean stop. A node without tickets is stopping when this returns.
     pub(in crate::driver) fn begin(self: &Arc<Self>) {
         self.refuse();
-        let deadline = self.agenda.now().after(self.timeout);
+        let deadline = self.loop_handle.now().after(self.timeout);
         let mut state = lock(&self.state);
         if state.deadline.is_none() {
             state.deadline = Some(deadline);
@@ -160,7 +160,7 @@ impl Drain {
             state: Mutex::default(),
             is_stopping: AtomicBool::new(false),
             timeout,
-            agenda: Arc::clone(&inbox.agenda),
+            loop_handle: Arc::clone(&inbox.loop_handle),
             node: Arc::<Inbox<Mc>>::downgrade(inbox),
         })
     }
@@ -172,7 +172,7 @@ impl Drain {
         }
         let mut state = lock(&self.state);
         let end = state.end().filter(|_| !state.has_ended)?;
-        if self.agenda.now() < end {
+        if self.loop_handle.now() < end {
             return Some(end);
         }
         // Under the same lock, so no ticket is issued to a node that was found idle.

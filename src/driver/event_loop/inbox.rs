@@ -9,14 +9,14 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::error::{NodeError, RequestError};
-use super::{Agenda, Call, Driven, LaneId, Visit};
+use super::{Call, Driven, LaneId, LoopHandle, Visit};
 use crate::driver::network::listener::{Remote, Sink};
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::monitor::Monitor;
 use crate::id::LogId;
 use crate::machine::{Machine, RecordOf};
 
-/// The calls that a task has gathered for [`Agenda::call`].
+/// The calls that a task has gathered for [`LoopHandle::call`].
 pub(in crate::driver) type Calls = SmallVec<[Call; 2]>;
 
 /// Selects urgent messages for which the event loop is not called. Its next visit takes them.
@@ -122,15 +122,15 @@ impl<Mc: Machine> Burst<Mc> {
 /// The inbox. See the [module](self).
 pub(in crate::driver) struct Inbox<Mc: Machine> {
     queues: Monitor<Queues<Mc>>,
-    pub(in crate::driver) agenda: Arc<Agenda>,
+    pub(in crate::driver) loop_handle: Arc<LoopHandle>,
     pub(super) lane: LaneId,
     messages_max: usize,
     requests_max: usize,
 }
 
 impl<Mc: Machine> Inbox<Mc> {
-    pub(super) fn new(agenda: Arc<Agenda>, limits: &Limits) -> Self {
-        let lane = agenda.next_id();
+    pub(super) fn new(loop_handle: Arc<LoopHandle>, limits: &Limits) -> Self {
+        let lane = loop_handle.next_id();
         let queues = Monitor::new(Queues {
             inputs: Burst::default(),
             stop: None,
@@ -140,7 +140,7 @@ impl<Mc: Machine> Inbox<Mc> {
         });
         Self {
             queues,
-            agenda,
+            loop_handle,
             lane,
             messages_max: limits.messages_in.max(1),
             requests_max: limits.requests.max(1),
@@ -154,7 +154,7 @@ impl<Mc: Machine> Inbox<Mc> {
             queues.call(Visit::Full, &mut calls);
             change(queues)
         });
-        self.agenda.call(&calls);
+        self.loop_handle.call(&calls);
         result
     }
 
@@ -209,7 +209,7 @@ impl<Mc: Machine> Inbox<Mc> {
                 queues.call(Visit::Urgent, &mut calls);
             }
         });
-        self.agenda.call(&calls);
+        self.loop_handle.call(&calls);
     }
 
     /// Whether the node is stopping.
@@ -272,8 +272,8 @@ impl<Mc: Driven> Sink<Mc::Message> for Inbox<Mc> {
             }
             (messages.len() < before).then_some(Some(calls))
         };
-        Box::pin(
-            async move { self.queues.until(attempt).await.map(|calls| self.agenda.call(&calls)).is_some() },
-        )
+        Box::pin(async move {
+            self.queues.until(attempt).await.map(|calls| self.loop_handle.call(&calls)).is_some()
+        })
     }
 }

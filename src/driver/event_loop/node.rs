@@ -12,7 +12,7 @@ use super::drain::Drain;
 use super::error::{NodeError, RequestError, StartError};
 use super::inbox::{Inbox, Stop};
 use super::stepper::{Application, Outlet, Stepper};
-use super::{Agenda, Commons, Driven, EventLoop, Lane};
+use super::{Commons, Driven, EventLoop, Lane, LoopHandle};
 use crate::driver::network::Network;
 use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::options::Options;
@@ -86,10 +86,10 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
     gauge: Option<Gauge>,
 ) -> Result<Handle<Mc>, StartError> {
     let me = options.identity.node;
-    let agenda = Agenda::new(&options.runtime);
+    let loop_handle = LoopHandle::new(&options.runtime);
     let dialect = Dialect { capabilities: Mc::CAPABILITIES, for_peer: Mc::for_peer };
-    let network = Network::new(&mut options, dialect, agenda.on_panic()).map_err(StartError::Options)?;
-    let shared = Shared::new(&network, &agenda, Arc::default(), &options.limits);
+    let network = Network::new(&mut options, dialect, loop_handle.on_panic()).map_err(StartError::Options)?;
+    let shared = Shared::new(&network, &loop_handle, Arc::default(), &options.limits);
     let disk = Arc::new(Jobs::new());
     let store_closed = Arc::new(Channel::<()>::new());
     spawn_thread(format!("{me}-disk"), {
@@ -110,14 +110,14 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
             // The process may exit as soon as `join` returns.
             LogQueue::flush_all();
             node.publish_outcome(outcome);
-            node.inbox.agenda.finish();
+            node.inbox.loop_handle.finish();
         }
     })?;
     let outlet =
         Box::new(Direct { peers: Arc::clone(&network.peers), disk, runtime: options.runtime.clone() });
     Stepper::start(machine, Arc::clone(&shared), Box::new(application), outlet, &options.limits);
-    let alone = Box::new(Alone(Arc::clone(&agenda)));
-    let event_loop = EventLoop::new(agenda, options.runtime.clone(), Duration::ZERO, alone);
+    let alone = Box::new(Alone(Arc::clone(&loop_handle)));
+    let event_loop = EventLoop::new(loop_handle, options.runtime.clone(), Duration::ZERO, alone);
     let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
     if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
         // Do not wait for the tasks as well: on tokio they may need this very thread.
@@ -128,7 +128,7 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
 }
 
 /// The event loop of a plain node ends with its lane.
-struct Alone(Arc<Agenda>);
+struct Alone(Arc<LoopHandle>);
 
 impl Commons for Alone {
     fn retire(&mut self, _lane: Box<dyn Lane>) {
@@ -179,11 +179,11 @@ pub(in crate::driver) struct Shared<Mc: Machine> {
 impl<Mc: Driven> Shared<Mc> {
     pub(in crate::driver) fn new<M: serde::Serialize + Send + 'static>(
         network: &Network<M>,
-        agenda: &Arc<Agenda>,
+        loop_handle: &Arc<LoopHandle>,
         disk: Arc<DiskState>,
         limits: &Limits,
     ) -> Arc<Self> {
-        let inbox = Arc::new(Inbox::new(Arc::clone(agenda), limits));
+        let inbox = Arc::new(Inbox::new(Arc::clone(loop_handle), limits));
         Arc::new(Self {
             drain: Drain::new(&inbox, limits.stop_timeout),
             inbox,
@@ -199,7 +199,7 @@ impl<Mc: Driven> Shared<Mc> {
 
     /// The time of the machine.
     pub(in crate::driver) fn now(&self) -> Time {
-        self.inbox.agenda.now()
+        self.inbox.loop_handle.now()
     }
 
     /// Publishes the outcome of a group that has stopped.

@@ -134,7 +134,7 @@ impl<Mc: Driven> Stepper<Mc> {
             intake: true,
             repair_ticket,
         };
-        inbox.agenda.add(inbox.lane, Box::new(stepper));
+        inbox.loop_handle.add(inbox.lane, Box::new(stepper));
     }
 
     /// Takes all inputs that wait, and begins to step them. Returns `None` if the node is stopping.

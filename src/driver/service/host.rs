@@ -4,15 +4,15 @@
 // |---|---|
 // | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
 // | `groups.rs` | the running groups, and the delivery of parcels to them |
-// | `keeper.rs` | the disk thread: one frame for the batches of all groups |
+// | `disk_thread.rs` | the disk thread: one frame for the batches of all groups |
 // | `budget.rs` | the space of the disk, for all groups together |
 // | `sharded.rs` | what only a sharded node needs |
 // | `error.rs` | `GroupError` |
 
 mod budget;
+mod disk_thread;
 mod error;
 mod groups;
-mod keeper;
 mod post;
 #[cfg(feature = "sharding")]
 mod sharded;
@@ -42,7 +42,7 @@ use crate::driver::event_loop::health::NodeHealth;
 use crate::driver::event_loop::inbox::Stop;
 use crate::driver::event_loop::node::{Handle, Shared};
 use crate::driver::event_loop::stepper::Stepper;
-use crate::driver::event_loop::{Agenda, EventLoop};
+use crate::driver::event_loop::{EventLoop, LoopHandle};
 use crate::driver::network::Network;
 use crate::driver::network::endpoint::Endpoint;
 use crate::driver::network::peers::Directory;
@@ -58,8 +58,8 @@ use crate::internal::require;
 use crate::raft::{self, Cell, Entry};
 use crate::replicated::{Config, Operation};
 use budget::Budget;
+use disk_thread::{Caller, DiskThread, Order};
 use groups::{Groups, Running};
-use keeper::{Caller, Keeper, Order};
 use post::{GroupOutlet, Guarded, Post, Yard};
 
 pub(in crate::driver) use budget::BudgetRules;
@@ -143,7 +143,7 @@ struct Core {
     limits: Limits,
     budget: Budget,
     network: Arc<Network<Parcel>>,
-    agenda: Arc<Agenda>,
+    loop_handle: Arc<LoopHandle>,
     disk: Arc<DiskState>,
     groups: Arc<Groups>,
     post: Arc<Post>,
@@ -213,18 +213,18 @@ impl Host {
         let prototype = setup.prototype.take();
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
-        let agenda = Agenda::new(&options.runtime);
+        let loop_handle = LoopHandle::new(&options.runtime);
         let network =
-            Network::new(&mut options, post::DIALECT, agenda.on_panic()).map_err(StartError::Options)?;
+            Network::new(&mut options, post::DIALECT, loop_handle.on_panic()).map_err(StartError::Options)?;
         let guarded = Guarded::default();
         let core = Arc::new(Core {
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
             budget: Budget::new(rules, config.raft.max_command_bytes),
-            groups: Arc::new(Groups::new(&network, &agenda, store.groups(), guarded.clone())),
+            groups: Arc::new(Groups::new(&network, &loop_handle, store.groups(), guarded.clone())),
             post: Arc::new(Post::new(Arc::clone(&network.peers), options.runtime.clone(), guarded)),
             network: Arc::clone(&network),
-            agenda: Arc::clone(&agenda),
+            loop_handle: Arc::clone(&loop_handle),
             disk: Arc::default(),
             turns: Arc::default(),
             is_store_closed: Monitor::default(),
@@ -232,10 +232,10 @@ impl Host {
             outcome: Monitor::default(),
         });
         let yard = Yard::start(Arc::clone(&core.post), me)?;
-        let keeper = Keeper::new(store, Arc::clone(&core));
-        spawn_thread(format!("{me}-disk"), move || keeper.run())?;
+        let disk_thread = DiskThread::new(store, Arc::clone(&core));
+        spawn_thread(format!("{me}-disk"), move || disk_thread.run())?;
         let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
-        let event_loop = EventLoop::new(agenda, options.runtime.clone(), grid, Box::new(yard));
+        let event_loop = EventLoop::new(loop_handle, options.runtime.clone(), grid, Box::new(yard));
         let connected = network.connect(options, Arc::clone(&core.groups) as _);
         if let Err(error) =
             connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run()))
@@ -366,8 +366,8 @@ impl Host {
     /// Whether the host runs, and which other hosts it reaches. Each group has its own [health](Service::health).
     #[must_use]
     pub fn health(&self) -> NodeHealth {
-        let Core { network, agenda, disk, outcome, is_stopping, .. } = &*self.0.core;
-        let is_stopping = is_stopping.load(Ordering::Relaxed) || agenda.stopped().is_some();
+        let Core { network, loop_handle, disk, outcome, is_stopping, .. } = &*self.0.core;
+        let is_stopping = is_stopping.load(Ordering::Relaxed) || loop_handle.stopped().is_some();
         NodeHealth::new(&*network.peers, is_stopping, outcome.read(Clone::clone), &network.counters, disk)
     }
 
@@ -456,7 +456,7 @@ impl Core {
     }
 
     fn stop_now(&self) {
-        self.agenda.stop(Stop::Requested);
+        self.loop_handle.stop(Stop::Requested);
     }
 
     /// Recovers a group, and hands it to the event loop.
@@ -468,7 +468,7 @@ impl Core {
         prototype: Box<dyn AnyState>,
     ) -> Result<Started, GroupError> {
         let stored = self.stored(store, group, &mut config.raft)?;
-        let shared = Shared::new(&self.network, &self.agenda, Arc::clone(&self.disk), &self.limits);
+        let shared = Shared::new(&self.network, &self.loop_handle, Arc::clone(&self.disk), &self.limits);
         let running =
             Running::new(Arc::clone(&shared), Share { turns: Arc::clone(&self.turns), ..Share::default() });
         let (hosted, router) = self.site.recover(config, prototype, &stored, Arc::clone(&running.space))?;

@@ -56,7 +56,7 @@ pub(super) async fn make_call(shared: &Arc<Shared>, run: &mut MoveRun, call: Mov
 
 /// Does what is due between two calls of the mover of `group`.
 pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
-    let has_watch = |node| shared.host.has_self_repair(node);
+    let has_watch = |node| shared.host.supports_self_repair(node);
     run.skip_silent_source(&shared.layout(), &shared.timing, shared.executor.now(), has_watch);
     let reported = run.obstacle();
     let pace = run.pace(&shared.layout(), &shared.timing, shared.executor.now());

@@ -331,7 +331,7 @@ async fn carry_out<S: Sharded>(
         match rescue.next(&layout, &lightest).map_err(RecoveryError::Obstructed)? {
             RescueStep::Change(change) => {
                 let host = &pause.shared.host;
-                if let Some(node) = outdated_reader(&layout, &change, |node| host.has_survivors(node)) {
+                if let Some(node) = outdated_reader(&layout, &change, |node| host.supports_survivors(node)) {
                     if doubts == Doubts::Refuse {
                         return Err(Error::Refused(Objection::Outdated(node)).into());
                     }

@@ -142,7 +142,7 @@ fn ask(
     if !shared.reaches(node) {
         return Err(SILENT_MEMBER);
     }
-    if !shared.host.has_survivors(node) {
+    if !shared.host.supports_survivors(node) {
         return Err("its release cannot report its log: upgrade it");
     }
     let timeout = shared.timing.request_timeout.saturating_mul(LOAD_TIMEOUTS);

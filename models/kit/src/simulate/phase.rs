@@ -339,7 +339,7 @@ impl<'a> Phase<'a> {
             host.writing = node.pending_record_count().min(self.faults.batch_max);
             let disk = self.faults.disks.get(node_index(id));
             let latency = disk.map_or(1, |disk| disk.draw(&mut self.rng));
-            let slow = self.faults.targeted.as_ref().map_or(0, |aim| aim.slow_per_mille);
+            let slow = self.faults.targeted.as_ref().map_or(0, |targeted| targeted.slow_per_mille);
             let latency = match disk.filter(|_| self.target_tracker.target_by_chance(slow) == Some(id)) {
                 Some(disk) => self.target_tracker.log_uniform(latency, disk.slowest),
                 None => latency,

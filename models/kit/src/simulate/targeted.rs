@@ -101,7 +101,7 @@ impl TargetedFaults {
         }
         let small = |number: u64| u32::try_from(number).unwrap_or(0);
         let possible: Vec<Fault> =
-            FAULTS.into_iter().filter(|strike| strike.is_tolerated(nodes, model)).collect();
+            FAULTS.into_iter().filter(|fault| fault.is_tolerated(nodes, model)).collect();
         // In half of the runs, use only some kinds: the worst cases need the same fault several times in a row.
         let mut faults = if rng.per_mille(500) { possible.clone() } else { Vec::new() };
         faults.retain(|_| rng.per_mille(500));
@@ -150,9 +150,9 @@ pub(super) struct TargetTracker {
 }
 
 impl TargetTracker {
-    pub(super) fn new(aim: Option<&TargetedFaults>, target: Option<(NodeId, u64)>) -> Self {
+    pub(super) fn new(targeted: Option<&TargetedFaults>, target: Option<(NodeId, u64)>) -> Self {
         Self {
-            rng: Rng::new(aim.map_or(0, |aim| aim.seed), "ambush"),
+            rng: Rng::new(targeted.map_or(0, |targeted| targeted.seed), "ambush"),
             target,
             trigger: None,
             last_target: None,
@@ -174,45 +174,45 @@ impl TargetTracker {
     /// Sets the current target. Returns whether there is a new one.
     pub(super) fn update_target(
         &mut self,
-        aim: Option<&TargetedFaults>,
+        targeted: Option<&TargetedFaults>,
         prominent: Option<(NodeId, u64)>,
     ) -> bool {
         let changed = self.target != prominent;
         if changed {
             self.target = prominent;
             self.trigger = None;
-            self.schedule_fault(aim);
+            self.schedule_fault(targeted);
         }
         changed && prominent.is_some()
     }
 
     /// The fault that is due now: its node, kind and duration in nanoseconds.
-    pub(super) fn next_fault(&mut self, aim: Option<&TargetedFaults>) -> Option<(NodeId, Fault, u64)> {
-        let (aim, (id, _)) = (aim?, self.target?);
+    pub(super) fn next_fault(&mut self, targeted: Option<&TargetedFaults>) -> Option<(NodeId, Fault, u64)> {
+        let (targeted, (id, _)) = (targeted?, self.target?);
         if !matches!(self.trigger, Some(Trigger::Steps(0) | Trigger::Notifications(0))) {
             return None;
         }
         self.trigger = None;
-        self.schedule_fault(Some(aim));
+        self.schedule_fault(Some(targeted));
         // After a fault, the next one never follows at once.
         if let Some(Trigger::Steps(0)) = self.trigger {
-            self.trigger = Some(Trigger::Steps(aim.steps_max));
+            self.trigger = Some(Trigger::Steps(targeted.steps_max));
         }
-        let strike = *self.rng.pick(&aim.faults)?;
-        Some((id, strike, self.rng.log_uniform(*aim.duration.start(), *aim.duration.end())))
+        let fault = *self.rng.pick(&targeted.faults)?;
+        Some((id, fault, self.rng.log_uniform(*targeted.duration.start(), *targeted.duration.end())))
     }
 
-    fn schedule_fault(&mut self, aim: Option<&TargetedFaults>) {
-        if let Some(aim) = aim.filter(|_| self.target.is_some())
-            && self.rng.per_mille(aim.targeted_per_mille)
+    fn schedule_fault(&mut self, targeted: Option<&TargetedFaults>) {
+        if let Some(targeted) = targeted.filter(|_| self.target.is_some())
+            && self.rng.per_mille(targeted.targeted_per_mille)
         {
             // The step by which the node became the target has already been taken.
-            self.trigger = Some(if self.rng.per_mille(aim.immediate_per_mille) {
+            self.trigger = Some(if self.rng.per_mille(targeted.immediate_per_mille) {
                 Trigger::Steps(0)
-            } else if self.rng.per_mille(aim.after_notify_per_mille) {
+            } else if self.rng.per_mille(targeted.after_notify_per_mille) {
                 Trigger::Notifications(self.rng.log_uniform(1, NOTIFICATIONS_MAX))
             } else {
-                Trigger::Steps(self.rng.log_uniform(1, aim.steps_max))
+                Trigger::Steps(self.rng.log_uniform(1, targeted.steps_max))
             });
         }
     }
@@ -233,7 +233,7 @@ impl TargetTracker {
 mod tests {
     use super::*;
 
-    const ATLAS: FaultModel = FaultModel {
+    const ALL_FAULTS: FaultModel = FaultModel {
         down_max: 1,
         paused_max: 1,
         network: true,
@@ -246,90 +246,100 @@ mod tests {
         largest_clock_step: None,
     };
 
-    fn aims() -> Vec<TargetedFaults> {
-        (0..400).filter_map(|seed| TargetedFaults::sampled(seed, 3, &ATLAS, 1_000_000)).collect()
+    fn samples() -> Vec<TargetedFaults> {
+        (0..400).filter_map(|seed| TargetedFaults::sampled(seed, 3, &ALL_FAULTS, 1_000_000)).collect()
     }
 
     #[test]
     fn many_seeds_have_targeted_faults_of_every_kind() {
-        let aims = aims();
-        assert!((200..280).contains(&aims.len()), "{} of 400", aims.len());
-        for strike in FAULTS {
-            let with = aims.iter().filter(|aim| aim.faults.contains(&strike)).count();
-            assert!(with > 50 && with < aims.len() - 50, "{strike:?}: {with}");
+        let samples = samples();
+        assert!((200..280).contains(&samples.len()), "{} of 400", samples.len());
+        for fault in FAULTS {
+            let with = samples.iter().filter(|targeted| targeted.faults.contains(&fault)).count();
+            assert!(with > 50 && with < samples.len() - 50, "{fault:?}: {with}");
         }
-        assert!(aims.iter().all(|aim| !aim.faults.is_empty() && aim.duration.start() <= aim.duration.end()));
+        assert!(
+            samples.iter().all(|targeted| !targeted.faults.is_empty()
+                && targeted.duration.start() <= targeted.duration.end())
+        );
     }
 
     #[test]
     fn targeted_faults_stay_within_the_fault_model() {
         let nothing = FaultModel { clock_back: true, ..FaultModel::default() };
-        let aims = |nodes, model: FaultModel| {
+        let samples = |nodes, model: FaultModel| {
             (0..200)
                 .filter_map(move |seed| TargetedFaults::sampled(seed, nodes, &model, 1_000))
                 .collect::<Vec<_>>()
         };
-        assert!(aims(3, nothing).iter().all(|aim| aim.faults.is_empty()));
+        assert!(samples(3, nothing).iter().all(|targeted| targeted.faults.is_empty()));
         let crashes = FaultModel { down_max: 1, ..nothing };
-        assert!(aims(3, crashes).iter().all(|aim| aim.faults == [Fault::Crash]));
+        assert!(samples(3, crashes).iter().all(|targeted| targeted.faults == [Fault::Crash]));
         let alone = [Fault::Crash, Fault::CrashAndLoseMessages, Fault::Pause];
-        assert!(aims(1, ATLAS).iter().all(|aim| aim.faults.iter().all(|strike| alone.contains(strike))));
+        assert!(
+            samples(1, ALL_FAULTS)
+                .iter()
+                .all(|targeted| targeted.faults.iter().all(|fault| alone.contains(fault)))
+        );
     }
 
     #[test]
     fn a_targeted_fault_may_wait_for_a_notification() {
-        let aim = TargetedFaults {
+        let targeted = TargetedFaults {
             targeted_per_mille: 1000,
             immediate_per_mille: 0,
             after_notify_per_mille: 1000,
-            ..aims().remove(0)
+            ..samples().remove(0)
         };
-        let (one, mut lookout) = (NodeId(1), TargetTracker::new(Some(&aim), None));
-        lookout.update_target(Some(&aim), Some((one, 1)));
+        let (one, mut tracker) = (NodeId(1), TargetTracker::new(Some(&targeted), None));
+        tracker.update_target(Some(&targeted), Some((one, 1)));
         for _ in 0..1_000 {
-            lookout.note_step(one, false);
-            assert!(lookout.next_fault(Some(&aim)).is_none());
+            tracker.note_step(one, false);
+            assert!(tracker.next_fault(Some(&targeted)).is_none());
         }
         let told = (1..=9).find(|_| {
-            lookout.note_step(one, true);
-            lookout.next_fault(Some(&aim)).is_some()
+            tracker.note_step(one, true);
+            tracker.next_fault(Some(&targeted)).is_some()
         });
         assert!(told.is_some_and(|told| told <= NOTIFICATIONS_MAX), "{told:?}");
     }
 
     #[test]
     fn a_targeted_fault_waits_for_steps_and_ends_with_its_target() {
-        let aim = TargetedFaults {
+        let targeted = TargetedFaults {
             targeted_per_mille: 1000,
             immediate_per_mille: 300,
             after_notify_per_mille: 0,
             steps_max: 9,
-            ..aims().remove(0)
+            ..samples().remove(0)
         };
         let (one, other) = (NodeId(1), NodeId(2));
-        let mut struck = Vec::new();
+        let mut delays = Vec::new();
         for seed in 0..60 {
-            let aim = TargetedFaults { seed, ..aim.clone() };
-            let mut lookout = TargetTracker::new(Some(&aim), None);
+            let targeted = TargetedFaults { seed, ..targeted.clone() };
+            let mut tracker = TargetTracker::new(Some(&targeted), None);
             assert!(
-                lookout.update_target(Some(&aim), Some((one, 1)))
-                    && !lookout.update_target(Some(&aim), Some((one, 1)))
+                tracker.update_target(Some(&targeted), Some((one, 1)))
+                    && !tracker.update_target(Some(&targeted), Some((one, 1)))
             );
             let mut steps = 0;
             let found = loop {
-                lookout.note_step(other, true);
-                if let Some((found, ..)) = lookout.next_fault(Some(&aim)) {
+                tracker.note_step(other, true);
+                if let Some((found, ..)) = tracker.next_fault(Some(&targeted)) {
                     break found;
                 }
-                lookout.note_step(one, true);
+                tracker.note_step(one, true);
                 steps += 1;
             };
             assert_eq!(found, one);
-            struck.push(steps);
+            delays.push(steps);
             // The end of a leadership cancels the fault scheduled for it.
-            assert!(!lookout.update_target(Some(&aim), None) && lookout.next_fault(Some(&aim)).is_none());
-            assert!(lookout.update_target(Some(&aim), Some((one, 2))));
+            assert!(
+                !tracker.update_target(Some(&targeted), None)
+                    && tracker.next_fault(Some(&targeted)).is_none()
+            );
+            assert!(tracker.update_target(Some(&targeted), Some((one, 2))));
         }
-        assert_eq!((struck.iter().min(), struck.iter().max()), (Some(&0), Some(&9)));
+        assert_eq!((delays.iter().min(), delays.iter().max()), (Some(&0), Some(&9)));
     }
 }

@@ -85,10 +85,10 @@ impl Change {
 pub fn outdated_reader(
     layout: &Layout,
     change: &Change,
-    has_survivors: impl Fn(NodeId) -> bool,
+    supports_survivors: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     let Change::Bypass(_) = change else { return None };
-    layout.nodes().find(|(id, node)| !node.is_written_off() && !has_survivors(*id)).map(|(id, _)| id)
+    layout.nodes().find(|(id, node)| !node.is_written_off() && !supports_survivors(*id)).map(|(id, _)| id)
 }
 
 /// Whether `obstacle` lies in the keys or values of one shard, so that other shards can still move.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use super::post::{Admitted, Guarded};
-use crate::driver::event_loop::Agenda;
+use crate::driver::event_loop::LoopHandle;
 use crate::driver::event_loop::inbox::Calls;
 use crate::driver::event_loop::node::Shared;
 use crate::driver::network::Network;
@@ -55,7 +55,7 @@ pub(super) struct Groups {
     pub(super) stored: Mutex<BTreeSet<GroupId>>,
     pub(super) guarded: Guarded,
     notes: Monitor<NoteQueue>,
-    agenda: Arc<Agenda>,
+    loop_handle: Arc<LoopHandle>,
     counters: Arc<Counters>,
     peers: Arc<Peers<Parcel>>,
 }
@@ -70,7 +70,7 @@ struct NoteQueue {
 impl Groups {
     pub(super) fn new(
         network: &Network<Parcel>,
-        agenda: &Arc<Agenda>,
+        loop_handle: &Arc<LoopHandle>,
         stored: impl Iterator<Item = GroupId>,
         guarded: Guarded,
     ) -> Self {
@@ -79,7 +79,7 @@ impl Groups {
             running: RwLock::default(),
             stored: Mutex::new(stored.collect()),
             notes: Monitor::default(),
-            agenda: Arc::clone(agenda),
+            loop_handle: Arc::clone(loop_handle),
             counters: Arc::clone(&network.counters),
             peers: Arc::clone(&network.peers),
         }
@@ -148,13 +148,13 @@ impl Groups {
             }
         }
         self.counters.messages_dropped.add(dropped);
-        self.agenda.call(&calls);
+        self.loop_handle.call(&calls);
     }
 }
 
 impl Sink<Parcel> for Groups {
     fn is_stopping(&self) -> bool {
-        self.agenda.stopped().is_some()
+        self.loop_handle.stopped().is_some()
     }
 
     fn deliver<'a>(

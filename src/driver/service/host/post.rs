@@ -7,7 +7,7 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use super::keeper::Order;
+use super::disk_thread::Order;
 use crate::driver::event_loop::disk::Job;
 use crate::driver::event_loop::stepper::Outlet;
 use crate::driver::event_loop::{Commons, Lane};

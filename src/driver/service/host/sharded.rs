@@ -4,7 +4,7 @@ use core::any::Any;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 
-use super::keeper::{Caller, Order};
+use super::disk_thread::{Caller, Order};
 use super::{GroupError, Host};
 use crate::driver::adapter::reply;
 use crate::driver::network::peers::Peers;
@@ -84,15 +84,15 @@ impl Host {
         self.0.core.network.peers.announced(peer).map(|(capabilities, _)| capabilities.contains(OPERATIONS))
     }
 
-    pub(in crate::driver) fn has_self_repair(&self, peer: NodeId) -> bool {
+    pub(in crate::driver) fn supports_self_repair(&self, peer: NodeId) -> bool {
         self.has(peer, SELF_REPAIR)
     }
 
-    pub(in crate::driver) fn has_survivors(&self, peer: NodeId) -> bool {
+    pub(in crate::driver) fn supports_survivors(&self, peer: NodeId) -> bool {
         self.has(peer, SURVIVORS)
     }
 
-    pub(in crate::driver) fn has_briefings(&self, peer: NodeId) -> bool {
+    pub(in crate::driver) fn supports_briefings(&self, peer: NodeId) -> bool {
         self.has(peer, BRIEFINGS)
     }
 

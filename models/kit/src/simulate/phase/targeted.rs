@@ -14,8 +14,8 @@ impl Phase<'_> {
             self.record.tally.target_changes += 1;
         }
         match (self.target_tracker.next_fault(faults.targeted.as_ref()), &faults.targeted) {
-            (Some((id, strike, lasts)), Some(aim)) => {
-                self.inject_fault(id, strike, lasts, aim.loses_pending_writes)
+            (Some((id, fault, lasts)), Some(targeted)) => {
+                self.inject_fault(id, fault, lasts, targeted.loses_pending_writes)
             }
             _ => Ok(()),
         }
@@ -29,13 +29,13 @@ impl Phase<'_> {
     fn inject_fault(
         &mut self,
         id: NodeId,
-        strike: Fault,
+        fault: Fault,
         lasts: u64,
         tears: bool,
     ) -> Result<(), &'static str> {
         let until = self.now.saturating_add(lasts);
         self.record.tally.targeted_faults += 1;
-        let rotates = self.faults.targeted.as_ref().is_some_and(|aim| aim.rotates);
+        let rotates = self.faults.targeted.as_ref().is_some_and(|targeted| targeted.rotates);
         if let Some(before) =
             self.target_tracker.last_target.replace(id).filter(|before| rotates && *before != id)
         {
@@ -44,7 +44,7 @@ impl Phase<'_> {
         let Some(host) = self.hosts.get_mut(node_index(id)).filter(|host| !host.is_lost()) else {
             return Ok(());
         };
-        match strike {
+        match fault {
             Fault::Crash => self.crash(id, lasts, tears)?,
             Fault::CrashAndLoseMessages => {
                 self.lose_sent_messages(id)?;

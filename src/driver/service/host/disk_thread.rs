@@ -22,7 +22,7 @@ use crate::driver::store::wal_store::{GroupBatch, GroupState, GroupStore, Refusa
 use crate::driver::store::{StoreError, gauge};
 use crate::durable::Record;
 use crate::id::{GroupId, LogId};
-use crate::internal::replicated::Census;
+use crate::internal::replicated::WriterCount;
 use crate::raft::{Cell, Entry};
 use crate::replicated::Operation;
 
@@ -62,27 +62,27 @@ impl<T> Drop for Caller<T> {
 }
 
 /// Who waits for a batch.
-enum Author {
+enum Waiter {
     /// With the buffer of its records.
     Group(Running, Records),
     Caller(Caller<()>),
 }
 
-pub(super) struct Keeper {
+pub(super) struct DiskThread {
     store: GroupStore,
     scrubber: Scrubber,
     core: Arc<Core>,
     /// The next frame.
     batches: Vec<GroupBatch>,
-    authors: Vec<Author>,
-    census: Census,
+    waiters: Vec<Waiter>,
+    writer_count: WriterCount,
     surveyed: Stopwatch,
     /// The free space at the last measurement, and the size of the store then.
     free: Option<u64>,
     used: u64,
 }
 
-impl Keeper {
+impl DiskThread {
     pub(super) fn new(mut store: GroupStore, core: Arc<Core>) -> Self {
         let free = store.free_bytes();
         core.budget.measure(&mut store, free);
@@ -93,8 +93,8 @@ impl Keeper {
             scrubber: Scrubber::new(Arc::clone(&core.network.counters), Arc::clone(&core.disk), &core.limits),
             core,
             batches: Vec::new(),
-            authors: Vec::new(),
-            census: Census::new(free),
+            waiters: Vec::new(),
+            writer_count: WriterCount::new(free),
             surveyed: Stopwatch::start(),
         }
     }
@@ -108,9 +108,9 @@ impl Keeper {
         let served = catch_unwind(AssertUnwindSafe(|| self.serve(&mut queue)));
         let failure =
             served.map_or(Some(NodeError::Panicked("disk")), |served| served.err().map(NodeError::Store));
-        let agenda = &core.agenda;
+        let loop_handle = &core.loop_handle;
         if let Some(error) = failure {
-            agenda.stop(Stop::Failed(error));
+            loop_handle.stop(Stop::Failed(error));
         }
         drop(self);
         core.is_store_closed.change(|is_closed| *is_closed = true);
@@ -121,7 +121,7 @@ impl Keeper {
         core.post.close();
         core.groups.close_notes();
         core.network.close();
-        let stop = agenda.stopped().unwrap_or(Stop::Requested);
+        let stop = loop_handle.stopped().unwrap_or(Stop::Requested);
         let left: Vec<_> = core.groups.running().keys().copied().collect();
         for group in left {
             core.groups.get(group).inspect(|running| running.port.inbox.stop(stop.clone()));
@@ -132,7 +132,7 @@ impl Keeper {
         core.outcome.change(|outcome| {
             *outcome = Some(if let Stop::Failed(error) = stop { Err(error) } else { Ok(()) });
         });
-        agenda.finish();
+        loop_handle.finish();
     }
 
     /// Carries out orders until [`Order::End`], which stays in `queue`. After an error the store is never used again.
@@ -175,7 +175,7 @@ impl Keeper {
                 Order::Job(group, Job::PrepareStop(ticket)) => self.scrubber.delay_stop(Some(group), ticket),
                 Order::Change(batch, reply) => {
                     self.batches.push(batch);
-                    self.authors.push(Author::Caller(reply));
+                    self.waiters.push(Waiter::Caller(reply));
                 }
                 Order::Hold(hold) => last_hold = Some(hold),
                 Order::Start(start) => {
@@ -214,12 +214,12 @@ impl Keeper {
         let Some(running) = self.core.groups.get(group) else { return 0 };
         let batch = GroupBatch::write(group, &records).map_err(|error| fail(&running, error.into()));
         let Ok(batch) = batch else { return 0 };
-        if let Some(sharers) = self.census.on_batch(group) {
+        if let Some(sharers) = self.writer_count.on_batch(group) {
             running.share.sharers.store(sharers, Ordering::Relaxed);
         }
         let bytes = batch.bytes();
         self.batches.push(batch);
-        self.authors.push(Author::Group(running, records));
+        self.waiters.push(Waiter::Group(running, records));
         bytes
     }
 
@@ -238,13 +238,13 @@ impl Keeper {
         max_bytes.min(FRAME_BYTES / 16)
     }
 
-    /// Makes the frame durable, and notifies its authors.
+    /// Makes the frame durable, and notifies its waiters.
     fn write(&mut self) -> Result<(), StoreError> {
         if self.batches.is_empty() {
             return Ok(());
         }
         let started = Stopwatch::start();
-        let Core { network, agenda, groups, budget, .. } = &*self.core;
+        let Core { network, loop_handle, groups, budget, .. } = &*self.core;
         let mut refusals = self.store.write(&self.batches)?;
         let time = started.elapsed();
         event!(trace, "{} batches written in {time:?}", self.batches.len());
@@ -255,23 +255,23 @@ impl Keeper {
             budget.measure(&mut self.store, self.free);
         }
         let mut calls = Calls::new();
-        for (at, (batch, author)) in self.batches.drain(..).zip(self.authors.drain(..)).enumerate() {
+        for (at, (batch, waiter)) in self.batches.drain(..).zip(self.waiters.drain(..)).enumerate() {
             let group = batch.group();
             let refusal =
                 refusals.iter().position(|(refused, _)| *refused == at).map(|it| refusals.swap_remove(it).1);
-            match (author, refusal) {
-                (Author::Group(running, mut records), None) => {
+            match (waiter, refusal) {
+                (Waiter::Group(running, mut records), None) => {
                     network.counters.records.add(records.len());
                     records.clear();
                     // First, so that the group knows the space before it writes more.
                     running.measure(&self.store, group, self.free);
-                    budget.grant(group, &running, self.census.writers());
+                    budget.grant(group, &running, self.writer_count.writers());
                     running.port.inbox.push_written(records, &mut calls);
                 }
-                (Author::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
+                (Waiter::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
                 // Its removal has stopped the group.
-                (Author::Group(..), Some(_)) => {}
-                (Author::Caller(mut caller), refusal) => {
+                (Waiter::Group(..), Some(_)) => {}
+                (Waiter::Caller(mut caller), refusal) => {
                     if matches!(self.store.state(group), GroupState::Live) {
                         lock(&groups.stored).insert(group);
                     } else {
@@ -282,7 +282,7 @@ impl Keeper {
                 }
             }
         }
-        agenda.call(&calls);
+        loop_handle.call(&calls);
         Ok(())
     }
 
@@ -292,10 +292,10 @@ impl Keeper {
         self.surveyed = Stopwatch::start();
         self.free = self.store.free_bytes();
         self.used = self.store.used_bytes();
-        let survey = self.census.survey(running.len(), self.free);
+        let survey = self.writer_count.survey(running.len(), self.free);
         self.core.budget.measure(&mut self.store, self.free);
         for (group, it) in running.iter() {
-            self.core.budget.grant(*group, it, self.census.writers());
+            self.core.budget.grant(*group, it, self.writer_count.writers());
             it.share.sharers.store(survey.sharers(*group), Ordering::Relaxed);
             it.share.is_paced.store(survey.is_paced, Ordering::Relaxed);
             if survey.is_space_news {
