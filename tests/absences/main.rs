@@ -5,6 +5,7 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 mod layers;
+mod links;
 mod reverts;
 mod source;
 mod unlisted;

@@ -1,0 +1,137 @@
+//! No Markdown file has a dead link into the repository, and no doc comment links a page that the manual lacks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{assert_none, root};
+
+/// These folders have the output of tools, or thousands of inputs.
+const SKIPPED: &[&str] = &[".git", "target", "corpus", "grown", "artifacts"];
+
+#[test]
+fn no_page_has_a_dead_link() {
+    let pages = files(root(), "md");
+    assert!(pages.len() > 50, "only {} pages were found", pages.len());
+    let dead = pages.iter().flat_map(|page| dead_links(page, &fs::read_to_string(page).unwrap()));
+    assert_none(&dead.collect::<Vec<_>>());
+}
+
+/// The core cannot name the module `manual`, so it links the HTML of a page, which rustdoc does not check.
+#[test]
+fn each_guide_that_the_reference_links_exists() {
+    let mut complaints = Vec::new();
+    let mut count = 0;
+    for file in files(&root().join("src"), "rs") {
+        let text = fs::read_to_string(&file).unwrap();
+        let definitions =
+            text.split("[`docs/").skip(1).filter_map(|rest| rest.lines().next()?.split_once("`]: "));
+        for (page, target) in definitions.filter(|(_, target)| target.contains("manual")) {
+            count += 1;
+            let module = Path::new(page).file_stem().unwrap().to_string_lossy().replace('-', "_");
+            let names_module = target.split(['/', ':', '"']).any(|part| part == module);
+            if !root().join("docs").join(page).exists() || !names_module {
+                complaints.push(format!("{}: docs/{page} is missing, or is not {target}", file.display()));
+            }
+        }
+    }
+    assert!(count > 10, "only {count} links were found");
+    assert_none(&complaints);
+}
+
+#[test]
+fn each_kind_of_dead_link_is_found() {
+    let count = |text: &str| dead_links(&root().join("README.md"), text).len();
+    for dead in [
+        "[a](missing.md)",
+        "![a](docs/missing.svg)",
+        "[a label\nof two lines](src/missing.rs)",
+        "[a](CONTRIBUTING.md#missing)",
+        "[a](#comment)\n```sh\n# comment\n```",
+        "[`A`]\n\n[`A`]: src/missing.rs \"quorate::A\"",
+        "[`A`] has no definition",
+    ] {
+        assert_eq!(count(dead), 1, "{dead}");
+    }
+    for sound in [
+        "[a](CONTRIBUTING.md#rules), [`b`](src) and [c](https://example.com/missing.md)",
+        "## The `Config`, and more\n[a](#the-config-and-more)",
+        "[`A`]\n\n[`A`]: src/lib.rs \"quorate::A\"",
+        "`calls[0](missing)`\n```\ncalls[0](missing)\n```",
+    ] {
+        assert_eq!(count(sound), 0, "{sound}");
+    }
+}
+
+/// The files below `folder` with this extension. A symbolic link is omitted: the links in its text are relative to its original.
+pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let kind = entry.file_type().unwrap();
+        let path = entry.path();
+        if kind.is_dir() && !SKIPPED.iter().any(|name| path.ends_with(name)) {
+            found.extend(files(&path, extension));
+        } else if kind.is_file() && path.extension().is_some_and(|it| it == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+fn dead_links(page: &Path, text: &str) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for line in prose(text) {
+        for target in targets(line).into_iter().filter(|target| !target.contains("://")) {
+            if let Err(reason) = follow(page, text, target) {
+                complaints.push(format!("{}: the link to {target} is dead: {reason}", page.display()));
+            }
+        }
+        for (label, rest) in line.split("[`").skip(1).filter_map(|rest| rest.split_once("`]")) {
+            if !rest.starts_with(['(', '[']) && !text.contains(&format!("\n[`{label}`]: ")) {
+                complaints.push(format!("{}: the link [`{label}`] has no definition", page.display()));
+            }
+        }
+    }
+    complaints
+}
+
+/// The lines outside of blocks of code.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut is_code = false;
+    text.lines().filter(move |line| {
+        let is_fence = line.trim_start().starts_with("```");
+        is_code ^= is_fence;
+        !is_code && !is_fence
+    })
+}
+
+/// The targets of the links, pictures and definitions of links in `line`.
+fn targets(line: &str) -> Vec<&str> {
+    let outside_of_code = line.split('`').step_by(2);
+    let inline = outside_of_code.flat_map(|part| part.split("](").skip(1));
+    let definition = line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")).map(|(_, target)| target);
+    inline.chain(definition).filter_map(|rest| rest.split([')', ' ']).next()).collect()
+}
+
+fn follow(page: &Path, text: &str, target: &str) -> Result<(), &'static str> {
+    let (relative, section) = target.split_once('#').unwrap_or((target, ""));
+    let file = if relative.is_empty() { page.to_owned() } else { page.with_file_name(relative) };
+    if !file.exists() {
+        return Err("there is no such file");
+    }
+    if section.is_empty() {
+        return Ok(());
+    }
+    let linked = match relative {
+        "" => text.to_owned(),
+        _ => fs::read_to_string(file).map_err(|_| "only a page has sections")?,
+    };
+    let has_section = prose(&linked).filter_map(section_id).any(|id| id == section);
+    if has_section { Ok(()) } else { Err("that page has no such section") }
+}
+
+/// The id of a heading: its words in lower case, joined by hyphens.
+fn section_id(line: &str) -> Option<String> {
+    let mut heading = line.strip_prefix('#')?.trim_start_matches('#').trim().to_lowercase();
+    heading.retain(|character| character.is_alphanumeric() || " -_".contains(character));
+    Some(heading.replace(' ', "-"))
+}
