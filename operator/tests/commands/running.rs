@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 
 use clap::{CommandFactory, Parser};
@@ -71,6 +71,10 @@ fn status_and_members_show_the_connections() {
         cluster.processes.kill([2]);
         await_line("status", &format!("n2 at {address}: not connected"));
         await_line("members", "(not connected)");
+
+        // The port accepts, as that of a hung process does. A node opens two connections to each peer.
+        let silent = wait("the port", || TcpListener::bind(address).ok());
+        let _open = [(); 2].map(|()| silent.accept().unwrap());
         let expected = serde_json::json!([{ "node": 2, "address": address, "connected": false }]);
         assert_eq!(cluster.status(1).unwrap()["peers"], expected);
         assert_eq!(cluster.metric(1, "tls_files_refused"), None);

@@ -8,6 +8,7 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use super::health::answered_connections;
 use super::members::View;
 use super::reply::{Promise, Untyped, Value};
 use super::{Event, Health, Location, Member, Reply};
@@ -82,7 +83,7 @@ impl Cluster {
         let joining = self.joining_store();
         let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
         let mut health = Health::new(vitals, counters.snapshot());
-        health.peers = peers.health();
+        health.peers = if self.state.view.is_some() { answered_connections(&*peers) } else { peers.health() };
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.state.tls.as_ref());
         health.with_disk(&disk, None)

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Condition, MemberHealth};
 use crate::driver::event_loop::disk::{DiskState, StoreDamage};
-use crate::driver::network::peers::PeerHealth;
+use crate::driver::network::peers::{Directory, PeerHealth};
 use crate::driver::runtime::metrics::Metrics;
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::replicated::{Vitals, with_disk};
@@ -45,8 +45,8 @@ pub struct Health {
     pub group: Option<GroupId>,
     /// The entries, chunks and pages that this node's disk cannot read, up to 32.
     pub damage: Vec<StoreDamage>,
-    /// The connections that this node opens to its peers, by ascending id. A group has none: they belong to its
-    /// [host](super::Host::health).
+    /// The connections that this node opens to its peers, by ascending id. At a replica, one counts as connected only once the
+    /// peer has answered on it. A group has none: they belong to its [host](super::Host::health).
     pub peers: Vec<PeerHealth>,
     /// Whether [`certificate_expiry`](Self::certificate_expiry) has passed. Open connections go on, but new ones fail.
     pub is_certificate_expired: bool,
@@ -112,6 +112,15 @@ impl Health {
     pub fn is_ready(&self) -> bool {
         self.condition == Condition::Ready
     }
+}
+
+/// The connections of a replica. An open one proves little: the kernel accepts it for a hung process, and a proxy for a dead one.
+pub(super) fn answered_connections(directory: &dyn Directory) -> Vec<PeerHealth> {
+    let mut peers = directory.health();
+    for peer in &mut peers {
+        peer.is_connected &= directory.answers_at(peer.node).is_some();
+    }
+    peers
 }
 
 impl fmt::Display for Health {

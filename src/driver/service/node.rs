@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::erased::AnyValue;
+use super::health::answered_connections;
 use super::hosted::{ErasedRequest, Hosted};
 use super::reply::Untyped;
 use super::router::{State, UNANSWERED, Waiter};
@@ -110,7 +111,7 @@ impl Node {
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
         let mut health = Health::new(vitals, self.handle.metrics());
         if self.state.group.get().is_none() {
-            health.peers = self.handle.shared.peers.health();
+            health.peers = answered_connections(&*self.handle.shared.peers);
         }
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.state.tls.as_ref());

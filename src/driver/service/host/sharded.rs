@@ -10,6 +10,7 @@ use crate::driver::adapter::reply;
 use crate::driver::network::peers::Peers;
 use crate::driver::runtime::{catch_unwind, lock};
 use crate::driver::service::backup::Capture;
+use crate::driver::service::health::answered_connections;
 use crate::driver::service::{Health, Reply, Served, Service};
 use crate::driver::store::wal_store::GroupStore;
 use crate::durable::Identity;
@@ -60,7 +61,7 @@ impl Host {
 
     /// Adds the connections and the certificates of this host.
     pub(in crate::driver) fn with_network(&self, mut health: Health) -> Health {
-        health.peers = self.health().peers;
+        health.peers = answered_connections(&*self.0.core.network.peers);
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.0.core.site.tls.as_ref());
         health
