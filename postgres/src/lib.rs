@@ -225,8 +225,7 @@ impl<W: Work> Resource<W> for Postgres<W> {
             branches.check_server(session)?;
             let query = profile.receipt_query(&session.client).await?;
             let statements = apply.apply(&session.client, &branch, &work);
-            let ((), row) = session.in_transaction(statements, query, &end).await?;
-            Ok(Receipt::new(&session.server, row))
+            Receipt::of_branch(session, statements, query, &end).await
         });
         let receipt = match prepare.await {
             // The statements are rolled back, so no abort is needed.

@@ -15,11 +15,12 @@
 
 use std::fmt;
 
+use quorate::driver::transactions::ResourceError;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::Error;
-use crate::session::{first_row, literal};
+use crate::session::{Session, first_row, literal};
 
 /// The first word of a receipt. Coordinators store receipts, so another format needs another word.
 const FORMAT: &str = "postgres";
@@ -28,6 +29,9 @@ const TIMELINE: &str = "('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()
 
 /// Names the server's last recovery. Two standbys of one primary can end theirs at the same position, and get the same timeline.
 const RECOVERY: &str = "pg_last_wal_replay_lsn() || '@' || extract(epoch FROM pg_postmaster_start_time())";
+
+/// The values of a receipt that differ between the branches of one session.
+const OF_BRANCH: &str = "SELECT txid_current(), pg_current_wal_insert_lsn()";
 
 /// What a server has shown just before it prepared a branch.
 #[derive(Debug, PartialEq)]
@@ -64,7 +68,30 @@ impl Receipt {
         Ok(format!("SELECT txid_current(), {}", if has_positions { &positions } else { "NULL, NULL, NULL" }))
     }
 
-    pub(crate) fn new(server: &str, [xid, position, recovered, timeline]: [String; 4]) -> Self {
+    /// Runs `statements` in a transaction, and ends it with the statement `prepare`. `query` is the server's [query](Self::query).
+    ///
+    /// Only the first branch of a session reads the recovery and the timeline. A primary changes them only by a restart, which ends
+    /// the session. They are not read when the session begins, because its server may then still be a standby.
+    pub(crate) async fn of_branch(
+        session: &Session,
+        statements: impl Future<Output = Result<(), ResourceError>>,
+        query: &str,
+        prepare: &str,
+    ) -> Result<Self, Error> {
+        if let Some([recovered, timeline]) = session.history.get().cloned() {
+            let ((), [xid, position]) = session.in_transaction(statements, OF_BRANCH, prepare).await?;
+            return Ok(Self::new(&session.server, [xid, position, recovered, timeline]));
+        }
+        let ((), row) = session.in_transaction(statements, query, prepare).await?;
+        let receipt = Self::new(&session.server, row);
+        // A server that shows no position would refuse the shorter query.
+        if !receipt.position.is_empty() {
+            session.history.get_or_init(|| [receipt.recovered.clone(), receipt.timeline.clone()]);
+        }
+        Ok(receipt)
+    }
+
+    fn new(server: &str, [xid, position, recovered, timeline]: [String; 4]) -> Self {
         Self { server: server.to_owned(), xid, position, recovered, timeline }
     }
 

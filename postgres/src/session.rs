@@ -8,12 +8,17 @@
 //! | `role`, `session_authorization` | the current user owns a prepared transaction, and only its owner may end it |
 //! | `synchronous_commit` | a lower level skips the wait for the standby; a higher one is retained for this transaction |
 //! | `client_min_messages` | `error` hides the warning of a cancelled wait |
+//!
+//! The first two are reset even if they look unchanged, because a `SET LOCAL` can hide a plain `SET` until the end.
+//!
+//! The end takes two round trips, while the transaction holds its locks: one for a check, and one for all the rest (pipelining).
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use quorate::driver::transactions::ResourceError;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_postgres::tls::MakeTlsConnect;
@@ -23,11 +28,10 @@ use crate::Error;
 use crate::durability::is_cancelled_wait;
 use crate::server::identity;
 
-/// Changes only the settings that would lose an acknowledged commit. Also returns the level of `synchronous_commit`.
+/// Changes only the settings that would lose an acknowledged commit.
 const DURABLE: &str = "SELECT set_config(name, value, false)
     FROM (VALUES ('synchronous_commit', 'off', 'on'), ('client_min_messages', 'error', 'warning')) AS change (name, old, value)
-    WHERE current_setting(name) = old;
-    SHOW synchronous_commit";
+    WHERE current_setting(name) = old";
 /// Returns to the user and the role of the connection's start.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
 /// A condition that finds this session in `pg_stat_activity`. Another server or a later session may have the same process id.
@@ -45,6 +49,8 @@ pub(crate) struct Session {
     process: String,
     /// The [`identity`] of the database.
     pub(crate) server: String,
+    /// The server's last recovery and its timeline, once a [receipt](crate::receipt) has read them.
+    pub(crate) history: OnceCell<[String; 2]>,
     /// The current user at the start of the connection.
     user: String,
     /// The timeout of a call, as a value of `statement_timeout`.
@@ -83,6 +89,7 @@ impl Session {
             task: SocketTask(task),
             process: String::new(),
             server: String::new(),
+            history: OnceCell::new(),
             user: String::new(),
             timeout_millis,
             max_silence_millis: timeout_millis,
@@ -145,9 +152,11 @@ impl Session {
         let attempt = async {
             let value = body.await.map_err(Error::from_statements)?;
             let restore = self.before_end().await?;
-            let row = first_row(&self.client, &format!("{restore}; {query}")).await?;
-            // It is sent alone, so that `pg_stat_activity` shows what a session waits in.
-            self.client.batch_execute(end).await?;
+            let statements = format!("{restore}; {query}");
+            // Both are sent at once, in this order. An error of the first aborts the transaction, and `end` then only rolls back.
+            // `end` is a message of its own, so that `pg_stat_activity` shows what a session waits in.
+            let (row, ()) =
+                try_join(first_row(&self.client, &statements), self.client.batch_execute(end)).await?;
             Ok((value, row))
         };
         let result = attempt.await;
@@ -160,21 +169,28 @@ impl Session {
         result
     }
 
-    /// Checks that the transaction is still open, and restores its settings. Returns the statements that remain to be run.
+    /// Checks that the transaction is still open, and resets `synchronous_commit`. Returns the statements that restore the rest.
     async fn before_end(&self) -> Result<String, Error> {
         // If the statements have ignored an error, the end would roll back and report success. This query fails instead.
-        let check = format!(
-            "SELECT current_setting('quorate.is_open'), current_user, current_setting('synchronous_commit');
-            RESET synchronous_commit; {DURABLE}"
-        );
-        let messages = self.client.simple_query(&check).await?;
-        let [is_open, user, wanted] = values(messages.iter());
-        let [configured] = values(messages.iter().rev());
+        let check = "SELECT current_setting('quorate.is_open'), current_user,
+                current_setting('synchronous_commit'), current_setting('client_min_messages');
+            RESET synchronous_commit; SHOW synchronous_commit";
+        let messages = self.client.simple_query(check).await?;
+        let [is_open, user, wanted, min_messages] = values(messages.iter());
+        let [mut configured] = values(messages.iter().rev());
         if is_open != "yes" {
             return Err(Error::TransactionEnded);
         }
 
+        // The changes of `DURABLE`, without the cost of planning that query for each transaction.
         let mut restore = String::new();
+        if configured == "off" {
+            configured = "on".to_owned();
+            restore.push_str("SET synchronous_commit = on; ");
+        }
+        if min_messages == "error" {
+            restore.push_str("SET client_min_messages = warning; ");
+        }
         if user != self.user {
             // Deferred triggers would otherwise run at the end, with the privileges of the restored user.
             restore.push_str("SET CONSTRAINTS ALL IMMEDIATE; ");

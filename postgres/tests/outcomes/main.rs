@@ -55,6 +55,8 @@ fn outcomes_are_durable_or_reported() {
         waits::a_call_that_times_out_leaves_no_session,
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,
+        roles::a_deferred_trigger_that_fails_ends_nothing,
+        roles::a_hidden_setting_reaches_no_later_call,
         roles::a_branch_that_another_role_owns_ends,
         standby::a_cancelled_wait_is_no_commit,
         standby::a_wait_that_a_restart_ends_is_no_commit,
@@ -68,6 +70,8 @@ fn outcomes_are_durable_or_reported() {
         receipts::a_loss_is_reported_until_it_is_repaired,
         receipts::another_server_is_refused_while_a_commit_is_due,
         receipts::a_server_may_deny_its_identifier,
+        receipts::each_branch_of_a_session_has_a_receipt,
+        receipts::a_server_may_deny_its_position,
         failover::a_second_promoted_standby_reports_the_loss,
         failover::the_scan_reports_a_branch_that_it_aborts,
         // This case is last, because it promotes the standby.

@@ -11,7 +11,7 @@ use quorate::driver::transactions::{
 use quorate::time::Delay;
 use quorate_postgres::{Error, Postgres};
 
-use crate::fixture::{Database, Fixture, TIMEOUT, entries, execute, text, wait};
+use crate::fixture::{Database, Fixture, TIMEOUT, assert_fails, block_on, entries, execute, text, wait};
 
 /// A wrapper that knows nothing of receipts. Its commits reach no server.
 struct CutOff(Database);
@@ -137,6 +137,37 @@ pub(crate) fn a_server_may_deny_its_identifier(fixture: &mut Fixture) {
     let id = leave_due_commit(fixture, "denied", "");
     Coordinator::start(fixture, "denied", fixture.connect("")).await_end(&id);
     admin.batch_execute("GRANT ALL ON FUNCTION pg_control_system TO PUBLIC").unwrap();
+}
+
+/// Prepares three shared branches on one session. An operator ends them, so only their receipts show which have committed.
+fn receipts_show_the_outcomes(fixture: &Fixture, database: &Database, first: u32) {
+    let mut admin = fixture.admin();
+    let work = "INSERT INTO entry VALUES (1)".to_owned();
+    for (verb, number) in ["COMMIT", "COMMIT", "ROLLBACK"].into_iter().zip(first..) {
+        let id: BranchId = format!("quorate-00000000000000a7-s1-100-{number}").parse().unwrap();
+        block_on(database.prepare(&id, &work)).unwrap();
+        admin.batch_execute(&format!("{verb} PREPARED '{id}'")).unwrap();
+        let result = block_on(database.commit(&id, &work));
+        if verb == "COMMIT" { result.unwrap() } else { assert_fails(result, "by a failover") }
+    }
+}
+
+pub(crate) fn each_branch_of_a_session_has_a_receipt(fixture: &mut Fixture) {
+    let database = fixture.connect("");
+    receipts_show_the_outcomes(fixture, &database, 10);
+
+    // With the recovery that an earlier session has read, a committed branch would count as lost.
+    fixture.primary.kill();
+    fixture.primary.start().unwrap();
+    wait("a new session", || database.transaction(async |_| Ok(())).wait().is_ok());
+    receipts_show_the_outcomes(fixture, &database, 20);
+}
+
+pub(crate) fn a_server_may_deny_its_position(fixture: &mut Fixture) {
+    let mut admin = fixture.admin();
+    admin.batch_execute("REVOKE ALL ON FUNCTION pg_current_wal_insert_lsn FROM PUBLIC").unwrap();
+    receipts_show_the_outcomes(fixture, &fixture.connect(""), 10);
+    admin.batch_execute("GRANT ALL ON FUNCTION pg_current_wal_insert_lsn TO PUBLIC").unwrap();
 }
 
 pub(crate) fn a_new_store_reports_the_branch_of_a_lost_one(fixture: &mut Fixture) {

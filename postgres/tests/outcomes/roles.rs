@@ -1,6 +1,6 @@
 //! Only the owner of a prepared transaction may end it, and the statements of a branch can change their role.
 
-use crate::fixture::{Fixture, abort, branch, commit, entries, prepare, text};
+use crate::fixture::{Fixture, abort, assert_fails, branch, commit, entries, prepare, text};
 
 pub(crate) fn a_branch_that_changes_its_role_ends(fixture: &mut Fixture) {
     let mut admin = fixture.admin();
@@ -44,6 +44,44 @@ pub(crate) fn deferred_triggers_run_in_the_role_of_the_branch(fixture: &mut Fixt
     prepare(&database, 1, "SET LOCAL ROLE tenant; INSERT INTO audited DEFAULT VALUES").unwrap();
     commit(&database, 1).unwrap();
     assert_eq!(text(&mut fixture.admin(), "SELECT name FROM audited"), "tenant");
+}
+
+/// The end of the transaction is already sent when such a trigger fails, and the server answers that end without an error.
+pub(crate) fn a_deferred_trigger_that_fails_ends_nothing(fixture: &mut Fixture) {
+    let schema = "CREATE TABLE once (number int UNIQUE INITIALLY DEFERRED); GRANT ALL ON once TO tenant";
+    let mut admin = fixture.admin();
+    admin.batch_execute(schema).unwrap();
+    let database = fixture.connect("");
+    for savepoint in ["", "SAVEPOINT open"] {
+        let work = format!(
+            "INSERT INTO entry VALUES (0); {savepoint}; SET LOCAL ROLE tenant; INSERT INTO once VALUES (1), (1)"
+        );
+        assert_fails(prepare(&database, 1, &work), "duplicate key");
+        let call = database.transaction(async move |client| Ok(client.batch_execute(&work).await?));
+        assert_fails(call.wait().map_err(Into::into), "duplicate key");
+    }
+    prepare(&database, 2, "").unwrap();
+    commit(&database, 2).unwrap();
+    assert_eq!(entries(&mut admin), [2]);
+    assert_eq!(text(&mut admin, "SELECT count(*) FROM pg_prepared_xacts"), "0");
+}
+
+/// A `SET LOCAL` hides a plain `SET` until the transaction ends.
+pub(crate) fn a_hidden_setting_reaches_no_later_call(fixture: &mut Fixture) {
+    let variants = [
+        ("", "SET ROLE tenant; SET LOCAL ROLE NONE"),
+        ("", "SET synchronous_commit = local; SET LOCAL synchronous_commit = on"),
+        ("options='-c synchronous_commit=off'", "RESET synchronous_commit"),
+    ];
+    for ((more, change), number) in variants.into_iter().zip(1..) {
+        let database = fixture.connect(more);
+        prepare(&database, number, change).unwrap();
+        let settings = database.transaction(async |client| {
+            let query = "SELECT current_user || ' ' || current_setting('synchronous_commit')";
+            Ok(client.query_one(query, &[]).await?.get::<_, String>(0))
+        });
+        assert_eq!(settings.wait().unwrap(), "bank on", "{change}");
+    }
 }
 
 /// An earlier release has left such branches behind.
