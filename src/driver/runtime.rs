@@ -257,15 +257,32 @@ impl Tasks {
         role: Option<&'static str>,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
+        self.spawn_in(None, name, role, work)
+    }
+
+    /// As [`spawn`](Self::spawn). On threads, a task with a `pool` reuses a thread of that pool, which is cheaper for short tasks.
+    pub(super) fn spawn_in(
+        self: &Arc<Self>,
+        pool: Option<&Arc<Pool>>,
+        name: String,
+        role: Option<&'static str>,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
         self.running.change(|running| *running += 1);
         let running = Running { tasks: Arc::clone(self), role };
         #[cfg(feature = "driver-tracing")]
         let work =
             tracing::Instrument::instrument(work, tracing::info_span!(parent: None, "quorate", task = name));
-        self.start(name, Box::pin(work), running)
+        self.start(pool, name, Box::pin(work), running)
     }
 
-    fn start(&self, name: String, work: Boxed<()>, running: Running) -> io::Result<()> {
+    fn start(
+        &self,
+        pool: Option<&Arc<Pool>>,
+        name: String,
+        work: Boxed<()>,
+        running: Running,
+    ) -> io::Result<()> {
         let task = async move {
             work.await;
             drop(running);
@@ -275,7 +292,10 @@ impl Tasks {
             Ok(())
         });
         match &self.runtime {
-            Runtime::Threads => spawn_thread(name, || block_on(task))?,
+            Runtime::Threads => match pool {
+                Some(pool) => pool.run_at_once(Box::new(|| block_on(task)))?,
+                None => spawn_thread(name, || block_on(task))?,
+            },
             #[cfg(feature = "driver-tokio")]
             Runtime::Tokio(handle) => drop(handle.spawn(task)),
         }

@@ -1,8 +1,13 @@
 //! Resources in the coordinator's process.
 
+use std::collections::HashSet;
 use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::{self, ThreadId};
 
-use quorate::driver::transactions::{Error, Setup, Status, Transactions, Vote};
+use quorate::driver::transactions::{
+    BranchId, Error, Resource, ResourceError, Setup, Status, Transactions, Vote,
+};
 
 use crate::fixture::{Account, answer, patient, wait};
 
@@ -156,4 +161,39 @@ fn resources_and_callers_can_await_on_tokio() {
         }
     });
     assert_eq!((a.settled(), b.settled(), a.count("abort")), (-1_000, 1_000, 0));
+}
+
+/// Reports the thread of each prepare.
+struct Threads(Sender<ThreadId>);
+
+impl Resource<i64> for Threads {
+    async fn prepare(&self, _: &BranchId, _: &i64) -> Result<Vote, ResourceError> {
+        self.0.send(thread::current().id())?;
+        Ok(Vote::Yes)
+    }
+
+    async fn commit(&self, _: &BranchId, _: &i64) -> Result<(), ResourceError> {
+        Ok(())
+    }
+
+    async fn abort(&self, _: &BranchId) -> Result<(), ResourceError> {
+        Ok(())
+    }
+
+    async fn prepared(&self, _: &str) -> Result<Vec<String>, ResourceError> {
+        Ok(Vec::new())
+    }
+}
+
+#[test]
+fn calls_reuse_their_threads() {
+    let dir = tempfile::tempdir().unwrap();
+    let (report, threads) = channel();
+    let transactions = patient(Setup::new()).resource("a", Threads(report)).open(dir.path()).unwrap();
+    let mut seen = HashSet::new();
+    let is_reused = (0..100).any(|_| {
+        answer(transactions.run([("a", 1)])).unwrap();
+        !seen.insert(threads.recv().unwrap())
+    });
+    assert!(is_reused, "each of 100 prepares has started a thread");
 }

@@ -5,6 +5,7 @@
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::collections::VecDeque;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::monitor::{Channel, block_for};
@@ -55,6 +56,32 @@ impl Pool {
         let mut queue = lock(&self.queue);
         queue.jobs.push_back((job, hold));
         self.staff(queue);
+    }
+
+    /// Runs `job` on a waiting thread, or else on a new one, even beyond `max_threads`. So it never waits for another job.
+    ///
+    /// # Errors
+    /// The thread cannot be created. The job is then dropped.
+    pub(super) fn run_at_once(self: &Arc<Self>, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        let hold = self.runtime.hold_clock();
+        let mut queue = lock(&self.queue);
+        if let Some(sleeper) = queue.sleepers.pop() {
+            queue.jobs.push_back((job, hold));
+            drop(queue);
+            sleeper.push((), 1);
+            return Ok(());
+        }
+        drop(queue);
+        let pool = Arc::clone(self);
+        spawn_thread(self.name.clone(), move || {
+            job();
+            drop(hold);
+            let mut queue = lock(&pool.queue);
+            queue.idle += 1;
+            queue.threads += 1;
+            drop(queue);
+            pool.work();
+        })
     }
 
     /// Lets each thread end once the queue is empty.

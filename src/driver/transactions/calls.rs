@@ -1,6 +1,7 @@
 //! Carries out the actions of the [`Dispatcher`]: calls the resources, and completes the replies.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::resource::DynResource;
@@ -8,7 +9,8 @@ use super::waiters::Waiters;
 use super::{OnEvent, ResourceError, Role, TxId, Vote, Work};
 use crate::driver::event_loop::node::Shared;
 use crate::driver::event_loop::stepper::Application;
-use crate::driver::runtime::{Runtime, Tasks, catching, lock};
+use crate::driver::runtime::{Pool, Runtime, Tasks, catching, lock};
+use crate::id::NodeId;
 use crate::internal::commit::{
     Action, Call, CallFailure, CallSuccess, Dispatcher, Host, Notice, Owner, ReceiptCarrier, Request, Slot,
 };
@@ -27,12 +29,37 @@ pub(super) struct Calls<W> {
 }
 
 pub(super) struct Running<W> {
-    tasks: Arc<Tasks>,
-    task_name: String,
+    tasks: CallTasks,
     /// Passes a request to the host. It is lost only if the node stops.
     submit: Box<dyn Fn(Request<W>) + Send + Sync>,
     /// Delays the stop, so that the last messages can leave.
     linger: Box<dyn Fn() + Send + Sync>,
+}
+
+/// Starts the calls of a node. On threads they share a pool, because a new thread can cost more than a short call.
+pub(super) struct CallTasks {
+    tasks: Arc<Tasks>,
+    name: String,
+    pool: Arc<Pool>,
+}
+
+impl CallTasks {
+    pub(super) fn new(tasks: &Arc<Tasks>, me: NodeId) -> Self {
+        let name = format!("{me}-call");
+        // The dispatcher limits the calls.
+        let pool = Pool::new(&tasks.runtime, &name, usize::MAX);
+        Self { tasks: Arc::clone(tasks), name, pool }
+    }
+
+    pub(super) fn spawn(&self, call: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+        self.tasks.spawn_in(Some(&self.pool), self.name.clone(), Some("call"), call)
+    }
+}
+
+impl Drop for CallTasks {
+    fn drop(&mut self) {
+        self.pool.stop();
+    }
 }
 
 impl<W: Work> Calls<W> {
@@ -95,7 +122,7 @@ impl<W: Work> Calls<W> {
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), CallFailure> {
         let node = self.node.get().ok_or_else(|| failure("the node has not started".into()))?;
-        node.tasks.spawn(node.task_name.clone(), Some("call"), task).map_err(|error| failure(error.into()))
+        node.tasks.spawn(task).map_err(|error| failure(error.into()))
     }
 
     async fn call(self: Arc<Self>, owner: Owner, tx: TxId, call: Call<W>, receipt: Option<String>) {
@@ -198,8 +225,7 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
             // No reply confirms an acknowledgement or a presumed outcome. Without them, a peer waits for the next start.
             let drain = self.has_peers.then(|| Arc::clone(&node.drain));
             Running {
-                tasks: Arc::clone(&node.tasks),
-                task_name: format!("{}-call", node.peers.me()),
+                tasks: CallTasks::new(&node.tasks, node.peers.me()),
                 submit: Box::new(move |request| drop(inbox.request(request))),
                 linger: Box::new(move || drain.iter().for_each(|drain| drain.linger(0))),
             }

@@ -3,9 +3,9 @@
 mod setup;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use super::calls::{call_resource, failure, list_branches};
+use super::calls::{CallTasks, call_resource, failure, list_branches};
 use super::resource::DynResource;
 use super::waiters::{Waiter, Waiters};
 use super::{Error, OnEvent, Reply, TxId, Work};
@@ -84,6 +84,8 @@ struct Router<W> {
     on_event: OnEvent,
     waiters: Arc<Waiters<()>>,
     monitor: ClusterMonitor,
+    /// Set by the first call.
+    tasks: OnceLock<CallTasks>,
 }
 
 impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
@@ -92,7 +94,7 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
             Notice::Call { leader_epoch, resource, owner, tx, call, receipt } => {
                 let result =
                     unpack_and_call(Arc::clone(&self.resources[&resource]), owner, tx, call.clone(), receipt);
-                spawn(node, leader_epoch, result, move |result| Progress::Returned {
+                self.spawn(node, leader_epoch, result, move |result| Progress::Returned {
                     slot: owner.slot,
                     tx,
                     call,
@@ -128,7 +130,25 @@ impl<W: Work> Router<W> {
             }
             Ok(ids)
         };
-        spawn(node, leader_epoch, ids, move |ids| Progress::Listed(owner.slot, ids));
+        self.spawn(node, leader_epoch, ids, move |ids| Progress::Listed(owner.slot, ids));
+    }
+
+    /// Runs `call` as a task, and passes its result to the machine. That fails only if the node has stopped.
+    fn spawn<T>(
+        &self,
+        node: &Driver<W>,
+        leader_epoch: LeaderEpoch,
+        call: impl Future<Output = Result<T, CallFailure>> + Send + 'static,
+        progress: impl FnOnce(Result<T, CallFailure>) -> Progress + Clone + Send + 'static,
+    ) {
+        let inbox = Arc::clone(&node.inbox);
+        let finish = move |result| drop(inbox.request(Request::Progress(leader_epoch, progress(result))));
+        let finish_task = finish.clone();
+        let task = async move { finish_task(call.await) };
+        let tasks = self.tasks.get_or_init(|| CallTasks::new(&node.tasks, node.peers.me()));
+        if let Err(error) = tasks.spawn(task) {
+            finish(Err(failure(error.into())));
+        }
     }
 }
 
@@ -136,22 +156,6 @@ impl<W> Drop for Router<W> {
     fn drop(&mut self) {
         self.waiters.delay_stop(None);
         self.waiters.close();
-    }
-}
-
-/// Runs `call` as a task, and passes its result to the machine. That fails only if the node has stopped.
-fn spawn<W: Work, T>(
-    node: &Driver<W>,
-    leader_epoch: LeaderEpoch,
-    call: impl Future<Output = Result<T, CallFailure>> + Send + 'static,
-    progress: impl FnOnce(Result<T, CallFailure>) -> Progress + Clone + Send + 'static,
-) {
-    let inbox = Arc::clone(&node.inbox);
-    let finish = move |result| drop(inbox.request(Request::Progress(leader_epoch, progress(result))));
-    let finish_task = finish.clone();
-    let task = async move { finish_task(call.await) };
-    if let Err(error) = node.tasks.spawn(format!("{}-call", node.peers.me()), Some("call"), task) {
-        finish(Err(failure(error.into())));
     }
 }
 

@@ -6,7 +6,7 @@ use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::{NAME_BYTES, ReplicaNode, Router};
 use crate::config::{ConfigError, Member};
@@ -146,7 +146,13 @@ impl<W: Work> Setup<W> {
         let (machine, monitor) = Watched::new(replica, nodes, &self.options);
         let unattached = monitor.handle();
         let waiters = Arc::new(Waiters::new((), self.config.max_transactions));
-        let router = Router { resources, on_event: self.on_event, waiters: Arc::clone(&waiters), monitor };
+        let router = Router {
+            resources,
+            on_event: self.on_event,
+            waiters: Arc::clone(&waiters),
+            monitor,
+            tasks: OnceLock::new(),
+        };
         let handle = launch(self.options, machine, store, router)?;
         let cluster = AssertUnwindSafe(unattached.attach(&handle));
         Ok(Transactions {
