@@ -64,7 +64,7 @@
 // | `lead.rs` | log replication at the leader | paper, 5.3 |
 // | `disk.rs` | a leader steps down when its own disk hangs | |
 // | `progress.rs` | the leader's view of one follower; flow control | thesis, 10.2 |
-// | `lagging.rs` | followers that catch up after a snapshot, or store nothing | |
+// | `lagging.rs` | followers that lag, and whether a snapshot waits for them | |
 // | `membership.rs` | members, and changes of them | paper, 6; thesis, 4 |
 // | `commit.rs` | the commit rule; committed entries are delivered in order | paper, 5.4.2 |
 // | `propose.rs` | proposals are refused, or gather and are appended | thesis, 10.2.2 |

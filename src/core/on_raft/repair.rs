@@ -7,6 +7,7 @@ use crate::durable::RecoverError;
 use crate::id::LogId;
 use crate::machine::Context;
 use crate::raft::Index;
+use crate::raft::lagging::SnapshotReason;
 
 /// The time between two snapshots for a repair. One that fails would otherwise be repeated at once.
 const REPAIR_PAUSE: Duration = Duration::from_secs(4);
@@ -24,7 +25,7 @@ impl<M: Replicated> OnRaft<M> {
     pub(super) fn continue_repair(&mut self, cx: &mut impl Context<Self>) {
         let is_due = self.raft().is_repaired_by(self.applier.applied.index) && cx.now() >= self.next_repair;
         // An image that may be wrong must not replace the log that could rebuild it.
-        if is_due && !self.corrupt && self.applier.compact() {
+        if is_due && !self.corrupt && self.applier.compact(SnapshotReason::Disk, cx.now()) {
             self.next_repair = cx.now().after(REPAIR_PAUSE);
             self.take_events(cx);
         }

@@ -98,9 +98,9 @@ pub struct Config {
     /// The most bytes of commands among the [`Self::trailing_entries`]. An entry that is no longer cached counts as
     /// [`Self::max_command_bytes`].
     ///
-    /// While a follower catches up after a snapshot, the leader [refuses](super::Refusal::SnapshotInUse) the next one. That ends
-    /// when the log has grown by four times this limit or four times the snapshot, whichever is more. Each chunk counts as
-    /// [`Self::max_chunk_bytes`].
+    /// While a follower receives a snapshot or catches up after it, the leader [refuses](super::Refusal::SnapshotInUse) the next one.
+    /// That ends when the log has grown meanwhile by four times this limit or four times the snapshot, whichever is more. Each chunk
+    /// counts as [`Self::max_chunk_bytes`].
     #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
     pub trailing_bytes: usize,
     /// Whether proposals also gather while earlier entries are uncommitted. A host sets it while many of its groups are busy.

@@ -63,6 +63,10 @@ pub struct Leader {
     /// When `last_at_probe` was set.
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) goal_set_at: Time,
+    /// The growth of the log while the next snapshot has had to wait for followers.
+    #[cfg_attr(feature = "serde", serde(default))]
+    #[cfg_attr(feature = "arbitrary", arbitrary(default))]
+    pub(super) retained_bytes: u64,
 }
 
 impl Leader {
@@ -190,6 +194,7 @@ impl<C: Payload> Raft<C> {
             round: 0,
             lease: Lease::default(),
             goal_set_at: Time::ZERO,
+            retained_bytes: 0,
         });
         self.retire_removed();
         self.on_leader_changed(cx);
@@ -214,7 +219,8 @@ impl<C: Payload> Raft<C> {
     pub(super) fn append_to_log(&mut self, entries: Entries<C>, cx: &mut impl Context<Self>) {
         let first = Index(self.last().index.0.saturating_add(1));
         cx.persist(Record::Append { log: LOG, index: first.0, entries: entries.clone() });
-        self.observe_append(&entries, cx.now());
+        self.expect_storing(cx.now());
+        self.spend_budget(&entries, cx.now());
         self.log.push(entries);
         self.acknowledge_own_log(cx);
     }

@@ -39,11 +39,10 @@ pub struct Progress {
     pub(super) is_retired: bool,
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) contact: Contact,
-    /// The bytes by which the log may still grow while the next snapshot waits for this peer. 0 unless the peer has restored a
-    /// snapshot, and has not kept up since.
+    /// Whether the peer has installed a snapshot, and has not kept up since.
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
-    pub(super) retention_bytes: u64,
+    pub(super) is_catching_up: bool,
 }
 
 /// Whether a peer replies, and stores what it receives.
@@ -197,7 +196,7 @@ impl Progress {
             promised_until: Time::ZERO,
             is_retired: false,
             contact: Contact::default(),
-            retention_bytes: 0,
+            is_catching_up: false,
         }
     }
 

@@ -7,8 +7,7 @@
 //! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
 //! also names the start of the log of entries, so the two agree after every crash.
 //!
-//! A transfer in progress delays the next snapshot. The log has no limit meanwhile. The follower then delays it further while it
-//! catches up: see `lagging.rs`.
+//! A follower that needs the current snapshot may delay the next one: see `lagging/retention.rs`.
 
 // | file | concern |
 // |---|---|
@@ -104,6 +103,9 @@ pub(super) struct Snapshots {
     /// A driver repeats its report for as long as the damage lasts.
     #[cfg_attr(feature = "serde", serde(skip))]
     damage: Damage,
+    /// Whether the next snapshot was permitted before its state was copied.
+    #[cfg_attr(feature = "serde", serde(default))]
+    is_permitted: bool,
 }
 
 /// A snapshot that is not complete yet.

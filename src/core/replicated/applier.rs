@@ -13,6 +13,7 @@ use super::codec::{PartSource, take_parts};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
+use crate::raft::lagging::SnapshotReason;
 use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
 use crate::time::Time;
 use crate::wire::Encoding;
@@ -225,13 +226,10 @@ where
             }
             let Some((notice, release)) = self.notices.pop_front() else {
                 self.renew_outdated_snapshot(cx.now());
+                if self.is_snapshot_due() {
+                    self.compact(SnapshotReason::Growth, cx.now());
+                }
                 match self.work {
-                    Work::None
-                        if self.is_snapshot_due() && self.may_save() && !self.raft.retains_log(cx.now()) =>
-                    {
-                        self.begin_save();
-                        continue;
-                    }
                     Work::Save { chunk: 0, .. } if !self.state.is_copying_snapshot() => {
                         self.save_chunk(cx);
                         continue;
@@ -305,37 +303,21 @@ where
                     _ => return Some(Event::RestoreFailed(snapshot.last.index)),
                 }
             }
-            // For example, a peer is receiving the last snapshot. The next attempt begins once the log has grown again.
+            // A leader has begun to send its own snapshot. The next attempt begins once the log has grown again.
             (Notice::Refused { id: SNAPSHOT, .. }, _) => self.work = Work::None,
             (notice, _) => return Some(Event::Notice(notice, release)),
         }
         None
     }
 
-    /// A backup may be copying the state.
-    fn may_save(&self) -> bool {
-        !self.is_disk_full && !self.state.is_copying_snapshot()
-    }
-
-    /// Begins a snapshot before it is due, unless there is nothing to save or another one is in progress. Returns whether it did.
-    pub(crate) fn compact(&mut self) -> bool {
-        let is_newer = self.applied.index > self.raft.snapshot().map_or(Index(0), |it| it.last.index);
-        let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
-        let begins = is_useful && matches!(self.work, Work::None) && self.may_save();
+    /// Begins a snapshot, if this node is able to save one and [Raft permits it](Raft::may_snapshot). Returns whether it did.
+    pub(crate) fn compact(&mut self, reason: SnapshotReason, now: Time) -> bool {
+        // A backup may be copying the state.
+        let is_able =
+            matches!(self.work, Work::None) && !self.is_disk_full && !self.state.is_copying_snapshot();
+        let begins = is_able && self.raft.permit_snapshot(self.applied.index, reason, now);
         if begins {
-            // A full or damaged disk cannot wait for a follower.
-            self.raft.end_retention();
             self.begin_save();
-        }
-        begins
-    }
-
-    /// As [`compact`](Self::compact), for the sake of one follower. It costs no other follower its progress.
-    pub(super) fn renew(&mut self, now: Time) -> bool {
-        let begins = !self.raft.is_serving_follower(now) && self.compact();
-        if begins {
-            // Raft would protect the transfer that waits for this snapshot.
-            self.raft.take_advanced();
         }
         begins
     }
@@ -348,7 +330,7 @@ where
         let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
         let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
         if is_outdated && !self.is_impaired && self.raft.take_new_transfers(now) {
-            self.is_renewing = is_saving || self.renew(now);
+            self.is_renewing = is_saving || self.compact(SnapshotReason::Follower, now);
         }
     }
 

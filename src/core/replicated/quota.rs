@@ -18,6 +18,7 @@ use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::Context;
+use crate::raft::lagging::SnapshotReason;
 
 /// The reserve is a quarter of the disk, up to this size.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
@@ -258,12 +259,14 @@ impl<S: Application> Replica<S> {
         disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
         let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;
         let allowed_log_bytes = self.stored_bytes().saturating_mul(self.quota.allowed_log_percent) / 100;
-        let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
-            || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES)
+        let is_short = self.applier.log_bytes > room.max(disk.reserve() / 16)
             || may_free
-            || follows_up
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
-        if is_due && self.applier.compact() {
+        let is_due =
+            is_short || follows_up || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES);
+        // Only a lack of room may cost a follower its progress.
+        let reason = if is_short { SnapshotReason::Disk } else { SnapshotReason::Growth };
+        if is_due && self.applier.compact(reason, cx.now()) {
             (disk.is_changed, disk.intervals) = (false, 0);
             disk.was_nearly_full &= !follows_up;
             if may_free {

@@ -8,7 +8,9 @@ use super::pending::IGNORED;
 use super::{ARCHIVE, Halt, Replica};
 use crate::id::{LogId, NodeId};
 use crate::machine::Context;
+use crate::raft::lagging::SnapshotReason;
 use crate::raft::{self, Index, Role};
+use crate::time::Time;
 
 /// The intervals of the clock between two snapshots for a repair. One that fails would otherwise be repeated at once.
 const SAVE_INTERVALS: u8 = 4;
@@ -41,11 +43,11 @@ impl<S: Application> Replica<S> {
     }
 
     /// Ends a step: begins a snapshot, once the state has all that is damaged.
-    pub(super) fn continue_repair(&mut self) {
+    pub(super) fn continue_repair(&mut self, now: Time) {
         let is_due = self.repair.until_save == 0 && self.raft().is_repaired_by(self.applied());
         // A state that may be wrong must not replace the log that could rebuild it.
         let is_trusted = self.halt.is_none() && self.digests.diverged().is_none();
-        if is_due && is_trusted && self.applier.compact() {
+        if is_due && is_trusted && self.applier.compact(SnapshotReason::Disk, now) {
             self.repair.until_save = SAVE_INTERVALS;
         }
     }

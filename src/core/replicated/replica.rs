@@ -126,7 +126,7 @@ impl<S: Application> Machine for Replica<S> {
             self.answer_reads(cx);
         }
         self.process_events(cx);
-        self.continue_repair();
+        self.continue_repair(cx.now());
         self.watch_quota(cx);
         self.close_budget(cx);
     }

@@ -61,8 +61,7 @@ impl<C: Payload> Raft<C> {
 
     /// Whether `peer` replies, and stores the entries that it receives.
     fn stores_entries(&self, peer: &Progress, now: Time) -> bool {
-        let timeout = self.config.election_timeout.max;
-        let replies = peer.contact.has_replied && peer.contact.silence(now) <= timeout;
+        let replies = peer.replies(now, self.config.election_timeout.max);
         replies && peer.contact.has_stored && !peer.is_stalled(now, self.config.disk_timeout)
     }
 

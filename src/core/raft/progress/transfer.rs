@@ -20,7 +20,7 @@ pub struct Transfer {
     pub chunk: u64,
     /// Whether this chunk was sent. Up to seven more follow it without waiting for a reply.
     pub sent: bool,
-    /// Whether the transfer has begun or advanced since the application last tried to save another snapshot.
+    /// Whether the peer has acknowledged a chunk of this snapshot.
     pub advanced: bool,
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
@@ -40,7 +40,7 @@ struct Window {
 
 impl Transfer {
     pub(in crate::raft) fn new(last: Index) -> Self {
-        Self { last, chunk: 0, sent: false, advanced: true, window: Window::default() }
+        Self { last, chunk: 0, sent: false, advanced: false, window: Window::default() }
     }
 
     pub(in crate::raft) const fn can_send(&self) -> bool {

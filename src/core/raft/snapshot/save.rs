@@ -6,7 +6,8 @@ use super::{Incoming, SnapshotInfo, Source, discard, truncate_chunks};
 use crate::Run;
 use crate::id::RequestId;
 use crate::machine::Context;
-use crate::raft::{Entry, Index, Mode, Notice, Payload, Position, Raft, Refusal, Role};
+use crate::raft::lagging::SnapshotReason;
+use crate::raft::{Entry, Index, Notice, Payload, Position, Raft, Refusal};
 use crate::time::Time;
 
 /// A chunk of a snapshot that the application saves: the fields of [`Request::SaveSnapshot`](crate::raft::Request).
@@ -44,18 +45,23 @@ impl<C: Payload> Raft<C> {
         if saved.data.len() > limit {
             return Err(Refusal::TooLarge { limit });
         }
-        let index = saved.index;
-        let is_newer = index > self.snapshot().map_or(Index(0), |snapshot| snapshot.last.index);
-        let is_useful = is_newer || self.is_repaired_by(index);
-        let term = self.log.term_at(index).filter(|_| is_useful && index <= self.applying);
-        let last = Position { term: term.ok_or(Refusal::SnapshotIndex)?, index };
+        if saved.chunk == 0 {
+            // A permission stands, or a follower that returns during the copy would waste it. No other reason waits for less.
+            let is_permitted = core::mem::take(&mut self.snapshots.is_permitted);
+            let reason = if is_permitted { SnapshotReason::Disk } else { SnapshotReason::Growth };
+            self.may_snapshot(saved.index, reason, now)?;
+        }
+        let last = self.snapshot_end(saved.index)?;
         let follows = matches!(self.snapshots.incoming, Some(Incoming { source: Source::Application(begun), chunks, .. })
             if (begun, chunks) == (last, saved.chunk));
-        let begins = saved.chunk == 0;
-        if begins && (self.is_receiving() || self.interrupts_transfer(now)) {
-            return Err(Refusal::SnapshotInUse);
-        }
-        if begins || follows { Ok(last) } else { Err(Refusal::UnexpectedChunk) }
+        if saved.chunk == 0 || follows { Ok(last) } else { Err(Refusal::UnexpectedChunk) }
+    }
+
+    /// Asks [`may_snapshot`](Self::may_snapshot) before the state is copied. If it agrees, the first chunk waits for no follower.
+    #[cfg(feature = "wire")]
+    pub(crate) fn permit_snapshot(&mut self, index: Index, reason: SnapshotReason, now: Time) -> bool {
+        self.snapshots.is_permitted = self.may_snapshot(index, reason, now).is_ok();
+        self.snapshots.is_permitted
     }
 
     /// Gives up the snapshot that the application is saving. Returns the record that frees its chunks.
@@ -82,29 +88,9 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Whether a leader is sending a snapshot. Once the commit index rises again, the transfer was given up.
-    fn is_receiving(&self) -> bool {
+    pub(in crate::raft) fn is_receiving(&self) -> bool {
         matches!(self.snapshots.incoming, Some(Incoming { source: Source::Leader { commit, .. }, .. })
             if commit == self.commit)
-    }
-
-    /// Whether another snapshot would interrupt the transfer of the current one to a peer, or the catching up after it.
-    ///
-    /// A peer that advances is protected. Otherwise snapshots that are saved faster than they are sent would keep the peer out for
-    /// ever. A transfer that hangs costs the application one attempt.
-    fn interrupts_transfer(&mut self, now: Time) -> bool {
-        !self.snapshots.damage.in_snapshot && (self.take_advanced() || self.is_serving_follower(now))
-    }
-
-    /// Whether a transfer has begun or advanced since the last call.
-    pub(crate) fn take_advanced(&mut self) -> bool {
-        let Role::Leader(leader) = &mut self.role else { return false };
-        let mut interrupts = false;
-        for progress in &mut leader.progress {
-            if let Mode::Snapshot(transfer) = &mut progress.mode {
-                interrupts |= core::mem::take(&mut transfer.advanced);
-            }
-        }
-        interrupts
     }
 
     /// How many entries stay in the log behind a snapshot that ends at `last`.
@@ -133,6 +119,7 @@ impl<C: Payload> Raft<C> {
         };
         let members = self.log.memberships().at(last.index);
         let previous = self.replace_snapshot(SnapshotInfo { last, chunks, hash }, members, log_start, cx);
+        self.renew_budget();
         self.log.compact_memberships(last.index);
         if log_start != self.log.start() {
             // After the snapshot, so that no crash leaves a gap between the two.

@@ -6,6 +6,7 @@
 use alloc::vec::Vec;
 
 use super::MAX_PAUSE_INTERVALS;
+use crate::raft::lagging::SnapshotReason;
 use crate::replicated::Replica;
 use crate::replicated::application::Application;
 use crate::time::Time;
@@ -63,7 +64,8 @@ impl<S: Application> Replica<S> {
         let relief = &mut self.quota.relief;
         relief.intervals = relief.intervals.saturating_add(1);
         let may_shrink = !relief.is_current || self.applier.unsaved_bytes > 0;
-        if may_shrink && relief.intervals >= least_pause.max(relief.pause.into()) && self.applier.renew(now) {
+        let is_due = may_shrink && relief.intervals >= least_pause.max(relief.pause.into());
+        if is_due && self.applier.compact(SnapshotReason::Follower, now) {
             let pause = relief.pause.saturating_mul(2).clamp(2, MAX_PAUSE_INTERVALS);
             *relief = Relief { is_current: true, intervals: 0, pause };
         }
