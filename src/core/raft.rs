@@ -88,6 +88,7 @@ mod election;
 mod identity;
 mod invariants;
 pub(crate) mod lagging;
+mod layer;
 mod lead;
 mod lease;
 pub(crate) mod log;
@@ -197,6 +198,8 @@ pub struct Raft<C> {
     /// leader is known.
     blocks_election: bool,
     lineage: Lineage,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    layer: layer::Layer,
 }
 
 impl<C: Payload> Raft<C> {
@@ -264,6 +267,7 @@ impl<C: Payload> Raft<C> {
             log_repair: None,
             blocks_election: false,
             lineage: Lineage::default(),
+            layer: layer::Layer::default(),
         })
     }
 

@@ -158,6 +158,7 @@
 // | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
 // | `verdict.rs` | the result that a waiting caller gets |
 // | `digest.rs` | detection of replicas that diverge |
+// | `disk.rs` | a state that a database keeps on disk |
 // | `client.rs` | the client: retries, sessions and command numbers |
 
 pub(crate) mod addresses;
@@ -177,6 +178,7 @@ pub(crate) mod codec;
 mod config;
 mod detached;
 mod digest;
+pub(crate) mod disk;
 mod dispatch;
 mod fetch;
 mod founding;

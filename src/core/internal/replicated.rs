@@ -3,6 +3,14 @@
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 
+/// A state on disk.
+pub mod disk {
+    pub use crate::replicated::backup::disk::{CopyWriter, Database, Rebuild, last_entry};
+    pub use crate::replicated::disk::{
+        Echo, EncodedBatch, FilePart, Job, JobResult, OnDisk, Response, Stamp,
+    };
+}
+
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};

@@ -67,7 +67,7 @@ impl<C: Payload> Raft<C> {
     /// replaced the next entry.
     pub(super) fn notify_committed(&mut self, cx: &mut impl Context<Self>) {
         self.commit_identity(cx);
-        if self.is_restoring() {
+        if self.is_restoring() || self.layer.is_delivery_paused {
             return;
         }
         while self.applying < self.commit {

@@ -362,6 +362,15 @@ pub enum Halt {
     ArchiveMismatch(u64),
     /// The disk cannot read the entry at this index, or the snapshot up to it, and the state in memory lacks it.
     Damaged(Index),
+    /// A call of a state on disk has failed. Its data have the entries up to this index, and a restart continues there.
+    StateFailed(Index),
+    /// A state on disk lacks entries up to this index, which the log no longer has. It was deleted or replaced by an older one, or
+    /// its `sync` does not make it durable.
+    StateBehind(Index),
+    /// A state on disk has the entry at this index, and the cluster's log does not. The stores were replaced by older ones.
+    StateAhead(Index),
+    /// The stamp of a state on disk is damaged, or that of another cluster or log.
+    ForeignState,
 }
 
 /// The timers of a replica.
@@ -512,6 +521,20 @@ impl fmt::Display for Halt {
                     "the store is damaged at {index}, which this node has not applied: replace the node"
                 )
             }
+            Self::StateFailed(index) => {
+                write!(f, "the state on disk has failed after {index}: remove the cause, and start the node again")
+            }
+            Self::StateBehind(index) => write!(
+                f,
+                "the state on disk lacks entries up to {index}, which the log no longer has: replace this node, and check that `sync` is durable"
+            ),
+            Self::StateAhead(index) => write!(
+                f,
+                "the state on disk has the entry at {index}, which the cluster's log lacks: stop all nodes, and recover from this one"
+            ),
+            Self::ForeignState => f.write_str(
+                "the stamp of the state on disk is damaged, or of another cluster: restore this node's own files, or replace it",
+            ),
             Self::UnreadableCommand(index) => {
                 write!(f, "the command at {index} cannot be decoded: start the release that wrote it")
             }

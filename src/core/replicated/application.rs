@@ -32,6 +32,12 @@ pub struct PreparedCommand {
 }
 
 impl PreparedCommand {
+    /// A command of a state on disk.
+    #[must_use]
+    pub fn new<C: Data>(command: &C, encoding: Encoding, version: u32, may_grow: bool) -> Self {
+        Self { encoded: Encoded::with(encoding, command), version, may_grow }
+    }
+
     /// Lets the command pass the quota as a deletion does. The caller has checked that the reserve holds it.
     #[must_use]
     pub fn within_reserve(self) -> Self {

@@ -1,7 +1,8 @@
 //! A Raft node with a state machine: applies committed entries, compacts the log, and restores snapshots.
 //!
-//! The state is in memory only. After a restart, the latest snapshot and the log rebuild it.
+//! The state is in memory only. After a restart, the latest snapshot and the log rebuild it. For data on disk, see `disk.rs`.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem::replace;
@@ -10,6 +11,7 @@ use super::archive::Archive;
 use super::backlog::Backlog;
 pub(crate) use super::codec::Encoder;
 use super::codec::{PartSource, take_parts};
+use super::disk::External;
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
@@ -118,6 +120,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(crate) hides_priority: bool,
     /// The same, for as long as its disk is full or lacks a page.
     pub(super) is_impaired: bool,
+    /// Set if the state is on disk.
+    pub(super) external: Option<Box<External<C>>>,
 }
 
 /// The snapshot that is being saved or restored. `chunk` is the number of its next chunk.
@@ -170,6 +174,7 @@ where
             level: 0,
             hides_priority: false,
             is_impaired: false,
+            external: None,
         }
     }
 
@@ -180,6 +185,8 @@ where
         let level = self.level;
         let is_renewing = self.is_renewing;
         let notices = &mut self.notices;
+        let mut external = self.external.as_deref_mut();
+        let known = external.as_ref().map_or(known, |external| external.copy.unwrap_or_default());
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
                 Effect::Persist(record) => Effect::Persist(record),
@@ -202,7 +209,10 @@ where
                 Effect::SetTimer { timer, after } => Effect::SetTimer { timer: H::timer(timer), after },
                 Effect::CancelTimer(timer) => Effect::CancelTimer(H::timer(timer)),
                 Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
-                Effect::Notify { notice, release } => return notices.push_back((notice, release)),
+                Effect::Notify { notice, release } => match &mut external {
+                    Some(external) if External::concerns(&notice) => return external.push(notice),
+                    _ => return notices.push_back((notice, release)),
+                },
             });
         });
         self.raft.step(input, &mut cx);
@@ -261,8 +271,9 @@ where
         self.backlog.len > 0 || matches!(self.work, Work::Save { chunk: 0, .. })
     }
 
-    fn is_snapshot_due(&self) -> bool {
-        let of_snapshot = self.snapshot_bytes.min(SMALL_SNAPSHOT_BYTES).max(self.snapshot_bytes / 2);
+    pub(super) fn is_snapshot_due(&self) -> bool {
+        let state_bytes = self.snapshot_bytes.max(self.external_bytes());
+        let of_snapshot = state_bytes.min(SMALL_SNAPSHOT_BYTES).max(state_bytes / 2);
         let threshold = self.compact_after_bytes.max(of_snapshot);
         if self.log_bytes <= threshold / 2 {
             return false;
@@ -312,6 +323,9 @@ where
 
     /// Begins a snapshot, if this node is able to save one and [Raft permits it](Raft::may_snapshot). Returns whether it did.
     pub(crate) fn compact(&mut self, reason: SnapshotReason, now: Time) -> bool {
+        if self.external.is_some() {
+            return self.request_marker(reason);
+        }
         // A backup may be copying the state.
         let is_able =
             matches!(self.work, Work::None) && !self.is_disk_full && !self.state.is_copying_snapshot();
@@ -412,13 +426,19 @@ where
         if !bytes.is_empty() {
             return Some(Event::RestoreFailed(index));
         }
-        (self.state, self.applied) = (state, snapshot.last);
+        self.adopt(state, snapshot.last, cx);
+        Some(Event::Restored)
+    }
+
+    /// Replaces the state by that of the snapshot up to `last`.
+    pub(super) fn adopt<H: Host<C>>(&mut self, state: T, last: Position, cx: &mut impl Context<H>) {
+        let index = last.index;
+        (self.state, self.applied) = (state, last);
         self.archive.covered = (index, 0);
         // The snapshot contains the entries that still wait.
         (self.backlog, self.log_bytes, self.unsaved_bytes) = (Backlog::EMPTY, 0, 0);
         self.restored = self.restored.saturating_add(1);
         self.request(Request::Restored { index }, cx);
-        Some(Event::Restored)
     }
 }
 

@@ -21,8 +21,10 @@
 // | `backup/restoration.rs` | a state is rebuilt from either source |
 // | `backup/founder.rs` | that state founds a new cluster |
 // | `backup/loading.rs` | a state is rebuilt in memory alone, for a group of shards |
+// | `backup/disk.rs` | the same tasks for a state on disk |
 // | `backup/fault.rs` | errors |
 
+pub(crate) mod disk;
 mod fault;
 mod format;
 pub(crate) mod founder;

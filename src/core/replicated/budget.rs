@@ -86,6 +86,11 @@ impl<S: Application> Replica<S> {
 
     /// Backpressure: writes that time out make room for new ones, so the backlog could grow without end.
     pub(super) fn is_overloaded(&self) -> bool {
-        self.applier.backlog.len / BACKLOG_FACTOR > self.config.max_pending_requests
+        // Raft withholds committed entries from a database that is behind.
+        let withheld =
+            self.applier.external.as_ref().map(|_| self.raft().commit().0.saturating_sub(self.applied().0));
+        let waiting =
+            withheld.map_or(self.applier.backlog.len, |count| count.try_into().unwrap_or(usize::MAX));
+        waiting / BACKLOG_FACTOR > self.config.max_pending_requests
     }
 }

@@ -84,8 +84,8 @@ impl<I: PartSource> Encoder<I> {
         Self { parts: Some(parts), encoding, bytes: VecDeque::new() }
     }
 
-    /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
-    pub(super) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
+    /// Encodes parts until more than `max_bytes` wait, and returns whether they do. `None` if a part cannot be encoded.
+    pub(super) fn fill(&mut self, max_bytes: usize) -> Option<bool> {
         while self.bytes.len() <= max_bytes
             && let Some(parts) = &mut self.parts
         {
@@ -93,10 +93,25 @@ impl<I: PartSource> Encoder<I> {
                 self.parts = None;
                 break;
             };
-            let part = part.ok()?;
-            self.bytes.extend(u32::try_from(part.len()).ok()?.to_le_bytes());
-            self.bytes.extend(&part);
+            self.push_bytes(&part.ok()?)?;
         }
+        Some(self.bytes.len() > max_bytes)
+    }
+
+    /// Adds a part after those of the source, once [`fill`](Self::fill) has found no more.
+    pub(super) fn push(&mut self, part: &impl Data) -> Option<()> {
+        self.push_bytes(&self.encoding.encode(part).ok()?)
+    }
+
+    fn push_bytes(&mut self, part: &[u8]) -> Option<()> {
+        self.bytes.extend(u32::try_from(part.len()).ok()?.to_le_bytes());
+        self.bytes.extend(part);
+        Some(())
+    }
+
+    /// The next chunk, and whether it is the last one. `None` if a part cannot be encoded.
+    pub(super) fn next_chunk(&mut self, max_bytes: usize) -> Option<(Run<u8>, bool)> {
+        self.fill(max_bytes)?;
         let length = max_bytes.min(self.bytes.len());
         let (front, back) = self.bytes.as_slices();
         let front = front.get(..length).unwrap_or(front);

@@ -74,22 +74,36 @@ impl<S: Application> Replica<S> {
     pub(super) fn request_digests(&mut self, cx: &mut impl Context<Self>) {
         // While entries wait, an earlier request may be among them. Its comparison is then lost, not wrong.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();
-        if is_due && (self.digests.latest.is_some() || self.state().digest().is_some()) {
+        if is_due && (self.digests.latest.is_some() || self.has_digests()) {
             self.propose(IGNORED, Operation::TakeDigest, cx);
         }
     }
 
-    pub(super) fn take_digest(&mut self, cx: &mut impl Context<Self>) {
-        let (now, index) = (cx.now(), self.applier.applied.index);
-        // A replay of the log would otherwise hash the whole state once for each interval of the past.
-        if self
+    fn has_digests(&self) -> bool {
+        self.applier
+            .external
+            .as_ref()
+            .map_or_else(|| self.state().digest().is_some(), |it| it.may_have_digests)
+    }
+
+    /// A replay of the log would otherwise hash the whole state once for each interval of the past.
+    pub(super) fn is_digest_due(&self, now: Time) -> bool {
+        !self
             .digests
             .latest
             .is_some_and(|(.., at)| at <= now && now.since(at) < self.config.clock_interval / 2)
-        {
+    }
+
+    pub(super) fn take_digest(&mut self, cx: &mut impl Context<Self>) {
+        let (now, index) = (cx.now(), self.applier.applied.index);
+        if !self.is_digest_due(now) {
             return;
         }
-        let Some(digest) = self.state().digest() else { return };
+        let digest = match &self.applier.external {
+            Some(external) => external.digest.filter(|(at, _)| *at == index).map(|(_, digest)| digest),
+            None => self.state().digest(),
+        };
+        let Some(digest) = digest else { return };
         (self.digests.latest, self.digests.is_stale) = (Some((index, digest, now)), false);
         if !self.digests.reports.is_empty() {
             self.digests.record(self.raft().id(), index, digest);

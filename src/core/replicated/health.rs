@@ -110,6 +110,8 @@ pub enum Condition {
     DiskHangs(Duration),
     /// Its disk lacks the room to follow the other nodes. It refuses writes, and catches up once it has room.
     DiskFull,
+    /// A call of its state on disk has lasted this long, which is more than a second. Requests wait behind it.
+    Applying(Duration),
 }
 
 /// The progress of a long operation.
@@ -191,6 +193,7 @@ impl Condition {
             Self::Stopped => "stopped",
             Self::DiskHangs(_) => "disk_hangs",
             Self::DiskFull => "disk_full",
+            Self::Applying(_) => "applying",
         }
     }
 }
@@ -217,6 +220,7 @@ impl fmt::Display for Condition {
             Self::Fetching(pages) => write!(f, "fetching the archive: {pages} pages"),
             Self::Receiving(chunks) => write!(f, "receiving a snapshot: {chunks} chunks"),
             Self::CatchingUp(entries) => write!(f, "catching up: at index {entries}"),
+            Self::Applying(time) => write!(f, "applying: one call of the state has lasted {time:.1?}"),
             Self::NoLeader => f.write_str("no leader: waiting for a majority of the voters"),
             Self::Removed => f.write_str("removed from the cluster: stop this node"),
             Self::Stalled(age) => write!(f, "stalled for {age:.1?}: the state machine or the host is slow"),

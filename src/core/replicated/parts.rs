@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::application::{Application, Retainable};
 use super::archive::Sealed;
 use super::codec::PartSource;
+use super::disk::FilePart;
+use super::disk::contents::Content;
 use super::session::Session;
 use super::sessions::Sessions;
 use super::{Data, Encoded, Rules, SessionId, SessionLimits};
@@ -40,6 +42,10 @@ pub(super) enum Part {
     Archive(Sealed),
     /// The id offset, from level 2 on.
     IdOffset(u64),
+    /// Only for a state on disk: the end of the sessions.
+    Content(Content),
+    /// Only for a state on disk: a part of its files.
+    File(FilePart),
 }
 
 /// A part of the application's state. The other variants give it its position in [`Part`].
@@ -197,6 +203,7 @@ impl<S: Application> Sessions<S, S::Response> {
                 let response = response.and_then(|it| self.application.decode_response(&it));
                 self.record(id, number, response.as_ref());
             }
+            Part::Content(_) | Part::File(_) => return false,
         }
         true
     }

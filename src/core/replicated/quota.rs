@@ -4,6 +4,8 @@
 //! they may take half of the disk, after a *reserve* for deletions, trailing entries and the overhead of the store. A state that
 //! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
 //! then on. The archive is never copied, so it counts once.
+//!
+//! A state on disk counts three times. Each side of a transfer holds its database, the files of the copy, and their chunks.
 
 mod minority;
 mod relief;
@@ -144,14 +146,23 @@ impl<S: Application> Replica<S> {
     }
 
     fn own_room(&self) -> Option<u64> {
-        let room = self.quota.disk?.room(self.stored_bytes(), self.applier.state.sealed.bytes);
+        let room = self.quota.disk?.room(self.stored_bytes(), self.single_bytes());
         Some(room.min(self.quota.allowed_room))
     }
 
     fn stored_bytes(&self) -> u64 {
         let applier = &self.applier;
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        log.into_iter().fold(self.raft().snapshot_bytes(), u64::saturating_add)
+        let state = match &applier.external {
+            Some(external) => external.state_bytes.saturating_add(external.queued_bytes),
+            None => self.raft().snapshot_bytes(),
+        };
+        log.into_iter().fold(state, u64::saturating_add)
+    }
+
+    /// The bytes that count once, beside those that are stored.
+    fn single_bytes(&self) -> u64 {
+        self.applier.state.sealed.bytes.saturating_add(self.applier.external_bytes())
     }
 
     #[cfg(feature = "std")]

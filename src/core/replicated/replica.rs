@@ -307,7 +307,7 @@ impl<S: Application> Replica<S> {
     pub fn check(&self) -> Result<(), &'static str> {
         self.raft().check()?;
         let delivered = self.applier.applied.index.0.saturating_add(self.applier.backlog.len as u64);
-        if self.halt.is_none() && delivered != self.raft().applying().0 {
+        if self.halt.is_none() && self.applier.external.is_none() && delivered != self.raft().applying().0 {
             return Err("the state lacks entries that Raft has delivered");
         }
         if self.pending.len() > self.config.max_pending_requests {

@@ -63,6 +63,8 @@ impl<C: Payload> Raft<C> {
     pub(in crate::raft) fn snapshot_end(&self, index: Index) -> Result<Position, Refusal> {
         let is_newer = index > self.snapshot().map_or(Index(0), |snapshot| snapshot.last.index);
         let is_useful = is_newer || self.is_repaired_by(index);
+        let is_same = self.snapshot().is_some_and(|snapshot| snapshot.last.index == index);
+        let is_useful = is_useful || (is_same && self.layer.is_on_disk);
         let term = self.log.term_at(index).filter(|_| is_useful && index <= self.applying);
         Ok(Position { term: term.ok_or(Refusal::SnapshotIndex)?, index })
     }

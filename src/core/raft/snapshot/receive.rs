@@ -125,7 +125,7 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Whether the application must first restore the snapshot: the log no longer has the next entry to apply.
-    pub(in crate::raft) fn is_restoring(&self) -> bool {
+    pub(crate) fn is_restoring(&self) -> bool {
         self.applying < self.log.start().index
     }
 
@@ -135,6 +135,9 @@ impl<C: Payload> Raft<C> {
         if self.is_restoring() && is_current {
             self.applying = index;
             self.notify_committed(cx);
+        } else if self.layer.is_on_disk {
+            // The end of a pause.
+            self.repeat_empty_read(cx);
         }
     }
 }

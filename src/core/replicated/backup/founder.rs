@@ -34,7 +34,7 @@ const EARLIEST_MICROS: u64 = 1 << 50;
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     pub(super) member: Member,
-    store_id: StoreId,
+    pub(super) store_id: StoreId,
     pub(super) unix_time: Duration,
 }
 

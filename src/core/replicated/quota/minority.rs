@@ -114,12 +114,14 @@ impl<S: Application> Replica<S> {
     fn fits_snapshot(&self, disk: &Disk, whole: u64, rest: u64) -> bool {
         // A snapshot that frees much is a deletion, and may use the reserve.
         let margin = if whole < self.stored_bytes() / 2 { 0 } else { disk.reserve() / 8 };
+        // The files of a copy are unpacked beside its chunks.
+        let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
         whole <= disk.capacity / 2 && rest.saturating_add(margin) <= disk.free
     }
 
     /// Whether half of the reserve is used. A node on a disk like those of the others never gets so far.
     fn is_overdrawn(&self, disk: &Disk) -> bool {
-        let needed = disk.needed(self.stored_bytes()).saturating_add(self.applier.state.sealed.bytes);
+        let needed = disk.needed(self.stored_bytes()).saturating_add(self.single_bytes());
         needed.saturating_sub(disk.reserve() / 2) > disk.capacity || disk.free <= disk.reserve() / 8
     }
 

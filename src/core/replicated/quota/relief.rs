@@ -46,6 +46,10 @@ impl<S: Application> Replica<S> {
         if waiting.is_empty() {
             self.quota.relief = Relief::default();
         }
+        // A copy of a database needs more room than the entries that it replaces.
+        if self.applier.external.is_some() {
+            return;
+        }
         // A full node that still stores entries applies the deletions itself.
         let timeout = self.config.raft.election_timeout.max;
         waiting

@@ -1,0 +1,112 @@
+//! After a start, reads wait until the data are known to belong to the log.
+//!
+//! | read | waits until | because the data may be |
+//! |---|---|---|
+//! | local | the stamp is compared with the snapshot | older than the log |
+//! | linearizable | a read index has reached the stamp | ahead of logs that an operator has rolled back |
+//!
+//! Data that are ahead of this node's own log are normal: it applies an entry once a majority has stored it.
+
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::Stamp;
+use crate::machine::Context;
+use crate::raft::Index;
+use crate::replicated::application::Application;
+use crate::replicated::dispatch::Fence;
+use crate::replicated::pending::{Key, Pending, Task, Wait};
+use crate::replicated::{Halt, Replica, Request};
+
+type RequestOf<S> = Request<<S as Application>::Command, <S as Application>::Query>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Admission {
+    /// Whether the data have reached the snapshot of the start.
+    pub(super) has_snapshot: bool,
+    /// The stamp of the start, until a read index has confirmed it.
+    unconfirmed: Option<Index>,
+    /// The reads that wait. They are pending at the replica, so they time out as usual.
+    local: Vec<Key>,
+    linearizable: Vec<Key>,
+}
+
+impl Admission {
+    pub(super) fn new<S: Application>(stamp: Option<Stamp>, replica: &Replica<S>) -> Self {
+        Self {
+            has_snapshot: !replica.raft().is_restoring(),
+            unconfirmed: stamp.map(|stamp| stamp.last.index),
+            local: Vec::new(),
+            linearizable: Vec::new(),
+        }
+    }
+
+    pub(super) const fn needs_fence(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    /// Holds a read that must wait, or fails it if the node has stopped. Returns any other request.
+    pub(super) fn hold<S: Application>(
+        &mut self,
+        replica: &mut Replica<S>,
+        request: RequestOf<S>,
+        cx: &mut impl Context<Replica<S>>,
+    ) -> Option<RequestOf<S>> {
+        let is_halted = replica.halt.is_some();
+        let is_unconfirmed = self.needs_fence() || is_halted;
+        let (held, id, task) = match request {
+            Request::ReadLocal { id, query } if !self.has_snapshot || is_halted => {
+                (&mut self.local, id, Task::Read(query))
+            }
+            Request::Read { id, query } if is_unconfirmed => (&mut self.linearizable, id, Task::Read(query)),
+            Request::ReadCaughtUp { id, query } if is_unconfirmed => {
+                (&mut self.linearizable, id, Task::ReadCaughtUp(query))
+            }
+            request => return Some(request),
+        };
+        if let Some(key) = replica.admit(Pending::new(id, task), cx) {
+            // Raft has no request with this key, so nothing else continues it.
+            replica.pending.set_wait(key, Wait::Raft);
+            held.push(key);
+        }
+        None
+    }
+
+    /// Continues the reads that need not wait any longer. Returns whether there were any.
+    pub(super) fn release<S: Application>(
+        &mut self,
+        replica: &mut Replica<S>,
+        stamp: Option<Stamp>,
+    ) -> Result<bool, Halt> {
+        // The entry of a stamp is committed. So every leader has it, and every later read index covers it. Otherwise the logs were
+        // rolled back, and the data would skip new commands.
+        let raft = replica.raft();
+        if let Some(stamp) = stamp.filter(|stamp| raft.is_leader() && raft.last().index < stamp.last.index) {
+            return Err(Halt::StateAhead(stamp.last.index));
+        }
+        if let (Fence::At(fence), Some(stamped)) = (replica.fence, self.unconfirmed) {
+            if fence < stamped {
+                return Err(Halt::StateAhead(stamped));
+            }
+            self.unconfirmed = None;
+        }
+
+        let local = if self.has_snapshot { take(&mut self.local) } else { Vec::new() };
+        let linearizable = if self.needs_fence() { Vec::new() } else { take(&mut self.linearizable) };
+        for key in &local {
+            replica.pending.set_wait(*key, Wait::Applied(Index(0)));
+        }
+        for key in &linearizable {
+            replica.pending.set_wait(*key, Wait::Attempt);
+            replica.is_unblocked = true;
+        }
+        Ok(!local.is_empty() || !linearizable.is_empty())
+    }
+
+    /// Drops the keys of reads that have timed out.
+    pub(super) fn forget_answered<S: Application>(&mut self, replica: &Replica<S>) {
+        for held in [&mut self.local, &mut self.linearizable] {
+            held.retain(|key| replica.pending.get(*key).is_some());
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Committed entries go to the database, one batch at a time, and then to the replica.
+
+use super::planner::{BATCH_BYTES, Plan, Target};
+use super::{Job, OnDisk, Response};
+use crate::machine::{Context, Release};
+use crate::raft::{self, Position};
+use crate::replicated::application::Application;
+use crate::replicated::{Halt, Replica};
+
+/// Raft delivers no further entries while more than this waits for a batch. They stay in its log.
+const QUEUE_BYTES: u64 = 4 * BATCH_BYTES;
+
+impl<S: Application> OnDisk<S> {
+    /// Begins the next batch. Returns whether the replica has received entries.
+    pub(super) fn continue_applying(
+        &mut self,
+        replica: &mut Replica<S>,
+        cx: &impl Context<Replica<S>>,
+    ) -> Result<bool, Halt> {
+        if self.queue.len == 0 || !self.is_between_batches(replica) {
+            return Ok(false);
+        }
+        let identity = replica.raft().cluster_identity();
+        let target = Target {
+            cluster: replica.raft().config().cluster,
+            identity,
+            stamped: self.stamp.map_or(Position::default(), |stamp| stamp.last),
+            takes_digest: replica.is_digest_due(cx.now()),
+        };
+        let (plan, batch) = self.planner.plan(&mut self.queue, target)?;
+        let Some(batch) = batch else { return self.deliver(replica, plan, &[], None).map(|()| true) };
+        // A committed entry is durable on a majority, so the data may be ahead of this node's log. But they must not be ahead of
+        // the identity in its store, or the next start would take them for those of another cluster.
+        let is_identity_durable = self.stamp.is_some_and(|stamp| stamp.identity == identity);
+        let release = if is_identity_durable { Release::Immediate } else { Release::AfterPersist };
+        self.begin_work(Job::Apply(batch), Some(plan), release, cx.now());
+        Ok(false)
+    }
+
+    pub(super) fn on_applied(
+        &mut self,
+        replica: &mut Replica<S>,
+        responses: &[Response],
+        digest: Option<u64>,
+    ) -> Result<(), Halt> {
+        let plan = self.end_work()?.ok_or(self.failure())?;
+        self.deliver(replica, plan, responses, digest)
+    }
+
+    /// Passes the entries of a finished batch to the replica.
+    fn deliver(
+        &mut self,
+        replica: &mut Replica<S>,
+        plan: Plan,
+        responses: &[Response],
+        digest: Option<u64>,
+    ) -> Result<(), Halt> {
+        let Plan { stamp, bytes, wants_digest, .. } = plan;
+        let entries = plan.with_responses(responses).ok_or(self.failure())?;
+        self.stamp = stamp.or(self.stamp);
+        self.log_bytes = self.log_bytes.saturating_add(bytes);
+        if wants_digest && let Some(external) = &mut replica.applier.external {
+            external.set_digest(self.planner.last.index, digest);
+        }
+        replica.applier.backlog.push(entries);
+        Ok(())
+    }
+
+    /// Backpressure: bounds the entries in memory. Returns whether Raft may have delivered further ones.
+    pub(super) fn pace_delivery(&self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) -> bool {
+        if let Some(external) = &mut replica.applier.external {
+            external.queued_bytes = self.queue.bytes;
+        }
+        let is_full = self.queue.bytes > QUEUE_BYTES;
+        let was_full = replica.applier.raft.pause_delivery(is_full);
+        let resumes = was_full && !is_full;
+        if resumes {
+            let index = replica.raft().applying();
+            replica.applier.request(raft::Request::Restored { index }, cx);
+        }
+        resumes
+    }
+}

@@ -1,0 +1,60 @@
+//! The state machine of a replica whose data are on disk.
+
+use alloc::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::machine::Never;
+use crate::raft::Index;
+use crate::replicated::{Cause, Data, Encoded, Error, StateMachine};
+
+/// The encoded response of a database. `None` if it has applied the command before this run, or inside a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[allow(clippy::exhaustive_structs, reason = "its bytes are versioned on disk")]
+pub struct Response(pub Option<Encoded>);
+
+impl Response {
+    /// The result for the caller.
+    ///
+    /// # Errors
+    /// The command has run once, but its response is gone or unreadable.
+    pub fn decode<R: Data>(&self) -> Result<R, Error> {
+        self.0.as_ref().and_then(Encoded::decode).ok_or(Error::Unknown(Cause::ResponseNotRetained))
+    }
+
+    /// The command for which [`Echo`] returns this response.
+    pub(super) fn to_command(&self) -> Encoded {
+        // Bytes always encode, and the empty command would halt the replica.
+        Encoded::new(self).unwrap_or_else(|| Encoded(Arc::from([])))
+    }
+}
+
+/// A state without data, which returns each command as its response. Its queries are barriers.
+///
+/// It supports every version, so the replica's `max_version` must be no higher than that of the database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Echo;
+
+impl StateMachine for Echo {
+    type Command = Response;
+    type Response = Response;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [Never; 0];
+
+    const VERSION: u32 = u32::MAX;
+
+    fn apply(&mut self, _: Index, response: Response) -> Response {
+        response
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [Never; 0] {
+        []
+    }
+
+    fn restore(&mut self, part: Never) {
+        match part {}
+    }
+}

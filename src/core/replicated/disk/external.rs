@@ -1,0 +1,109 @@
+//! What the applier, the quota and the digests of a replica know about its state on disk.
+
+use alloc::collections::VecDeque;
+
+use crate::Payload;
+use crate::id::RequestId;
+use crate::raft::lagging::SnapshotReason;
+use crate::raft::{Index, Notice};
+use crate::replicated::applier::Applier;
+
+/// While an applier has this value, it applies only the entries that [`OnDisk`](super::OnDisk) gives it, and neither saves nor
+/// restores a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replicated) struct External<C> {
+    /// The notices of Raft about committed entries and snapshots. Empty between steps.
+    pub(super) notices: VecDeque<Notice<C>>,
+    /// The size of the database's files.
+    pub(in crate::replicated) state_bytes: u64,
+    /// The committed entries that wait for a batch.
+    pub(in crate::replicated) queued_bytes: u64,
+    /// The last index of the current snapshot, if that is a copy. No other snapshot is sent.
+    pub(in crate::replicated) copy: Option<Index>,
+    /// Whether a full or damaged disk needs a marker.
+    needs_marker: bool,
+    /// The latest digest of the database, with its entry.
+    pub(in crate::replicated) digest: Option<(Index, u64)>,
+    /// False once the database has returned no digest. Only a job can ask it.
+    pub(in crate::replicated) may_have_digests: bool,
+}
+
+/// The ids of the requests to Raft that save and read chunks.
+pub(super) const SAVE: RequestId = RequestId(u64::MAX);
+pub(super) const READ: RequestId = RequestId(u64::MAX - 1);
+
+impl<C> External<C> {
+    pub(super) const fn new(state_bytes: u64) -> Self {
+        Self {
+            notices: VecDeque::new(),
+            state_bytes,
+            queued_bytes: 0,
+            copy: None,
+            needs_marker: false,
+            digest: None,
+            may_have_digests: true,
+        }
+    }
+
+    /// Whether a notice of Raft is about the state.
+    pub(in crate::replicated) const fn concerns(notice: &Notice<C>) -> bool {
+        matches!(
+            notice,
+            Notice::Committed { .. }
+                | Notice::Restore { .. }
+                | Notice::SnapshotChunk { .. }
+                | Notice::SnapshotSaved { .. }
+                | Notice::Refused { id: SAVE | READ, .. }
+        )
+    }
+
+    pub(in crate::replicated) fn push(&mut self, notice: Notice<C>) {
+        self.notices.push_back(notice);
+    }
+
+    /// The database was asked for its digest after the entry at `index`.
+    pub(super) fn set_digest(&mut self, index: Index, digest: Option<u64>) {
+        self.digest = digest.map(|digest| (index, digest));
+        self.may_have_digests = digest.is_some();
+    }
+}
+
+impl<T, C: Payload, E> Applier<T, C, E> {
+    /// The size of the database's files. 0 for a state in memory.
+    pub(in crate::replicated) fn external_bytes(&self) -> u64 {
+        self.external.as_ref().map_or(0, |external| external.state_bytes)
+    }
+
+    /// Notes that a full or damaged disk needs a marker, if one would help. `disk/saving.rs` has all other reasons for a snapshot.
+    pub(in crate::replicated) fn request_marker(&mut self, reason: SnapshotReason) -> bool {
+        let helps = self.log_bytes > 0 || self.raft.is_repaired_by(self.applied.index);
+        let Some(external) = self.external.as_mut().filter(|_| helps && reason == SnapshotReason::Disk)
+        else {
+            return false;
+        };
+        external.needs_marker = true;
+        true
+    }
+
+    pub(super) fn needs_marker(&self) -> bool {
+        self.external.as_ref().is_some_and(|external| external.needs_marker)
+    }
+
+    pub(super) fn has_copy(&self) -> bool {
+        self.external.as_ref().is_some_and(|external| external.copy.is_some())
+    }
+
+    /// Raft has another snapshot. If that is known to be a copy, `copy` is its last index.
+    pub(super) fn on_snapshot_replaced(&mut self, copy: Option<Index>) {
+        if let Some(external) = &mut self.external {
+            external.copy = copy;
+            external.needs_marker = false;
+        }
+    }
+
+    /// Whether Raft has accepted the chunk that it was just given.
+    pub(super) fn has_saved_chunk(&self) -> bool {
+        let notice = self.external.as_ref().and_then(|external| external.notices.back());
+        matches!(notice, Some(Notice::SnapshotSaved { .. }))
+    }
+}

@@ -1,0 +1,177 @@
+//! Cuts committed entries into batches, and finds the commands that run.
+//!
+//! The planner has sessions of its own, without responses, which are one batch ahead of the replica's. So a retry in the same batch
+//! runs once. Both decide alike, because a response never decides whether a command runs.
+
+use alloc::vec::Vec;
+use core::mem::{replace, take};
+
+use super::{EncodedBatch, Response, Stamp};
+use crate::id::ClusterId;
+use crate::machine::Never;
+use crate::raft::{Entries, Entry, EntryPayload, Index, Position};
+use crate::replicated::applier::Replicated;
+use crate::replicated::backlog::Backlog;
+use crate::replicated::session::Session;
+use crate::replicated::sessions::{Outcome, Sessions};
+use crate::replicated::{Halt, Operation, StateMachine};
+
+/// A batch ends with the entry that reaches one of these limits.
+pub(in crate::replicated) const BATCH_ENTRIES: usize = 1024;
+pub(in crate::replicated) const BATCH_BYTES: u64 = 1 << 20;
+
+/// Notes that a command has run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Witness(bool);
+
+impl StateMachine for Witness {
+    type Command = Response;
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = [Never; 0];
+
+    const VERSION: u32 = u32::MAX;
+
+    fn apply(&mut self, _: Index, _: Response) {
+        self.0 = true;
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> [Never; 0] {
+        []
+    }
+
+    fn restore(&mut self, part: Never) {
+        match part {}
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replicated) struct Planner {
+    sessions: Sessions<Witness, ()>,
+    /// The last entry in a plan.
+    pub(in crate::replicated) last: Position,
+}
+
+/// The database that a batch is planned for.
+#[derive(Clone, Copy)]
+pub(in crate::replicated) struct Target {
+    pub(in crate::replicated) cluster: ClusterId,
+    pub(in crate::replicated) identity: Option<u64>,
+    /// The last entry in its data.
+    pub(in crate::replicated) stamped: Position,
+    /// Whether it computes a digest at the next entry that asks for one.
+    pub(in crate::replicated) takes_digest: bool,
+}
+
+/// The entries of a batch, as the replica will apply them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::replicated) struct Plan {
+    /// Each command is replaced by the missing response.
+    entries: Vec<Entry<Operation>>,
+    /// The entries whose commands go to the database, as offsets.
+    runs: Vec<usize>,
+    /// The size of the entries in the log.
+    pub(super) bytes: u64,
+    /// The stamp after the batch. `None` if the data have all entries already.
+    pub(super) stamp: Option<Stamp>,
+    pub(super) wants_digest: bool,
+}
+
+impl Planner {
+    /// Continues after `last`, which is the last entry in `sessions`.
+    pub(in crate::replicated) fn after<S, R>(sessions: &Sessions<S, R>, last: Position) -> Self {
+        let without_responses = |session: &Session<R>| Session {
+            idle_ms: session.idle_ms,
+            acknowledged: session.acknowledged,
+            responses: session.responses.keys().map(|number| (*number, None)).collect(),
+            is_released: session.is_released,
+            ..Session::new(session.limits)
+        };
+        let sessions = Sessions {
+            version: sessions.version,
+            open: sessions.open.iter().map(|(id, session)| (*id, without_responses(session))).collect(),
+            rules: sessions.rules,
+            id_offset: sessions.id_offset,
+            ..Sessions::new(Witness::default())
+        };
+        Self { sessions, last }
+    }
+
+    pub(in crate::replicated) const fn version(&self) -> u32 {
+        self.sessions.version
+    }
+
+    pub(in crate::replicated) const fn level(&self) -> u32 {
+        self.sessions.rules.level
+    }
+
+    /// Takes the next batch from `queue`. There is no work for the database if its data have all of these entries.
+    pub(in crate::replicated) fn plan(
+        &mut self,
+        queue: &mut Backlog<Operation>,
+        target: Target,
+    ) -> Result<(Plan, Option<EncodedBatch>), Halt> {
+        let version = self.version();
+        let missing = Response::default().to_command();
+        let mut plan = Plan::default();
+        let mut commands = Vec::new();
+        let mut has_ended = false;
+        while !has_ended && let Some((term, mut operation, bytes)) = queue.pop() {
+            let index = Index(self.last.index.0.saturating_add(1));
+            self.last = Position { term, index };
+            // Only now is the term certain: until its commit, the log may have had an obsolete entry here.
+            if index == target.stamped.index && term != target.stamped.term {
+                return Err(Halt::ForeignState);
+            }
+            let is_new = index > target.stamped.index;
+
+            // Entries that the data have already still pass through the sessions.
+            let command = match &mut operation {
+                Some(Operation::Write { command, .. }) => Some(replace(command, missing.clone())),
+                _ => None,
+            };
+            let outcome = operation.clone().map(|operation| self.sessions.apply(index, operation));
+            let has_run = take(&mut self.sessions.application.0);
+            if let Some(command) = command.filter(|_| has_run && is_new) {
+                commands.push((index, command));
+                plan.runs.push(plan.entries.len());
+            }
+            plan.entries
+                .push(Entry { term, payload: operation.map_or(EntryPayload::Noop, EntryPayload::Command) });
+            plan.bytes = plan.bytes.saturating_add(bytes);
+
+            // A batch has one version and one level, and a digest is that of its last entry.
+            plan.wants_digest = matches!(outcome, Some(Outcome::TakeDigest)) && is_new && target.takes_digest;
+            has_ended = plan.wants_digest
+                || matches!(outcome, Some(Outcome::VersionSet))
+                || plan.entries.len() >= BATCH_ENTRIES
+                || plan.bytes >= BATCH_BYTES;
+        }
+        let Target { cluster, identity, stamped, .. } = target;
+        let stamp = Stamp { cluster, identity, last: self.last, version: self.version() };
+        plan.stamp = (self.last.index > stamped.index).then_some(stamp);
+        let wants_digest = plan.wants_digest;
+        let batch = plan.stamp.map(|stamp| EncodedBatch { commands, version, stamp, wants_digest });
+        Ok((plan, batch))
+    }
+}
+
+impl Plan {
+    /// The entries for the replica. `None` unless there is one response for each command of the batch.
+    pub(super) fn with_responses(mut self, responses: &[Response]) -> Option<Entries<Operation>> {
+        if responses.len() != self.runs.len() {
+            return None;
+        }
+        for (offset, response) in self.runs.iter().zip(responses) {
+            if let EntryPayload::Command(Operation::Write { command, .. }) =
+                &mut self.entries.get_mut(*offset)?.payload
+            {
+                *command = response.to_command();
+            }
+        }
+        Some(self.entries.into_iter().collect())
+    }
+}

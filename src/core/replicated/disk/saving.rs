@@ -1,0 +1,325 @@
+//! When a node saves a marker or a copy, and how.
+//!
+//! | case, in this order | snapshot |
+//! |---|---|
+//! | the disk is full or damaged | a marker, also in place of a copy that is under way |
+//! | the log has grown by its threshold, which follows the size of the database | a marker |
+//! | there is a copy, and no follower needs it | a marker, which frees its chunks |
+//! | there is no copy, and a follower that needs one replies | a copy, with growing pauses between attempts |
+//!
+//! Each also needs the consent of [Raft's one rule](crate::raft::Raft::may_snapshot). So a marker waits while a follower receives the
+//! copy or catches up after it. One snapshot is saved at a time, so it waits during the checkpoint as well.
+//!
+//! Either kind may replace the other at the same index. A leader must not wait for a new entry: its commit may need the very follower
+//! that waits for the copy.
+
+use super::contents::Content;
+use super::external::SAVE;
+use super::{Job, JobResult, OnDisk, Stamp};
+use crate::machine::{Context, Release};
+use crate::raft::lagging::SnapshotReason;
+use crate::raft::{Index, Mode, Request};
+use crate::replicated::application::Application;
+use crate::replicated::codec::Encoder;
+use crate::replicated::parts::Part;
+use crate::replicated::{Message, Notice, Replica};
+use crate::time::Time;
+use crate::wire::Encoding;
+
+/// While a copy is made, the log may grow by this multiple of the state, or of `compact_after_bytes`.
+const BUDGET_FACTOR: u64 = 4;
+/// The longest pause between two copies, in intervals of the clock.
+const MAX_PAUSE_INTERVALS: u8 = 64;
+
+/// The saving of snapshots with the encoder `E`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Saver<E> {
+    save: Option<Save<E>>,
+    copier: Copier,
+    /// Whether a snapshot has failed in this interval of the clock.
+    is_resting: bool,
+    /// The intervals until the next copy may begin, and the pause after that one.
+    until_copy: u8,
+    copy_pause: u8,
+    /// What the store and the database may still take of the disk.
+    pub(super) free_bytes: u64,
+}
+
+/// The worker that copies the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Copier {
+    Idle,
+    Busy,
+    /// It has no job, and the files of a copy.
+    Holding,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Save<E> {
+    kind: Kind,
+    /// The last entry in its sessions.
+    index: Index,
+    /// The growth of the log up to that entry.
+    log_bytes: u64,
+    encoder: E,
+    /// The number of the next chunk.
+    chunk: u64,
+    /// Known once the database has synced, or is copied. It follows the sessions.
+    content: Option<Content>,
+    /// Whether the copy has further files.
+    has_files: bool,
+    waits_for: Option<Wait>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Marker,
+    Copy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Wait {
+    Job,
+    /// The last chunk must be durable, so that one is in memory at a time.
+    Store,
+}
+
+impl<E> Default for Saver<E> {
+    fn default() -> Self {
+        Self {
+            save: None,
+            copier: Copier::Idle,
+            is_resting: false,
+            until_copy: 0,
+            copy_pause: 0,
+            free_bytes: u64::MAX,
+        }
+    }
+}
+
+impl<E> Saver<E> {
+    pub(super) fn on_interval(&mut self) {
+        self.is_resting = false;
+        if self.save.is_none() {
+            self.until_copy = self.until_copy.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn on_synced(&mut self) {
+        if let Some(save) = self.save.as_mut().filter(|save| save.kind == Kind::Marker) {
+            save.content = Some(Content::Marker);
+            save.waits_for = None;
+        }
+    }
+
+    pub(super) fn on_chunk_saved(&mut self) {
+        if let Some(save) = &mut self.save {
+            save.waits_for.take_if(|wait| *wait == Wait::Store);
+        }
+    }
+
+    /// Raft has refused a chunk, for example because it receives a snapshot.
+    pub(super) fn give_up(&mut self) {
+        self.save = None;
+        self.is_resting = true;
+    }
+
+    fn is_copying(&self) -> bool {
+        self.save.as_ref().is_some_and(|save| save.kind == Kind::Copy)
+    }
+}
+
+impl<S: Application> OnDisk<S> {
+    /// Begins, continues or abandons a snapshot. Returns whether Raft has received a chunk.
+    pub(super) fn continue_saving(
+        &mut self,
+        replica: &mut Replica<S>,
+        cx: &mut impl Context<Replica<S>>,
+    ) -> bool {
+        let has_reader = needs_snapshot(replica);
+        if !has_reader {
+            self.saver.until_copy = 0;
+            self.saver.copy_pause = 0;
+        }
+        let is_copy_useless =
+            !has_reader || replica.applier.needs_marker() || self.is_copy_overtaken(replica);
+        if (self.saver.is_copying() && is_copy_useless) || replica.applier.is_disk_full {
+            self.abandon_save(replica, cx);
+        }
+        if self.saver.copier == Copier::Holding && !self.saver.is_copying() {
+            self.ask_copier(Job::DeleteCopy);
+        }
+        match &self.saver.save {
+            Some(save) if save.waits_for.is_none() => return self.write_chunk(replica, cx),
+            Some(_) => {}
+            None => {
+                if let Some(kind) = self.due_snapshot(replica, cx.now()) {
+                    self.begin_save(replica, kind, cx.now());
+                }
+            }
+        }
+        false
+    }
+
+    /// The table in the header of this module.
+    fn due_snapshot(&self, replica: &Replica<S>, now: Time) -> Option<Kind> {
+        let (raft, applier) = (replica.raft(), &replica.applier);
+        let is_able = self.is_between_batches(replica) && !raft.is_restoring();
+        if !is_able || self.saver.is_resting || applier.is_disk_full {
+            return None;
+        }
+        let is_permitted = |reason| raft.may_snapshot(replica.applied(), reason, now).is_ok();
+        if applier.needs_marker() && is_permitted(SnapshotReason::Disk) {
+            return Some(Kind::Marker);
+        }
+        let frees_copy = applier.has_copy() && !needs_snapshot(replica);
+        if (frees_copy || applier.is_snapshot_due()) && is_permitted(SnapshotReason::Growth) {
+            return Some(Kind::Marker);
+        }
+        let wants_copy = !applier.has_copy() && awaits_snapshot(replica, now);
+        let may_copy = self.saver.copier == Copier::Idle && self.saver.until_copy == 0;
+        // A state that may be wrong must not replace that of a follower.
+        let is_trusted = replica.digests.diverged().is_none();
+        (wants_copy && may_copy && is_trusted && is_permitted(SnapshotReason::Follower)).then_some(Kind::Copy)
+    }
+
+    /// Whether the log has grown by more than its budget since the copy began, for example because the checkpoint hangs.
+    fn is_copy_overtaken(&self, replica: &Replica<S>) -> bool {
+        let before = self.saver.save.as_ref().map_or(0, |save| save.log_bytes);
+        let base = replica.applier.external_bytes().max(replica.config.compact_after_bytes);
+        self.log_bytes.saturating_sub(before) > base.saturating_mul(BUDGET_FACTOR)
+    }
+
+    /// Notes the sessions at the applied entry, and asks the database for data that have reached it.
+    fn begin_save(&mut self, replica: &mut Replica<S>, kind: Kind, now: Time) {
+        if kind == Kind::Marker {
+            self.begin_work(Job::Sync, None, Release::Immediate, now);
+        } else {
+            self.saver.copy_pause = self.saver.copy_pause.saturating_mul(2).clamp(1, MAX_PAUSE_INTERVALS);
+            self.saver.until_copy = self.saver.copy_pause;
+            // The files and their chunks are on the disk together.
+            let needed_bytes = replica.applier.external_bytes().saturating_mul(2);
+            let free_bytes = self.saver.free_bytes;
+            if needed_bytes > free_bytes {
+                return self
+                    .jobs
+                    .push_back((Job::ReportNoRoom { needed_bytes, free_bytes }, Release::Immediate));
+            }
+            self.ask_copier(Job::Checkpoint);
+        }
+        // The first chunk waits for no follower that returns meanwhile.
+        let index = replica.applied();
+        replica.applier.raft.permit_snapshot(index, SnapshotReason::Disk, now);
+        self.saver.save = Some(Save {
+            kind,
+            index,
+            log_bytes: self.log_bytes,
+            encoder: Encoder::new(replica.applier.state.parts_with_sessions(), Encoding::Postcard),
+            chunk: 0,
+            content: None,
+            has_files: kind == Kind::Copy,
+            waits_for: Some(Wait::Job),
+        });
+    }
+
+    /// Saves the next chunk, or asks for the files that fill it. Returns whether Raft has received one.
+    fn write_chunk(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) -> bool {
+        let Some(save) = &mut self.saver.save else { return false };
+        let max_bytes = replica.config.raft.max_chunk_bytes;
+        let mut is_full = save.encoder.fill(max_bytes);
+        if is_full == Some(false)
+            && let Some(content) = save.content.take()
+        {
+            is_full = save.encoder.push(&Part::Content(content)).and_then(|()| save.encoder.fill(max_bytes));
+        }
+        if is_full == Some(false) && save.has_files {
+            save.waits_for = Some(Wait::Job);
+            self.ask_copier(Job::ReadCopy);
+            return false;
+        }
+        let Some((data, is_last)) = is_full.and_then(|_| save.encoder.next_chunk(max_bytes)) else {
+            cx.notify_immediate(Notice::SnapshotFailed);
+            self.abandon_save(replica, cx);
+            return false;
+        };
+        let Save { kind, index, log_bytes, chunk, .. } = *save;
+        save.chunk = chunk.saturating_add(1);
+        save.waits_for = Some(Wait::Store);
+        replica.applier.request(Request::SaveSnapshot { id: SAVE, index, chunk, data, is_last }, cx);
+
+        // The kind changes in the same step as the snapshot, so that no chunk of a marker leaves.
+        if !is_last {
+            cx.send(replica.raft().id(), Message::ChunkSaved);
+        } else if replica.applier.has_saved_chunk() {
+            replica.applier.on_snapshot_replaced((kind == Kind::Copy).then_some(index));
+            if kind == Kind::Copy {
+                replica.applier.raft.end_withholding(cx.now());
+            }
+            replica.applier.saved = replica.applier.saved.saturating_add(1);
+            self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
+            self.saver.save = None;
+        }
+        true
+    }
+
+    pub(super) fn on_copy_result(
+        &mut self,
+        replica: &mut Replica<S>,
+        result: JobResult,
+        cx: &mut impl Context<Replica<S>>,
+    ) {
+        if result == JobResult::CopyDeleted {
+            self.saver.copier = Copier::Idle;
+            return;
+        }
+        self.saver.copier = Copier::Holding;
+        // A copy begins only at an idle worker. So the result for an abandoned one never counts for its successor.
+        let Some(save) = self.saver.save.as_mut().filter(|save| save.kind == Kind::Copy) else { return };
+        save.waits_for = None;
+        let is_usable = match result {
+            JobResult::Copied(stamp) => {
+                let stamp = stamp.and_then(|stamp| Stamp::decode(&stamp).ok());
+                let stamp =
+                    stamp.filter(|stamp| stamp.last.index >= save.index && stamp.check_for(replica).is_ok());
+                save.content = stamp.map(Content::Copy);
+                stamp.is_some()
+            }
+            JobResult::CopyPart(Some(part)) => {
+                part.is_inside() && save.encoder.push(&Part::File(part)).is_some()
+            }
+            JobResult::CopyPart(None) => {
+                save.has_files = false;
+                true
+            }
+            _ => false,
+        };
+        if !is_usable {
+            self.abandon_save(replica, cx);
+        }
+    }
+
+    /// Gives up the snapshot that is being saved, and frees its chunks.
+    pub(super) fn abandon_save(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) {
+        if self.saver.save.is_some() {
+            self.saver.give_up();
+            replica.applier.raft.abandon_snapshot().into_iter().for_each(|record| cx.persist(record));
+        }
+    }
+
+    fn ask_copier(&mut self, job: Job) {
+        self.saver.copier = Copier::Busy;
+        self.jobs.push_back((job, Release::Immediate));
+    }
+}
+
+/// Whether any follower needs a snapshot, even a silent one.
+fn needs_snapshot<S: Application>(replica: &Replica<S>) -> bool {
+    replica.raft().peers().iter().any(|peer| matches!(peer.mode, Mode::Snapshot(_)))
+}
+
+/// Whether a follower needs a snapshot, and replies. A transfer also begins to a peer that is down.
+fn awaits_snapshot<S: Application>(replica: &Replica<S>, now: Time) -> bool {
+    let timeout = replica.config.raft.election_timeout.max;
+    let mut waiting = replica.raft().peers().iter().filter(|peer| matches!(peer.mode, Mode::Snapshot(_)));
+    waiting.any(|peer| peer.last_reply().is_some_and(|at| now.since(at) <= timeout))
+}
