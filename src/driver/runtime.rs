@@ -56,6 +56,8 @@ pub(super) mod socket;
 mod tests;
 mod throttle;
 pub(super) mod timing_out;
+#[cfg(feature = "raft")]
+pub(super) mod tree;
 
 use core::panic::UnwindSafe;
 use core::time::Duration;

@@ -16,6 +16,7 @@
 //! | monitor a node | [`Health`], [`Condition`], [`Event`] |
 //! | add and replace nodes | [`Service::change_members`], [`Member`], [`Location`] |
 //! | back up, restore, and inspect a store | [`Service::backup`], [`Setup::restore`], [`Inspection`] |
+//! | keep the state in a database on disk | [`DiskStateMachine`], [`DiskService`] |
 //! | run many Raft groups in one process | [`Host`] |
 //!
 //! # Example
@@ -37,6 +38,7 @@
 pub(super) mod alone;
 mod backup;
 pub(super) mod cluster;
+mod disk;
 mod erased;
 mod feed;
 mod health;
@@ -81,6 +83,7 @@ pub use crate::replicated::backup::{
 };
 pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use cluster::Cluster;
+pub use disk::{Batch, DiskService, DiskStateMachine, Fallible, ReadGuard};
 pub use feed::Leadership;
 pub use health::Health;
 #[allow(unused_imports, reason = "only sharding sends notes")]
@@ -214,7 +217,7 @@ impl<S: Served> Service<S> {
 
     fn exchange(&self, query: S::Query, read: fn(&Node, AnyValue) -> Untyped) -> Reply<S::Answer> {
         let exchange = Box::new(Exchange::<S> { query: Some(query), answer: None });
-        read(self.node(), exchange).converted(|value| value.downcast::<Exchange<S>>()?.answer)
+        read(self.node(), exchange).converted(|value| value.downcast::<Exchange<S>>()?.answer.map(Ok))
     }
 
     const fn new(node: SharedNode) -> Self {

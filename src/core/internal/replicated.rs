@@ -51,6 +51,10 @@ mod functions {
         &encoded.0
     }
 
+    pub const fn progress_of(done: u64, total: Option<u64>) -> crate::replicated::backup::Progress {
+        crate::replicated::backup::Progress { done, total }
+    }
+
     pub fn has_work<S: Application>(replica: &Replica<S>) -> bool {
         replica.has_work()
     }

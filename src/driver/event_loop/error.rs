@@ -25,6 +25,8 @@ pub enum StartError {
     /// [rebuild](crate::driver::leaderless::Leaderless::rebuild) it.
     #[cfg(feature = "leaderless")]
     NeedsRebuild(StoreError),
+    /// The database of a state on disk did not open, or does not belong to the store.
+    State(Arc<dyn core::error::Error + Send + Sync>),
 }
 
 impl fmt::Display for StartError {
@@ -34,6 +36,7 @@ impl fmt::Display for StartError {
             Self::Store(error) => write!(f, "store: {error}"),
             Self::Options(what) => write!(f, "invalid options: {what}"),
             Self::Io(error) => write!(f, "starting: {error}"),
+            Self::State(error) => write!(f, "state: {error}"),
             #[cfg(feature = "leaderless")]
             Self::NeedsRebuild(error) => {
                 f.write_str("store: ")?;
@@ -50,6 +53,7 @@ impl core::error::Error for StartError {
             Self::Store(error) => Some(error),
             Self::Options(error) => Some(error),
             Self::Io(error) => Some(error.as_ref()),
+            Self::State(error) => Some(error.as_ref()),
             // The cause would name the remedy for other nodes.
             #[cfg(feature = "leaderless")]
             Self::NeedsRebuild(_) => None,

@@ -29,7 +29,7 @@ pub use error::BackupError;
 pub use restore::Salvaged;
 
 /// The bytes of one read of a backup.
-const BUFFER_BYTES: usize = 64 << 10;
+pub(super) const BUFFER_BYTES: usize = 64 << 10;
 /// The reads of pages that a backup has pending.
 const WINDOW: u64 = 16;
 /// A busy node refuses reads, so a backup repeats them.
@@ -38,7 +38,7 @@ const PAGE_RETRIES: RetryTiming =
 
 /// The state of a replica at one entry.
 pub(super) type Capture = Result<BackupWriter<Erased>, BackupFault>;
-type Reporter<'a> = &'a mut dyn FnMut(Stage, Progress);
+pub(super) type Reporter<'a> = &'a mut dyn FnMut(Stage, Progress);
 
 /// The description of a complete backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +116,9 @@ impl Node {
             Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
             Err(TryLockError::WouldBlock) => return Err(BackupError::InProgress),
         };
+        if let Some(workers) = self.state.workers.get() {
+            return self.back_up_database(workers, output, progress);
+        }
         // A linearizable read comes first, so a node that lags or is cut off writes no old state.
         let capture = self.submit(Asked::Read, None, |id| Request::Read { id, query: None });
         let mut writer = capture.typed::<Capture>().wait().map_err(BackupError::Request)??;
@@ -180,7 +183,7 @@ impl BackupInfo {
 }
 
 /// No bytes at the end of the input.
-fn read_some<'a>(input: &mut dyn Read, buffer: &'a mut [u8]) -> Result<&'a [u8], BackupError> {
+pub(super) fn read_some<'a>(input: &mut dyn Read, buffer: &'a mut [u8]) -> Result<&'a [u8], BackupError> {
     loop {
         match input.read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::backup::Capture;
+use super::disk::workers::{Attachment, Workers};
 use super::erased::{Answer, AnyValue, Erased, Response};
 use super::router::{State, UNANSWERED};
 use crate::driver::runtime::{Stopwatch, catch_unwind, lock};
@@ -13,6 +14,7 @@ use crate::driver::store::gauge::Reading;
 use crate::id::{LogId, NodeId, RequestId};
 use crate::internal::InnerContext;
 use crate::internal::raft::is_quiet_leader;
+use crate::internal::replicated::disk::{Job, OnDisk};
 use crate::internal::replicated::{
     Hooks, PreparedCommand, SnapshotTurns, StopReport, Stopping, TIME_SLICE, Watch, halt, has_work,
     hide_priority, set_allowance, set_share,
@@ -39,6 +41,8 @@ pub(super) struct Hosted {
     stopping: Option<Stopping>,
     /// The backups whose reads have ended. They wait while another snapshot is copied.
     backups: Vec<RequestId>,
+    /// Set if the state is on disk.
+    disk: Option<Box<Attachment>>,
 }
 
 /// What a host grants to one of its groups.
@@ -67,6 +71,7 @@ pub(super) enum Report {
     Replica(Notice<Response, Answer>),
     Captured(RequestId, Box<Capture>),
     Stop(StopReport),
+    Job(Job),
 }
 
 impl Hosted {
@@ -80,11 +85,20 @@ impl Hosted {
             watch: Watch::default(),
             stopping: None,
             backups: Vec::new(),
+            disk: None,
         }
     }
 
     pub(super) fn sharing(self, share: Arc<Share>) -> Self {
         Self { share: Some(share), ..self }
+    }
+
+    /// Makes this the replica of a state on disk, whose database has `stamp`.
+    pub(super) fn attach(&mut self, workers: &Arc<Workers>, stamp: Option<&[u8]>) -> Result<(), Halt> {
+        let core = OnDisk::new(&mut self.replica, stamp, workers.state_bytes())?;
+        self.disk = Some(Box::new(Attachment { core, workers: Arc::clone(workers) }));
+        self.state.workers.get_or_init(|| Arc::clone(workers));
+        Ok(())
     }
 
     /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
@@ -135,7 +149,7 @@ impl Hosted {
         // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
         let is_on_host = self.share.is_some();
         let is_hurried = self.is_shared_heartbeat(&input);
-        let Self { replica, backups, watch, .. } = self;
+        let Self { replica, backups, watch, disk, .. } = self;
         let cx = &mut InnerContext::new(cx, |effect, cx| match effect {
             Effect::Notify { notice: Notice::Answered { id, answer: Answer::Barrier }, .. } => {
                 backups.push(id);
@@ -150,13 +164,13 @@ impl Hosted {
         });
         let begins_slice = matches!(input, Input::Timer(Timer::Work)) || !(is_hurried || has_work(replica));
         let stepped = catch_unwind(AssertUnwindSafe(|| {
-            replica.step(input, cx);
+            step_with(replica, disk, input, cx);
             while begins_slice
                 && has_work(replica)
                 && !replica.state().is_copying_snapshot()
                 && start.elapsed() < TIME_SLICE
             {
-                replica.step(Input::Timer(Timer::Work), cx);
+                step_with(replica, disk, Input::Timer(Timer::Work), cx);
             }
         }));
         if let Err(panic) = stepped {
@@ -199,6 +213,18 @@ impl Hosted {
             cx.notify_immediate(Report::Stop(report));
         }
         self.stopping = Some(stopping);
+    }
+}
+
+fn step_with(
+    replica: &mut Replica<Erased>,
+    disk: &mut Option<Box<Attachment>>,
+    input: ReplicaInput,
+    cx: &mut impl Context<Replica<Erased>>,
+) {
+    match disk {
+        Some(disk) => disk.step(replica, input, cx),
+        None => replica.step(input, cx),
     }
 }
 
@@ -274,11 +300,17 @@ impl Machine for Hosted {
         if self.state.is_stopping.load(Ordering::Relaxed) {
             self.continue_stop(start, cx);
         }
+        while let Some((job, release)) = self.disk.as_mut().and_then(|disk| disk.core.take_job()) {
+            cx.emit(Effect::Notify { notice: Report::Job(job), release });
+        }
         self.state.feed.publish(self.replica.applied(), self.replica.leadership());
         // Requests are the most frequent input, and messages or timers follow them soon.
         if !is_request {
             let mut health = lock(&self.state.health);
             self.watch.publish(&self.replica, cx.now(), &mut health);
+            if let Some(disk) = &self.disk {
+                health.condition = disk.core.condition(health.condition.clone(), cx.now());
+            }
             health.at = self.state.runtime.now();
         }
     }

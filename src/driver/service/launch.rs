@@ -44,13 +44,24 @@ impl Setup {
     }
 
     pub(super) fn launch(self, store: ReplicaStore, empty: EmptyState) -> Result<SharedNode, StartError> {
+        self.launch_prepared(store, empty, &mut |_| Ok(()))
+    }
+
+    /// `prepare` receives the recovered replica before its first step.
+    pub(super) fn launch_prepared(
+        self,
+        store: ReplicaStore,
+        empty: EmptyState,
+        prepare: &mut dyn FnMut(&mut Hosted) -> Result<(), StartError>,
+    ) -> Result<SharedNode, StartError> {
         self.validate().map_err(StartError::Options)?;
         let prototype = empty(&self).map_err(StartError::Options)?;
         let (config, options, nodes) = self.listen()?;
         let mut gauge = Gauge::default();
         gauge.measure(&store);
         let site = Site::new(&options, nodes, false);
-        let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
+        let (mut hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
+        prepare(&mut hosted)?;
         let state = Arc::clone(&router.state);
         let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
         Ok(Node::shared(handle, state, None))

@@ -20,8 +20,11 @@ use crate::replicated::Error;
 #[must_use = "the request may fail"]
 pub struct Reply<T> {
     untyped: Untyped,
-    convert: fn(Value) -> Option<T>,
+    convert: Convert<T>,
 }
+
+/// Gives a result its type, on the thread of the caller. `None` if it has another one.
+type Convert<T> = fn(Value) -> Option<Result<T, Error>>;
 
 /// A reply without the type of its result. Its methods are compiled here, and not for each type.
 pub(super) struct Untyped(reply::Reply<Value, Error>);
@@ -67,10 +70,10 @@ impl Untyped {
 
     /// The reply to a request whose result is a `T`.
     pub(super) fn typed<T: Any>(self) -> Reply<T> {
-        self.converted(Value::downcast)
+        self.converted(|value| value.downcast().map(Ok))
     }
 
-    pub(super) const fn converted<T>(self, convert: fn(Value) -> Option<T>) -> Reply<T> {
+    pub(super) const fn converted<T>(self, convert: Convert<T>) -> Reply<T> {
         Reply { untyped: self, convert }
     }
 
@@ -88,8 +91,8 @@ impl Untyped {
 }
 
 /// Only a [`Service`](super::Service) of the same state machine reaches a node, and the router checks the kind of each notice.
-fn expect_type<T>(result: Result<Value, Error>, convert: fn(Value) -> Option<T>) -> Result<T, Error> {
-    result.map(|value| convert(value).expect("a result has the type that its request names"))
+fn expect_type<T>(result: Result<Value, Error>, convert: Convert<T>) -> Result<T, Error> {
+    result.and_then(|value| convert(value).expect("a result has the type that its request names"))
 }
 
 impl<T> Reply<T> {

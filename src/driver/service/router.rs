@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::Session;
+use super::disk::workers::Workers;
 use super::erased::{Answer, Response};
 use super::feed::Feed;
 use super::hosted::{Hosted, HostedTimer, Report};
@@ -118,6 +119,15 @@ pub(super) struct State {
     pub(super) backup: Mutex<()>,
     /// Set on a host.
     pub(super) group: OnceLock<GroupId>,
+    /// Set if the state is on disk.
+    pub(super) workers: OnceLock<Arc<Workers>>,
+}
+
+impl State {
+    pub(super) fn report(&self, event: Event) {
+        event.log();
+        self.events.push(event, EVENTS_MAX);
+    }
 }
 
 pub(super) struct Router {
@@ -144,6 +154,7 @@ impl Router {
                 is_stopping: AtomicBool::new(false),
                 backup: Mutex::new(()),
                 group: OnceLock::new(),
+                workers: OnceLock::new(),
             }),
             wakers: Vec::new(),
             is_handed_over: false,
@@ -151,8 +162,7 @@ impl Router {
     }
 
     pub(super) fn report(&self, event: Event) {
-        event.log();
-        self.state.events.push(event, EVENTS_MAX);
+        self.state.report(event);
     }
 
     fn on_members_changed(&self, members: &Arc<Membership>, node: &Shared<Hosted>) {
@@ -161,8 +171,11 @@ impl Router {
         }
     }
 
-    /// If damage has caused `halt`, the error of the store is more useful: it names the file.
+    /// If damage has caused `halt`, the error of the store is more useful: it names the file. So is that of a database.
     fn explain(&self, halt: Halt, node: &Shared<Hosted>) -> NodeError {
+        if let Some(failure) = self.state.workers.get().and_then(|workers| workers.failure()) {
+            return NodeError::Halted(Arc::new(failure));
+        }
         let error_in = |logs| node.disk.error_in(self.state.group.get().copied(), logs);
         let damage = match halt {
             Halt::Damaged(_) => error_in(&raft::CHUNKS).or_else(|| error_in(&[raft::LOG])),
@@ -202,6 +215,11 @@ impl Application<Hosted> for Router {
                 let waiter = lock(&self.state.waiters).remove(id);
                 self.wakers.extend(waiter.and_then(|waiter| waiter.promise.set(Ok(Value::Boxed(capture)))));
             }
+            Report::Job(job) => {
+                if let Some(workers) = self.state.workers.get() {
+                    workers.submit(job, &node.inbox, &self.state);
+                }
+            }
             Report::Stop(StopReport::HandedOver(is_handed_over)) => self.is_handed_over = is_handed_over,
             Report::Stop(StopReport::Overdue) => node.drain.stop_now(),
         }
@@ -233,6 +251,9 @@ impl Drop for Router {
         let waiters = lock(&self.state.waiters).take_all();
         for Waiter { asked, promise, .. } in waiters {
             self.wakers.extend(promise.set(Err(asked.abandoned())));
+        }
+        if let Some(workers) = self.state.workers.get() {
+            workers.close();
         }
         self.state.feed.close();
         self.after_burst();

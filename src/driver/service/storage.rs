@@ -3,6 +3,7 @@
 use core::ops::RangeInclusive;
 use std::path::Path;
 
+use super::disk::refuse_database;
 use super::launch::EmptyState;
 use super::node::SharedNode;
 use super::{Served, Service, Setup};
@@ -48,13 +49,14 @@ impl Setup {
 
     fn start_in(self, directory: &Path, empty: EmptyState) -> Result<SharedNode, StartError> {
         let identity = self.options.identity;
+        refuse_database(directory).map_err(StartError::Options)?;
         let store = self.open_store(directory)?;
         let is_log = store.is_log;
         self.launch(store, empty)
             .map_err(|error| if is_log { name_damage(error, directory, identity) } else { error })
     }
 
-    fn open_store(&self, directory: &Path) -> Result<ReplicaStore, StartError> {
+    pub(super) fn open_store(&self, directory: &Path) -> Result<ReplicaStore, StartError> {
         self.validate().map_err(StartError::Options)?;
         #[cfg(feature = "redb")]
         if let Some(database) = self.migrate(directory).map_err(StartError::Store)? {
@@ -94,7 +96,7 @@ impl Setup {
 }
 
 /// Replaces the error for an unreadable log by that of a check of the whole store, which names the damaged file.
-fn name_damage(error: StartError, directory: &Path, identity: Identity) -> StartError {
+pub(super) fn name_damage(error: StartError, directory: &Path, identity: Identity) -> StartError {
     match error {
         StartError::Recover(RecoverError::Unreadable) => {
             Stored::open(directory, identity).err().map_or(error, StartError::Store)

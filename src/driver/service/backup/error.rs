@@ -76,6 +76,8 @@ pub enum BackupError {
         /// The first entry at which it differed.
         since: Index,
     },
+    /// A call of a [state on disk](crate::driver::service::DiskStateMachine) has failed, or its files could not be read or written.
+    State(Arc<dyn core::error::Error + Send + Sync>),
 }
 
 impl BackupError {
@@ -108,6 +110,7 @@ impl fmt::Display for BackupError {
                 );
             }
             Self::Io(error) => return error.fmt(f),
+            Self::State(error) => return error.fmt(f),
             Self::NotEncodable => BackupFault::NotEncodable,
             Self::NotABackup => BackupFault::NotABackup,
             Self::UnknownFormat { found } => BackupFault::UnknownFormat(found),
@@ -161,6 +164,7 @@ impl core::error::Error for BackupError {
             Self::Recover(error) => Some(error),
             Self::Store(error) => Some(error),
             Self::Io(error) => error.source(),
+            Self::State(error) => error.source(),
             _ => None,
         }
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::restore::OnLoss;
 use super::{BackupError, BackupInfo};
 use crate::driver::runtime::files;
+use crate::driver::service::disk::read_survivor;
 use crate::driver::service::launch::EmptyState;
 use crate::driver::service::{RecoveryPlan, RecoverySource, Served, Setup};
 use crate::driver::store::wal_store::Remains;
@@ -34,16 +35,26 @@ impl Setup {
         chosen: impl AsRef<Path>,
         others: &[impl AsRef<Path>],
     ) -> Result<RecoveryPlan, BackupError> {
+        let others: Vec<_> = others.iter().map(AsRef::as_ref).collect();
+        self.plan_sources(Some(Self::erased_state::<S>), S::APPLICATION, chosen.as_ref(), &others)
+    }
+
+    pub(in crate::driver::service) fn plan_sources(
+        &self,
+        empty: Option<EmptyState>,
+        application: &str,
+        chosen: &Path,
+        others: &[&Path],
+    ) -> Result<RecoveryPlan, BackupError> {
         let unix_time = self.options.runtime.wall_time();
-        let reader =
-            Reader { setup: self, empty: Self::erased_state::<S>, application: S::APPLICATION, unix_time };
-        reader.plan(chosen.as_ref(), &others.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+        Reader { setup: self, empty, application, unix_time }.plan(chosen, others)
     }
 }
 
 struct Reader<'a> {
     setup: &'a Setup,
-    empty: EmptyState,
+    /// `None` for a state on disk.
+    empty: Option<EmptyState>,
     application: &'a str,
     unix_time: Duration,
 }
@@ -85,14 +96,21 @@ impl Reader<'_> {
     }
 
     fn read_store(&self, path: &Path, source: &mut RecoverySource) -> Result<(), BackupError> {
-        let salvaged = self.setup.recover_from(path, None, OnLoss::Accept, self.empty, &mut |_, _| {})?;
+        let (owner, last) = match self.empty {
+            Some(empty) => {
+                let salvaged = self.setup.recover_from(path, None, OnLoss::Accept, empty, &mut |_, _| {})?;
+                if salvaged.lost_entries > 0 || salvaged.lost_batches > 0 {
+                    source.remark =
+                        Some("its log is damaged after this entry, so it needs a salvage".to_owned());
+                }
+                (salvaged.restored.source, salvaged.restored.last)
+            }
+            None => read_survivor(path)?,
+        };
         let changed = Remains::open(path).ok().and_then(|store| store.unchanged_since());
-        source.cluster = Some(salvaged.restored.source.cluster);
-        source.last = Some(salvaged.restored.last);
+        source.cluster = Some(owner.cluster);
+        source.last = Some(last);
         source.age = changed.map(|time| self.unix_time.saturating_sub(time));
-        if salvaged.lost_entries > 0 || salvaged.lost_batches > 0 {
-            source.remark = Some("its log is damaged after this entry, so it needs a salvage".to_owned());
-        }
         Ok(())
     }
 }

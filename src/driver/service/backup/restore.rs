@@ -7,6 +7,7 @@ use std::path::Path;
 use super::{BUFFER_BYTES, BackupError, BackupInfo, Reporter, read_some};
 use crate::driver::runtime::directory::{HEAD, Permissions};
 use crate::driver::runtime::{files, random};
+use crate::driver::service::disk::refuse_database;
 use crate::driver::service::erased::Erased;
 use crate::driver::service::launch::EmptyState;
 use crate::driver::service::{Progress, Restored, Served, Setup, Stage};
@@ -195,6 +196,7 @@ impl Setup {
     ) -> Result<Salvaged, BackupError> {
         use StoreError::{Damaged, Incomplete, Io, LostBatch};
 
+        refuse_database(survivor).map_err(BackupError::Setup)?;
         let damage = match StoreReader::open(survivor) {
             Ok(store) => {
                 let restored = self.found(&store, survivor, directory, empty, progress)?;

@@ -1,0 +1,128 @@
+//! Trees of files that an application's database owns. They are always real: a simulation cannot replace the I/O of a database.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Whether this thread runs a simulated process, whose paths name no real files.
+pub(in crate::driver) fn is_simulated() -> bool {
+    if_simulated!(|_process| true);
+    false
+}
+
+/// Whether `path` names a real file or directory.
+pub(in crate::driver) fn exists(path: &Path) -> bool {
+    !is_simulated() && path.symlink_metadata().is_ok()
+}
+
+/// Creates a directory that only its owner can enter.
+pub(in crate::driver) fn create_directory(path: &Path) -> io::Result<()> {
+    #[cfg_attr(not(unix), allow(unused_mut, reason = "only Unix has modes"))]
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.create(path).map_err(at(path))
+}
+
+/// Makes the names in a directory durable. Only Unix can open one.
+pub(in crate::driver) fn sync_directory(path: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(path).and_then(|it| it.sync_all()).map_err(at(path)) } else { Ok(()) }
+}
+
+/// Removes a directory with its content, if it exists.
+pub(in crate::driver) fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(at(path)),
+    }
+}
+
+pub(in crate::driver) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to).map_err(at(from))
+}
+
+pub(in crate::driver) fn create_file(path: &Path) -> io::Result<File> {
+    File::options().write(true).create_new(true).open(path).map_err(at(path))
+}
+
+pub(in crate::driver) fn open_file(path: &Path) -> io::Result<File> {
+    File::open(path).map_err(at(path))
+}
+
+/// An exclusive lock on a file.
+pub(in crate::driver) struct Lock(File);
+
+impl Lock {
+    /// Creates the file if it is missing. `None` if it is locked already.
+    pub(in crate::driver) fn take(path: &Path) -> io::Result<Option<Self>> {
+        let file = File::options().write(true).create(true).truncate(false).open(path).map_err(at(path))?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(Self(file))),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(at(path)(error)),
+        }
+    }
+}
+
+/// A child process that is being started shares the descriptor, so closing it might not end the lock.
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+/// A name in a directory.
+pub(in crate::driver) struct Listed {
+    pub(in crate::driver) name: String,
+    pub(in crate::driver) is_directory: bool,
+}
+
+/// The content of a directory, by name. It refuses what a copy could not carry: links, devices, and names that are not UTF-8.
+pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
+    let mut listed = Vec::new();
+    for entry in fs::read_dir(path).map_err(at(path))? {
+        let entry = entry.map_err(at(path))?;
+        let kind = entry.file_type().map_err(at(path))?;
+        let name = entry.file_name().into_string().ok().filter(|_| kind.is_dir() || kind.is_file());
+        let refusal =
+            || at(&entry.path())(io::Error::other("is no plain file with a name in UTF-8: remove it"));
+        listed.push(Listed { name: name.ok_or_else(refusal)?, is_directory: kind.is_dir() });
+    }
+    listed.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(listed)
+}
+
+/// The size of all files below `path`. Files that vanish meanwhile do not count.
+///
+/// No file is opened: closing it would release the locks that SQLite holds in this process.
+pub(in crate::driver) fn size(path: &Path) -> u64 {
+    let size_of = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => size(&entry.path()),
+        found => found.map_or(0, |found| found.len()),
+    };
+    fs::read_dir(path).into_iter().flatten().flatten().map(size_of).fold(0, u64::saturating_add)
+}
+
+/// If root has created the tree at `path`, gives it to the owner of the directory `model`.
+pub(in crate::driver) fn adopt_owner(path: &Path, model: &Path) -> io::Result<()> {
+    #[cfg(unix)]
+    if rustix::process::geteuid().is_root() {
+        use std::os::unix::fs::{MetadataExt, lchown};
+
+        let owner = model.metadata().map_err(at(model))?;
+        lchown(path, Some(owner.uid()), Some(owner.gid())).map_err(at(path))?;
+        if path.symlink_metadata().map_err(at(path))?.is_dir() {
+            for entry in fs::read_dir(path).map_err(at(path))? {
+                adopt_owner(&entry?.path(), model)?;
+            }
+        }
+    }
+    #[cfg(not(unix))]
+    let _ = (path, model);
+    Ok(())
+}
+
+/// The error of the system does not name the file.
+fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}

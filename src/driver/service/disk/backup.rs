@@ -1,0 +1,278 @@
+//! Backups, restores and recoveries of a state on disk. The core decides their bytes and their steps.
+
+use std::io::{Read, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::DiskStateMachine;
+use super::erased::{Kind, StateError, kind_of};
+use super::files::Packer;
+use super::home::{HOME, Home, OpenState, current_in};
+use super::start::{lacks_database, refuse_simulation};
+use super::workers::Workers;
+use crate::driver::runtime::directory::{HEAD, Permissions};
+use crate::driver::runtime::{files, lock, random, tree};
+use crate::driver::service::backup::{BUFFER_BYTES, Reporter, read_some};
+use crate::driver::service::node::Node;
+use crate::driver::service::{BackupError, BackupInfo, Progress, RecoveryPlan, Restored, Setup, Stage};
+use crate::driver::store::directory::{create_directory, open_directory};
+use crate::driver::store::wal_store::{StoreReader, WalStore};
+use crate::driver::store::{Store, StoreError};
+use crate::durable::{Identity, Image, Record};
+use crate::internal::replicated::disk::{CopyWriter, Database, EncodedBatch, FilePart, Rebuild, last_entry};
+use crate::internal::replicated::progress_of;
+use crate::raft::{Cell, Entry, Position, StoreId};
+use crate::replicated::backup::NewCluster;
+use crate::replicated::{Member, Operation};
+
+type Stored = Entry<Operation>;
+
+impl Node {
+    /// Writes a backup from a checkpoint.
+    pub(in crate::driver::service) fn back_up_database(
+        &self,
+        workers: &Arc<Workers>,
+        output: &mut dyn Write,
+        progress: Reporter<'_>,
+    ) -> Result<BackupInfo, BackupError> {
+        // A restore cannot tell a wrong state from a right one, so such a backup must not exist.
+        let refuse_diverged = || {
+            lock(&self.state.health)
+                .status
+                .diverged
+                .map_or(Ok(()), |since| Err(BackupError::Diverged { since }))
+        };
+        // A linearizable read comes first, so a node that lags or is cut off writes no old state.
+        self.read(Box::new(())).typed::<()>().wait().map_err(BackupError::Request)?;
+        refuse_diverged()?;
+        let began = self.state.runtime.wall_time();
+        let mut copy = workers.checkpoint()?;
+        let health = self.health();
+        let source = Identity { cluster: health.cluster, node: health.node };
+        let mut writer = CopyWriter::new(source, workers.kind.application(), copy.stamp.as_deref(), began)?;
+        let mut written = 0;
+        while let Some(part) = copy.next_part()? {
+            let bytes = writer.add(part)?;
+            output.write_all(&bytes)?;
+            written += bytes.len() as u64;
+            progress(Stage::Writing, progress_of(written, None));
+        }
+        refuse_diverged()?;
+        let (bytes, summary) = writer.finish()?;
+        output.write_all(&bytes)?;
+        output.flush()?;
+        Ok(summary.into())
+    }
+}
+
+/// New clusters from the old data of a state on disk. These calls block. There is no `salvage`.
+impl Setup {
+    /// As [`restore`](Self::restore), from a backup of a [`DiskService`](super::DiskService). Then call
+    /// [`start_on_disk`](Self::start_on_disk).
+    ///
+    /// # Errors
+    /// As for `restore`, and for the backup of a service in memory.
+    pub fn restore_on_disk<D: DiskStateMachine>(
+        &self,
+        backup: impl AsRef<Path>,
+        directory: impl AsRef<Path>,
+        options: D::Options,
+        mut progress: impl FnMut(Stage, Progress),
+    ) -> Result<Restored, BackupError> {
+        let cluster = self.new_cluster_on_disk(D::VERSION)?;
+        let target = Target::new(self, directory.as_ref(), kind_of::<D>(options), &mut progress);
+        target.restore(cluster, backup.as_ref()).map_err(|error| error.at(backup.as_ref()))
+    }
+
+    /// As [`recover`](Self::recover), from the directory of a stopped [`DiskService`](super::DiskService), which is only read. Its
+    /// database is copied, and the rest of its log is applied to that copy.
+    ///
+    /// # Errors
+    /// As for `recover`, and if that database is older than its log. After a failure, empty `directory`.
+    pub fn recover_on_disk<D: DiskStateMachine>(
+        &self,
+        survivor: impl AsRef<Path>,
+        directory: impl AsRef<Path>,
+        options: D::Options,
+        mut progress: impl FnMut(Stage, Progress),
+    ) -> Result<Restored, BackupError> {
+        let cluster = self.new_cluster_on_disk(D::VERSION)?;
+        Target::new(self, directory.as_ref(), kind_of::<D>(options), &mut progress)
+            .recover(cluster, survivor.as_ref())
+    }
+
+    /// As [`plan_recovery`](Self::plan_recovery), for a state on disk. A stopped node counts with the last entry of its log. No
+    /// database is opened.
+    ///
+    /// # Errors
+    /// [`BackupError`], if the chosen source is unusable.
+    pub fn plan_recovery_on_disk<D: DiskStateMachine>(
+        &self,
+        chosen: impl AsRef<Path>,
+        others: &[impl AsRef<Path>],
+    ) -> Result<RecoveryPlan, BackupError> {
+        let others: Vec<_> = others.iter().map(AsRef::as_ref).collect();
+        self.plan_sources(None, D::APPLICATION, chosen.as_ref(), &others)
+    }
+
+    fn new_cluster_on_disk(&self, version: u32) -> Result<NewCluster, BackupError> {
+        refuse_simulation().and_then(|()| self.validate()).map_err(BackupError::Setup)?;
+        let mut config = self.config.clone();
+        config.max_version = config.max_version.min(version);
+        let founder = Member { me: self.options.identity.node, config: config.into() };
+        // The limits stay as they are: a start of the driver refuses those that exceed its messages.
+        let max_message_bytes = usize::MAX;
+        let unix_time = self.options.runtime.wall_time();
+        Ok(NewCluster::new(founder, &Image::default(), StoreId(random()), unix_time, max_message_bytes)?)
+    }
+}
+
+/// The owner of the stopped node in `directory`, and the last entry of its log.
+pub(in crate::driver::service) fn read_survivor(
+    directory: &Path,
+) -> Result<(Identity, Position), BackupError> {
+    Ok(last_entry(&open_survivor(directory)?)?)
+}
+
+fn open_survivor(directory: &Path) -> Result<StoreReader<Cell, Stored>, BackupError> {
+    let store = StoreReader::open(directory).map_err(BackupError::Store)?;
+    if !tree::exists(&directory.join(HOME)) {
+        return Err(BackupError::Setup(lacks_database(directory)));
+    }
+    Ok(store)
+}
+
+/// The directory of a new cluster's first node.
+struct Target<'a> {
+    identity: Identity,
+    directory: &'a Path,
+    permissions: Option<Permissions>,
+    kind: Arc<dyn Kind>,
+    survivor: Option<&'a Path>,
+    /// `None` until the first records.
+    created: Option<(WalStore<Cell, Stored>, OpenState)>,
+    progress: Reporter<'a>,
+    unpacked_bytes: u64,
+    replayed_commands: u64,
+}
+
+impl<'a> Target<'a> {
+    fn new(setup: &Setup, directory: &'a Path, kind: Arc<dyn Kind>, progress: Reporter<'a>) -> Self {
+        Self {
+            identity: setup.options.identity,
+            directory,
+            permissions: None,
+            kind,
+            survivor: None,
+            created: None,
+            progress,
+            unpacked_bytes: 0,
+            replayed_commands: 0,
+        }
+    }
+
+    fn restore(mut self, cluster: NewCluster, backup: &Path) -> Result<Restored, BackupError> {
+        let mut file = files::open(backup)?;
+        // A pipe or a device can be read only once.
+        if file.length()?.is_some() {
+            BackupInfo::verify(&mut file as &mut dyn Read)?;
+            file.rewind()?;
+        }
+        self.permissions = file.private_permissions()?;
+        let application = self.kind.application();
+        let mut buffer = vec![0; BUFFER_BYTES];
+        let read = || Ok(read_some(&mut file, &mut buffer)?.to_vec());
+        let restored = Rebuild::new(cluster, &mut self).restore(application, read)?;
+        self.close().map(|()| restored)
+    }
+
+    fn recover(mut self, cluster: NewCluster, survivor: &'a Path) -> Result<Restored, BackupError> {
+        let store = open_survivor(survivor)?;
+        self.permissions = open_directory(survivor, HEAD).map_err(BackupError::Store)?.permissions();
+        self.survivor = Some(survivor);
+        let restored = Rebuild::new(cluster, &mut self).recover(&store)?;
+        self.close().map(|()| restored)
+    }
+
+    /// Closes the database, whose files then get the owner of the store.
+    fn close(mut self) -> Result<(), BackupError> {
+        self.created = None;
+        Ok(tree::adopt_owner(&self.directory.join(HOME), &self.directory.join(HEAD))?)
+    }
+
+    fn create(
+        &self,
+        records: &[Record<Cell, Stored>],
+    ) -> Result<(WalStore<Cell, Stored>, OpenState), BackupError> {
+        let store = create_directory(self.directory, self.permissions)
+            .and_then(|directory| WalStore::create_in(directory, self.identity, records))
+            .and_then(|()| WalStore::open(self.directory, self.identity))
+            .map_err(BackupError::Store)?;
+        let locked = || BackupError::Store(StoreError::Locked { path: self.directory.join(HOME) });
+        let (state, _) =
+            OpenState::open(Arc::clone(&self.kind), Home::lock(self.directory)?.ok_or_else(locked)?)?;
+        Ok((store, state))
+    }
+
+    fn state(&mut self) -> Result<&mut OpenState, StateError> {
+        let created = self.created.as_mut().map(|(_, state)| state);
+        created.ok_or_else(|| StateError::new("the restore", "the store is not created"))
+    }
+}
+
+impl Database for Target<'_> {
+    type Error = BackupError;
+
+    fn write(&mut self, records: &[Record<Cell, Stored>]) -> Result<(), BackupError> {
+        match &mut self.created {
+            Some((store, _)) => store.write(records).map_err(BackupError::Store)?,
+            None => self.created = Some(self.create(records)?),
+        }
+        Ok(())
+    }
+
+    fn adopt_survivor(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        let Some(current) = self.survivor.map(current_in).transpose()?.flatten() else { return Ok(None) };
+        // `open` may write, so it gets a copy.
+        let mut packer = Packer::new(&current)?;
+        self.unpack(true, Vec::new())?;
+        while let Some(part) = packer.next_part()? {
+            self.unpack(false, vec![part])?;
+        }
+        self.install()
+    }
+
+    fn unpack(&mut self, is_first: bool, parts: Vec<FilePart>) -> Result<(), BackupError> {
+        for part in &parts {
+            if let FilePart::File { data, .. } = part {
+                self.unpacked_bytes += data.len() as u64;
+            }
+        }
+        self.state()?.unpack(is_first, parts)?;
+        (self.progress)(Stage::Writing, progress_of(self.unpacked_bytes, None));
+        Ok(())
+    }
+
+    fn install(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        Ok(self.state()?.install()?)
+    }
+
+    fn apply(&mut self, batch: EncodedBatch) -> Result<(), BackupError> {
+        self.state()?.apply(&batch)?;
+        if !batch.commands.is_empty() {
+            self.replayed_commands += batch.commands.len() as u64;
+            (self.progress)(Stage::Replaying, progress_of(self.replayed_commands, None));
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), BackupError> {
+        Ok(self.state()?.sync()?)
+    }
+}
+
+impl From<StateError> for BackupError {
+    fn from(error: StateError) -> Self {
+        Self::State(Arc::new(error))
+    }
+}

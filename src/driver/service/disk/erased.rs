@@ -1,0 +1,132 @@
+//! Type erasure: the node calls every database through these traits, so it is compiled once. Each call catches panics, and names
+//! itself in its error.
+
+use core::any::Any;
+use core::fmt;
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Batch, DiskStateMachine, Fallible};
+use crate::driver::runtime::catch_unwind;
+use crate::driver::service::reply::Value;
+use crate::internal::replicated::disk::{EncodedBatch, Response};
+use crate::internal::replicated::encode_with;
+use crate::replicated::{Data, Error, Halt};
+
+pub(super) type AnyReader = Arc<dyn Any + Send + Sync>;
+
+/// A failure of the database, or of its files.
+#[derive(Clone, Debug)]
+pub(in crate::driver::service) struct StateError {
+    doing: String,
+    cause: Arc<dyn core::error::Error + Send + Sync>,
+}
+
+impl StateError {
+    pub(super) fn new(
+        doing: impl Into<String>,
+        cause: impl Into<Box<dyn core::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self { doing: doing.into(), cause: cause.into().into() }
+    }
+}
+
+impl fmt::Display for StateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} has failed: {}", self.doing, self.cause)
+    }
+}
+
+impl core::error::Error for StateError {
+    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
+        Some(self.cause.as_ref())
+    }
+}
+
+/// Runs code of the application. A panic is an error like any other.
+pub(super) fn call<T>(
+    doing: impl FnOnce() -> String,
+    work: impl FnOnce() -> Fallible<T>,
+) -> Result<T, StateError> {
+    let result = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(format!("it panicked: {}", text.unwrap_or("without a text")).into())
+    });
+    result.map_err(|cause| StateError::new(doing(), cause))
+}
+
+/// A type of database, with its options.
+pub(super) trait Kind: Send + Sync {
+    fn application(&self) -> &'static str;
+    fn open(&self, directory: &Path) -> Fallible<Opened>;
+    fn checkpoint(&self, reader: &AnyReader, directory: &Path) -> Fallible;
+}
+
+/// The result of [`DiskStateMachine::open`].
+pub(super) struct Opened {
+    pub(super) database: Box<dyn AnyDatabase>,
+    pub(super) reader: AnyReader,
+    pub(super) stamp: Option<Vec<u8>>,
+}
+
+/// An open database of any type.
+pub(super) trait AnyDatabase: Send {
+    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<Response>>;
+    fn sync(&mut self) -> Fallible;
+    fn digest(&mut self) -> Fallible<Option<u64>>;
+}
+
+struct KindOf<D: DiskStateMachine>(D::Options);
+
+pub(super) fn kind_of<D: DiskStateMachine>(options: D::Options) -> Arc<dyn Kind> {
+    Arc::new(KindOf::<D>(options))
+}
+
+impl<D: DiskStateMachine> Kind for KindOf<D> {
+    fn application(&self) -> &'static str {
+        D::APPLICATION
+    }
+
+    fn open(&self, directory: &Path) -> Fallible<Opened> {
+        let (database, reader, stamp) = D::open(directory, &self.0)?;
+        Ok(Opened { database: Box::new(database), reader: Arc::new(reader), stamp })
+    }
+
+    fn checkpoint(&self, reader: &AnyReader, directory: &Path) -> Fallible {
+        D::checkpoint((**reader).downcast_ref().ok_or("the reader has another type")?, directory)
+    }
+}
+
+impl<D: DiskStateMachine> AnyDatabase for D {
+    fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<Response>> {
+        let decoded = batch.commands.iter().map(|(index, command)| {
+            command.decode().map(|command| (*index, command)).ok_or(Halt::UnreadableCommand(*index))
+        });
+        let commands = decoded.collect::<Result<_, _>>()?;
+        let responses =
+            DiskStateMachine::apply(self, Batch::new(commands, batch.stamp.encode(), batch.version))?;
+        let (found, expected) = (responses.len(), batch.commands.len());
+        if found != expected {
+            return Err(format!(
+                "it has returned {found} responses for {expected} commands: return one for each"
+            )
+            .into());
+        }
+        Ok(responses.iter().map(|response| Response(encode_with(D::ENCODING, response))).collect())
+    }
+
+    fn sync(&mut self) -> Fallible {
+        DiskStateMachine::sync(self)
+    }
+
+    fn digest(&mut self) -> Fallible<Option<u64>> {
+        DiskStateMachine::digest(self)
+    }
+}
+
+/// The result of a write, on the thread of its caller.
+pub(super) fn decode_response<R: Data>(value: Value) -> Option<Result<R, Error>> {
+    Some(value.downcast::<Response>()?.decode())
+}

@@ -1,0 +1,218 @@
+//! The directories of a database, inside that of its node.
+//!
+//! | in `quorate.state` | is |
+//! |---|---|
+//! | the highest number | the current database |
+//! | a lower number | one that a copy has replaced. It is deleted with its last reader |
+//! | `incoming` | a copy that is being unpacked. One rename gives it the next number |
+//! | `outgoing` | a checkpoint for a follower or a backup |
+//! | `lock` | locked until the last call of the database has returned, which may be after the store is closed |
+//!
+//! A start deletes all directories but the current one.
+
+use core::fmt;
+use core::ops::Deref;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::erased::{AnyDatabase, AnyReader, Kind, Opened, StateError, call};
+use super::files::Unpacker;
+use crate::driver::runtime::tree::{self, Lock};
+use crate::internal::replicated::disk::{EncodedBatch, FilePart, JobResult};
+
+/// Its presence marks a service on disk.
+pub(super) const HOME: &str = "quorate.state";
+const LOCK: &str = "lock";
+const INCOMING: &str = "incoming";
+const OUTGOING: &str = "outgoing";
+
+/// The directory [`HOME`], while it is locked.
+pub(super) struct Home {
+    path: PathBuf,
+    _lock: Lock,
+}
+
+impl Home {
+    /// Opens it in the `directory` of a node, or creates it. `None` if it is locked.
+    pub(super) fn lock(directory: &Path) -> io::Result<Option<Self>> {
+        // The process may change its working directory.
+        let path = std::path::absolute(directory.join(HOME))?;
+        if !tree::exists(&path) {
+            tree::create_directory(&path)?;
+        }
+        tree::sync_directory(directory)?;
+        Ok(Lock::take(&path.join(LOCK))?.map(|lock| Self { path, _lock: lock }))
+    }
+
+    pub(super) fn outgoing(&self) -> PathBuf {
+        self.path.join(OUTGOING)
+    }
+
+    /// Deletes the leftovers of earlier runs, and returns the number of the current database.
+    fn tidy(&self) -> io::Result<u64> {
+        let numbers = numbers_in(&self.path)?;
+        let current = numbers.iter().max().copied().unwrap_or(1);
+        if numbers.is_empty() {
+            tree::create_directory(&self.numbered(current))?;
+        }
+        // A process may have ended between a rename and its sync. That name must be durable before the older data go.
+        tree::sync_directory(&self.path)?;
+        let older =
+            numbers.into_iter().filter(|number| *number < current).map(|number| self.numbered(number));
+        older.chain([self.path.join(INCOMING), self.outgoing()]).try_for_each(|path| tree::remove(&path))?;
+        Ok(current)
+    }
+
+    fn numbered(&self, number: u64) -> PathBuf {
+        self.path.join(number.to_string())
+    }
+}
+
+/// The current database of the stopped node in `directory`, if it has one.
+pub(super) fn current_in(directory: &Path) -> io::Result<Option<PathBuf>> {
+    let home = directory.join(HOME);
+    Ok(numbers_in(&home)?.into_iter().max().map(|number| home.join(number.to_string())))
+}
+
+fn numbers_in(home: &Path) -> io::Result<Vec<u64>> {
+    let directories = tree::list(home)?.into_iter().filter(|entry| entry.is_directory);
+    Ok(directories
+        .filter_map(|entry| entry.name.parse().ok().filter(|it: &u64| it.to_string() == entry.name))
+        .collect())
+}
+
+/// One numbered directory, for as long as anybody may read it.
+pub(super) struct Directory {
+    number: u64,
+    /// Whether a copy has replaced it.
+    is_retired: AtomicBool,
+    home: Arc<Home>,
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if *self.is_retired.get_mut() {
+            // After a failure, the next start deletes it.
+            let _ = tree::remove(&self.home.numbered(self.number));
+        }
+    }
+}
+
+/// The reader of a database. It is dropped before the directory.
+#[derive(Clone)]
+pub(super) struct Current {
+    pub(super) reader: AnyReader,
+    directory: Arc<Directory>,
+}
+
+impl Current {
+    pub(super) fn home(&self) -> &Arc<Home> {
+        &self.directory.home
+    }
+}
+
+/// The [reader](super::DiskStateMachine::Reader) of a node's data, for one read.
+///
+/// When the node installs a copy from its leader, the data of an older guard stop changing, and stay on the disk until that guard is
+/// dropped. So ask for a new guard for each read.
+pub struct ReadGuard<R> {
+    reader: Arc<R>,
+    _directory: Arc<Directory>,
+}
+
+impl<R: Send + Sync + 'static> ReadGuard<R> {
+    pub(super) fn new(Current { reader, directory }: Current) -> Option<Self> {
+        Some(Self { reader: reader.downcast().ok()?, _directory: directory })
+    }
+}
+
+impl<R> Deref for ReadGuard<R> {
+    type Target = R;
+
+    fn deref(&self) -> &R {
+        &self.reader
+    }
+}
+
+impl<R> fmt::Debug for ReadGuard<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReadGuard").finish_non_exhaustive()
+    }
+}
+
+/// The open database, and the copy that is to replace it. The database is dropped before its directory.
+pub(super) struct OpenState {
+    database: Box<dyn AnyDatabase>,
+    unpacker: Option<Unpacker>,
+    pub(super) current: Current,
+    pub(super) kind: Arc<dyn Kind>,
+}
+
+impl OpenState {
+    /// Also returns the stamp.
+    pub(super) fn open(kind: Arc<dyn Kind>, home: Home) -> Result<(Self, Option<Vec<u8>>), StateError> {
+        let number = home.tidy().map_err(|error| StateError::new("opening the state", error))?;
+        Self::open_numbered(kind, Arc::new(home), number)
+    }
+
+    fn open_numbered(
+        kind: Arc<dyn Kind>,
+        home: Arc<Home>,
+        number: u64,
+    ) -> Result<(Self, Option<Vec<u8>>), StateError> {
+        let path = home.numbered(number);
+        let Opened { database, reader, stamp } =
+            call(|| format!("`open` of {}", path.display()), || kind.open(&path))?;
+        // A database that has just created its files may not have synced their names.
+        tree::sync_directory(&path).map_err(|error| StateError::new("opening the state", error))?;
+        let directory = Arc::new(Directory { number, is_retired: AtomicBool::new(false), home });
+        Ok((Self { database, unpacker: None, current: Current { reader, directory }, kind }, stamp))
+    }
+
+    pub(super) fn apply(&mut self, batch: &EncodedBatch) -> Result<JobResult, StateError> {
+        let last = batch.stamp.last.index;
+        let first = batch.commands.first().map_or(last, |(index, _)| *index);
+        let doing = || format!("`apply` of the entries {} to {}", first.0, last.0);
+        let responses = call(doing, || self.database.apply(batch))?;
+        let digest =
+            if batch.wants_digest { call(|| "`digest`".into(), || self.database.digest())? } else { None };
+        Ok(JobResult::Applied { responses, digest })
+    }
+
+    pub(super) fn sync(&mut self) -> Result<(), StateError> {
+        call(|| "`sync`".into(), || self.database.sync())
+    }
+
+    pub(super) fn unpack(&mut self, is_first: bool, parts: Vec<FilePart>) -> Result<(), StateError> {
+        let failed = |error| StateError::new("unpacking a copy", error);
+        let mut unpacker = match self.unpacker.take().filter(|_| !is_first) {
+            Some(unpacker) => unpacker,
+            None => Unpacker::new(self.current.home().path.join(INCOMING)).map_err(failed)?,
+        };
+        parts.into_iter().try_for_each(|part| unpacker.add(part)).map_err(failed)?;
+        self.unpacker = Some(unpacker);
+        Ok(())
+    }
+
+    /// Replaces the database by the unpacked copy, and returns the stamp of that.
+    pub(super) fn install(&mut self) -> Result<Option<Vec<u8>>, StateError> {
+        let failed = |error| StateError::new("installing a copy", error);
+        let unpacker = self.unpacker.take().ok_or_else(|| failed(io::Error::other("nothing is unpacked")))?;
+        let home = Arc::clone(self.current.home());
+        let number = self.current.directory.number.saturating_add(1);
+        // The rename is the commit: a start takes the highest number.
+        let renamed = unpacker.finish().and_then(|unpacked| tree::rename(&unpacked, &home.numbered(number)));
+        renamed.and_then(|()| tree::sync_directory(&home.path)).map_err(failed)?;
+        let (installed, stamp) = Self::open_numbered(Arc::clone(&self.kind), home, number)?;
+        self.current.directory.is_retired.store(true, Ordering::Relaxed);
+        *self = installed;
+        Ok(stamp)
+    }
+
+    /// The size of the current database.
+    pub(super) fn bytes(&self) -> u64 {
+        tree::size(&self.current.home().numbered(self.current.directory.number))
+    }
+}

@@ -1,0 +1,119 @@
+//! The trait that an application with a database implements.
+
+use std::path::Path;
+
+use crate::raft::Index;
+use crate::replicated::Data;
+#[cfg(doc)]
+use crate::replicated::StateMachine;
+use crate::wire::Encoding;
+
+/// The result of a call of a [`DiskStateMachine`]. The operator reads the text of its error.
+pub type Fallible<T = ()> = Result<T, Box<dyn core::error::Error + Send + Sync>>;
+
+/// The committed commands of one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Batch<C> {
+    /// The commands in order, each with its index in the log. There are at most 1,024, or about 1 MiB, and there may be none.
+    ///
+    /// Indices never repeat, also not after a restore. So derive ids from them.
+    pub commands: Vec<(Index, C)>,
+    /// Opaque bytes that name the last entry in the data. Store them in the same transaction, in place of the earlier stamp.
+    pub stamp: Vec<u8>,
+    /// The active [version](StateMachine::set_version) for these commands.
+    pub version: u32,
+}
+
+impl<C> Batch<C> {
+    /// A batch for a test of your own.
+    #[must_use]
+    pub const fn new(commands: Vec<(Index, C)>, stamp: Vec<u8>, version: u32) -> Self {
+        Self { commands, stamp, version }
+    }
+}
+
+/// The state of a replicated service, as a database in a directory. See [`DiskService`](super::DiskService).
+///
+/// Calls may do I/O, and may take time. But all replicas must reach the same data:
+///
+/// - **An error that follows from the data is a response**: a violated constraint, an overflow, a wrong type. Return `Err` only for
+///   what concerns this node alone, such as a failed or full disk. An `Err` or a panic stops the node, and its next start repeats
+///   the batch. So a command that fails everywhere stops every node, until you start a corrected release.
+/// - **Results must not depend on the bounds of batches**, which differ between nodes. Use no constraint that is checked only at the
+///   commit. Also use no clock, no random number, and no order that the data do not define.
+/// - **A change of the schema is a command**, with a new [version](Self::version_of). If `open` made it, the nodes would change at
+///   different entries.
+/// - **Deletions must shrink the files.** The [quota](crate::replicated#the-quota) counts their size.
+pub trait DiskStateMachine: Sized + Send + 'static {
+    /// A change of the data.
+    type Command: Data;
+    /// The result of a command. Sessions retain it for retries.
+    type Response: Data + 'static;
+    /// What queries and checkpoints need to read the data, beside the writes: a path, a pool, or a shared handle. It must see
+    /// each batch from the moment that `apply` returns.
+    type Reader: Send + Sync + 'static;
+    /// Arguments of [`open`](Self::open). They may differ between nodes, so they must not change what `apply` does.
+    type Options: Send + Sync + 'static;
+
+    /// As [`StateMachine::VERSION`]. The active one is [`Batch::version`].
+    const VERSION: u32 = 0;
+    /// The format of new commands and responses. Stored values are read in the format that they have.
+    const ENCODING: Encoding = Encoding::Postcard;
+    /// As [`StateMachine::APPLICATION`].
+    const APPLICATION: &'static str = "";
+
+    /// Opens the database in `directory`, or creates it if that is empty. Returns it with a reader, and with the stamp of its last
+    /// batch. A new database has none.
+    ///
+    /// Keep all files inside `directory`, as plain files and directories. The library also opens copies, while the current database
+    /// is open. Dropping both values must close the database.
+    ///
+    /// # Errors
+    /// The node does not start, or stops.
+    fn open(directory: &Path, options: &Self::Options) -> Fallible<(Self, Self::Reader, Option<Vec<u8>>)>;
+
+    /// Applies the commands, and stores the stamp, **in one transaction**. Returns one response for each command.
+    ///
+    /// The transaction need not be durable yet. After a crash, the data must be those of some earlier batch, with its stamp.
+    ///
+    /// # Errors
+    /// The node stops. The transaction may or may not have committed: the stamp will tell.
+    fn apply(&mut self, batch: Batch<Self::Command>) -> Fallible<Vec<Self::Response>>;
+
+    /// Makes all batches durable, also across a power cut. The node then discards their entries from its log.
+    ///
+    /// # Errors
+    /// The node stops.
+    fn sync(&mut self) -> Fallible;
+
+    /// Writes a copy of the data, with their stamp, into the empty `directory`, so that [`open`](Self::open) accepts it.
+    ///
+    /// It runs on another thread, while batches are applied. So read everything in one transaction. The copy need not be durable.
+    /// A node makes one only for a backup, or for a follower that needs entries which the log no longer has.
+    ///
+    /// # Errors
+    /// The backup fails, or the node tries again later. It does not stop.
+    fn checkpoint(reader: &Self::Reader, directory: &Path) -> Fallible;
+
+    /// As [`StateMachine::version_of`].
+    fn version_of(command: &Self::Command) -> u32 {
+        let _ = command;
+        0
+    }
+
+    /// As [`StateMachine::may_grow`].
+    fn may_grow(command: &Self::Command) -> bool {
+        let _ = command;
+        true
+    }
+
+    /// As [`StateMachine::digest`]. It is called about once a second while there are writes, and the next batch waits for it. So
+    /// for large data, update a hash in each transaction.
+    ///
+    /// # Errors
+    /// The node stops.
+    fn digest(&mut self) -> Fallible<Option<u64>> {
+        Ok(None)
+    }
+}

@@ -1,0 +1,309 @@
+//! The two threads of a database: one changes it, and the other copies it. The event loop never waits for either.
+
+use core::mem::take;
+use core::time::Duration;
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::erased::{Kind, StateError, call};
+use super::files::Packer;
+use super::home::{Current, Home, OpenState};
+use crate::driver::event_loop::error::NodeError;
+use crate::driver::event_loop::inbox::{Inbox, Stop};
+use crate::driver::runtime::monitor::{Channel, Monitor, block_on};
+use crate::driver::runtime::{Stopwatch, catch_unwind, lock, spawn_thread, tree};
+use crate::driver::service::Event;
+use crate::driver::service::erased::Erased;
+use crate::driver::service::hosted::Hosted;
+use crate::driver::service::router::{State, UNANSWERED};
+use crate::id::NodeId;
+use crate::internal::replicated::disk::{FilePart, Job, JobResult, OnDisk, Stamp};
+use crate::machine::{Context, InputOf};
+use crate::replicated::{Replica, Request};
+
+/// While batches are applied, the size of the database is measured this often.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+/// The key of the event that reports a failed copy.
+const COPY_KEY: &str = "copy";
+
+/// What the event loop has of a state on disk.
+pub(in crate::driver::service) struct Attachment {
+    pub(in crate::driver::service) core: OnDisk<Erased>,
+    pub(in crate::driver::service) workers: Arc<Workers>,
+}
+
+impl Attachment {
+    /// Steps the replica, after the results of the jobs that have ended.
+    pub(in crate::driver::service) fn step(
+        &mut self,
+        replica: &mut Replica<Erased>,
+        input: InputOf<Replica<Erased>>,
+        cx: &mut impl Context<Replica<Erased>>,
+    ) {
+        let results = take(&mut *lock(&self.workers.results));
+        for result in results {
+            OnDisk::set_state_bytes(replica, self.workers.state_bytes.load(Ordering::Relaxed));
+            self.core.finish(replica, result, cx);
+        }
+        self.core.step(replica, input, cx);
+    }
+}
+
+/// A job, with the node that waits for it.
+struct Order {
+    job: Job,
+    inbox: Arc<Inbox<Hosted>>,
+    state: Arc<State>,
+}
+
+/// What the threads share with the event loop and the handles.
+pub(in crate::driver::service) struct Workers {
+    pub(super) kind: Arc<dyn Kind>,
+    /// Each has at most one job.
+    changes: Channel<Order>,
+    copies: Channel<Order>,
+    results: Mutex<Vec<JobResult>>,
+    /// `None` once the node has stopped.
+    current: Mutex<Option<Current>>,
+    state_bytes: AtomicU64,
+    /// The index of the last stamp that `current` has.
+    stamped: AtomicU64,
+    /// Whether the directory for checkpoints is in use. Followers and backups take turns, so the disk needs room for one.
+    is_copying: Monitor<bool>,
+    is_closed: AtomicBool,
+    running: Monitor<usize>,
+    failure: Mutex<Option<StateError>>,
+}
+
+impl Workers {
+    /// Starts the threads. They end after [`close`](Self::close).
+    pub(super) fn start(me: NodeId, state: OpenState, stamp: Option<&[u8]>) -> io::Result<Arc<Self>> {
+        let workers = Arc::new(Self {
+            kind: Arc::clone(&state.kind),
+            changes: Channel::new(),
+            copies: Channel::new(),
+            results: Mutex::default(),
+            current: Mutex::new(Some(state.current.clone())),
+            state_bytes: AtomicU64::new(state.bytes()),
+            stamped: AtomicU64::new(index_of(stamp)),
+            is_copying: Monitor::default(),
+            is_closed: AtomicBool::new(false),
+            running: Monitor::default(),
+            failure: Mutex::default(),
+        });
+        let spawned = workers.spawn(format!("{me}-apply"), move |workers| workers.change(state));
+        let spawned = spawned.and_then(|()| workers.spawn(format!("{me}-copy"), Self::copy));
+        spawned.inspect_err(|_| workers.close()).map(|()| workers)
+    }
+
+    fn spawn(
+        self: &Arc<Self>,
+        name: String,
+        work: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> io::Result<()> {
+        let workers = Arc::clone(self);
+        self.running.change(|running| *running += 1);
+        let spawned = spawn_thread(name, move || {
+            // Only a destructor of the application can panic here, once the node has stopped.
+            let _ = catch_unwind(AssertUnwindSafe(|| work(&workers)));
+            workers.running.change(|running| *running -= 1);
+        });
+        spawned.inspect_err(|_| self.running.change(|running| *running -= 1))
+    }
+
+    pub(in crate::driver::service) fn submit(
+        &self,
+        job: Job,
+        inbox: &Arc<Inbox<Hosted>>,
+        state: &Arc<State>,
+    ) {
+        if let Job::ReportNoRoom { needed_bytes, free_bytes } = job {
+            let problem = format!(
+                "it needs {needed_bytes} bytes, and {free_bytes} are free: enlarge the disk, or delete data"
+            );
+            return report(state, &StateError::new("a copy for a follower", problem));
+        }
+        let queue = if job.is_copying() { &self.copies } else { &self.changes };
+        queue.push(Order { job, inbox: Arc::clone(inbox), state: Arc::clone(state) }, usize::MAX);
+    }
+
+    /// No further job begins.
+    pub(in crate::driver::service) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.changes.close();
+        self.copies.close();
+        // The copier may wait for a backup.
+        self.is_copying.change(|_| ());
+    }
+
+    /// Waits until the last call has returned, and the database is closed.
+    pub(super) async fn ended(&self) {
+        self.running.until(|running| (*running == 0).then_some(())).await;
+    }
+
+    /// Why a job has stopped the node.
+    pub(in crate::driver::service) fn failure(&self) -> Option<StateError> {
+        lock(&self.failure).clone()
+    }
+
+    pub(super) fn current(&self) -> Option<Current> {
+        lock(&self.current).clone()
+    }
+
+    pub(in crate::driver::service) fn state_bytes(&self) -> u64 {
+        self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The thread that changes the database.
+    fn change(&self, mut state: OpenState) {
+        let mut measured = Stopwatch::start();
+        while let Some(Order { job, inbox, .. }) = self.next_order(&self.changes) {
+            let is_batch = matches!(job, Job::Apply(_));
+            // The destructor of a replaced database is code of the application too.
+            let Ok(result) = catch_unwind(AssertUnwindSafe(|| self.carry_out(&mut state, job))) else {
+                inbox.stop(Stop::Failed(NodeError::Panicked("apply")));
+                continue;
+            };
+            if !is_batch || measured.elapsed() >= MEASURE_INTERVAL {
+                self.state_bytes.store(state.bytes(), Ordering::Relaxed);
+                measured = Stopwatch::start();
+            }
+            let result = result.unwrap_or_else(|error| {
+                *lock(&self.failure) = Some(error);
+                JobResult::Failed
+            });
+            self.finish(result, &inbox);
+        }
+        self.publish(None);
+    }
+
+    fn carry_out(&self, state: &mut OpenState, job: Job) -> Result<JobResult, StateError> {
+        match job {
+            Job::Apply(batch) => {
+                let applied = state.apply(&batch)?;
+                self.stamped.store(batch.stamp.last.index.0, Ordering::SeqCst);
+                Ok(applied)
+            }
+            Job::Sync => state.sync().map(|()| JobResult::Synced),
+            Job::Unpack { is_first, parts } => state.unpack(is_first, parts).map(|()| JobResult::Unpacked),
+            Job::Install => {
+                let stamp = state.install()?;
+                // Before the result: a read that the replica answers afterwards must find the new data.
+                self.publish(Some(state.current.clone()));
+                self.stamped.store(index_of(stamp.as_deref()), Ordering::SeqCst);
+                Ok(JobResult::Installed(stamp))
+            }
+            Job::Checkpoint | Job::ReadCopy | Job::DeleteCopy | Job::ReportNoRoom { .. } => {
+                Ok(JobResult::Failed)
+            }
+        }
+    }
+
+    /// Dropping the old reader may delete its directory, so that happens outside of the lock.
+    fn publish(&self, current: Option<Current>) {
+        let old = core::mem::replace(&mut *lock(&self.current), current);
+        drop(old);
+    }
+
+    /// The thread that copies the database for followers.
+    fn copy(self: &Arc<Self>) {
+        let mut copy: Option<Checkpoint> = None;
+        while let Some(Order { job, inbox, state }) = self.next_order(&self.copies) {
+            let result = match (job, &mut copy) {
+                (Job::Checkpoint, None) => {
+                    self.checkpoint().map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
+                }
+                (Job::ReadCopy, Some(copy)) => copy.next_part().map(JobResult::CopyPart),
+                _ => {
+                    copy = None;
+                    Ok(JobResult::CopyDeleted)
+                }
+            };
+            let result = result.unwrap_or_else(|error| {
+                report(&state, &error);
+                JobResult::CopyFailed
+            });
+            self.finish(result, &inbox);
+        }
+    }
+
+    /// Waits for its turn, and copies the database. The copy has every batch that had returned before this call.
+    pub(super) fn checkpoint(self: &Arc<Self>) -> Result<Checkpoint, StateError> {
+        let stopped = || StateError::new("a copy", "the node has stopped");
+        let turn = block_on(self.is_copying.until(|is_copying| {
+            let is_closed = self.is_closed.load(Ordering::Relaxed);
+            (is_closed || !core::mem::replace(is_copying, true)).then_some(!is_closed)
+        }));
+        // In this order, because an installation publishes its reader first.
+        let least = self.stamped.load(Ordering::SeqCst);
+        let current = self.current().filter(|_| turn).ok_or_else(stopped)?;
+        let turn = Turn { workers: Arc::clone(self), home: Arc::clone(current.home()) };
+        let path = turn.home.outgoing();
+        let failed = |error| StateError::new("a copy", error);
+        tree::remove(&path).and_then(|()| tree::create_directory(&path)).map_err(failed)?;
+        call(|| "`checkpoint`".into(), || self.kind.checkpoint(&current.reader, &path))?;
+
+        // The database of the copy is closed again before its files are listed.
+        let stamp = call(|| "`open` of a checkpoint".into(), || Ok(self.kind.open(&path)?.stamp))?;
+        if stamp.is_none() || index_of(stamp.as_deref()) < least {
+            let problem =
+                "its stamp is missing, or older than a batch that had returned: copy the latest data";
+            return Err(StateError::new("`checkpoint`", problem));
+        }
+        Ok(Checkpoint { stamp, packer: Packer::new(&path).map_err(failed)?, _turn: turn })
+    }
+
+    fn next_order(&self, queue: &Channel<Order>) -> Option<Order> {
+        loop {
+            let order = block_on(queue.pop())?;
+            if !self.is_closed.load(Ordering::Relaxed) {
+                return Some(order);
+            }
+        }
+    }
+
+    fn finish(&self, result: JobResult, inbox: &Inbox<Hosted>) {
+        lock(&self.results).push(result);
+        // Any step takes the result. If the queue is full, one follows anyway.
+        let _ = inbox.request(Request::Status { id: UNANSWERED });
+    }
+}
+
+/// The files of a copy, which are deleted with this value.
+pub(super) struct Checkpoint {
+    pub(super) stamp: Option<Vec<u8>>,
+    packer: Packer,
+    _turn: Turn,
+}
+
+impl Checkpoint {
+    pub(super) fn next_part(&mut self) -> Result<Option<FilePart>, StateError> {
+        self.packer.next_part().map_err(|error| StateError::new("reading a copy", error))
+    }
+}
+
+/// The use of the directory for checkpoints.
+struct Turn {
+    workers: Arc<Workers>,
+    home: Arc<Home>,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        // After a failure, the next checkpoint or start deletes it.
+        let _ = tree::remove(&self.home.outgoing());
+        self.workers.is_copying.change(|is_copying| *is_copying = false);
+    }
+}
+
+/// 0 for anything but a stamp.
+fn index_of(stamp: Option<&[u8]>) -> u64 {
+    stamp.and_then(|bytes| Stamp::decode(bytes).ok()).map_or(0, |stamp| stamp.last.index.0)
+}
+
+fn report(state: &State, error: &StateError) {
+    let description = format!("a follower waits for a copy of the state, but {error}");
+    state.report(Event::NeedsOperator { key: COPY_KEY.to_owned(), description });
+}
