@@ -17,6 +17,11 @@ impl<C: Payload> Raft<C> {
         self.layer.is_on_disk = true;
     }
 
+    /// The identity of the cluster, once its record is emitted. Admission adopts one without a step, and so without a record.
+    pub(crate) const fn emitted_identity(&self) -> Option<u64> {
+        self.lineage.emitted
+    }
+
     /// Returns whether delivery was paused. After a pause, [`Request::Restored`](super::Request::Restored) continues it.
     pub(crate) const fn pause_delivery(&mut self, is_paused: bool) -> bool {
         core::mem::replace(&mut self.layer.is_delivery_paused, is_paused)

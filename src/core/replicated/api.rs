@@ -369,7 +369,7 @@ pub enum Halt {
     StateBehind(Index),
     /// A state on disk has the entry at this index, and the cluster's log does not. The stores were replaced by older ones.
     StateAhead(Index),
-    /// The stamp of a state on disk is damaged, or that of another cluster or log.
+    /// The stamp of a state on disk is damaged, or that of another cluster.
     ForeignState,
 }
 

@@ -136,10 +136,7 @@ impl<S: Application> OnDisk<S> {
                 self.saver.on_chunk_saved();
             }
             Input::Request(Request::DiskSpace { used_bytes, free_bytes }) => {
-                // The store does not count the files of the database.
-                let used_bytes = used_bytes.saturating_add(replica.applier.external_bytes());
-                let allowed = replica.config.max_disk_bytes.saturating_sub(used_bytes);
-                self.saver.free_bytes = free_bytes.min(allowed);
+                let used_bytes = self.on_disk_space(replica, used_bytes, free_bytes);
                 replica.step(Input::Request(Request::DiskSpace { used_bytes, free_bytes }), cx);
             }
             Input::Request(request) => {
@@ -284,6 +281,9 @@ impl<S: Application> OnDisk<S> {
 
     fn on_interval(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) {
         self.saver.on_interval();
+        if let Some(external) = &mut replica.applier.external {
+            external.cannot_copy = self.saver.cannot_copy();
+        }
         self.admission.forget_answered(replica);
         let now = cx.now();
         let slow = self.work.as_mut().filter(|work| now.since(work.since) >= HANDOVER_AFTER);

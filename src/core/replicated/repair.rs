@@ -61,6 +61,7 @@ impl<S: Application> Replica<S> {
         let stays_damaged = self.digests.diverged().is_some() && self.raft().is_repaired_by(self.applied());
         // An overruled leader would spread its state through snapshots, until that state has the majority.
         let should_resign = owes_page || stays_damaged || self.digests.is_overruled || self.is_outgrown();
+        let should_resign = should_resign || self.applier.cannot_copy();
         self.applier.is_impaired = should_resign || self.repair.page_report > 0;
         if !self.applier.is_impaired {
             self.repair.transfer_pause = 0;

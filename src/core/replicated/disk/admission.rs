@@ -12,7 +12,7 @@ use core::mem::take;
 
 use super::Stamp;
 use crate::machine::Context;
-use crate::raft::Index;
+use crate::raft::{Index, Position};
 use crate::replicated::application::Application;
 use crate::replicated::dispatch::Fence;
 use crate::replicated::pending::{Key, Pending, Task, Wait};
@@ -23,7 +23,7 @@ type RequestOf<S> = Request<<S as Application>::Command, <S as Application>::Que
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Admission {
     /// Whether the data have reached the snapshot of the start.
-    pub(super) has_snapshot: bool,
+    has_snapshot: bool,
     /// The stamp of the start, until a read index has confirmed it.
     unconfirmed: Option<Index>,
     /// The reads that wait. They are pending at the replica, so they time out as usual.
@@ -34,7 +34,7 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn new<S: Application>(stamp: Option<Stamp>, replica: &Replica<S>) -> Self {
         Self {
-            has_snapshot: !replica.raft().is_restoring(),
+            has_snapshot: reaches_snapshot(stamp, replica),
             unconfirmed: stamp.map(|stamp| stamp.last.index),
             local: Vec::new(),
             linearizable: Vec::new(),
@@ -81,7 +81,10 @@ impl Admission {
         // The entry of a stamp is committed. So every leader has it, and every later read index covers it. Otherwise the logs were
         // rolled back, and the data would skip new commands.
         let raft = replica.raft();
-        if let Some(stamp) = stamp.filter(|stamp| raft.is_leader() && raft.last().index < stamp.last.index) {
+        let lacks = |last: Position| {
+            raft.last().index < last.index || raft.term_at(last.index).is_some_and(|term| term != last.term)
+        };
+        if let Some(stamp) = stamp.filter(|stamp| raft.is_leader() && lacks(stamp.last)) {
             return Err(Halt::StateAhead(stamp.last.index));
         }
         if let (Fence::At(fence), Some(stamped)) = (replica.fence, self.unconfirmed) {
@@ -91,6 +94,7 @@ impl Admission {
             self.unconfirmed = None;
         }
 
+        self.has_snapshot = self.has_snapshot || reaches_snapshot(stamp, replica);
         let local = if self.has_snapshot { take(&mut self.local) } else { Vec::new() };
         let linearizable = if self.needs_fence() { Vec::new() } else { take(&mut self.linearizable) };
         for key in &local {
@@ -109,4 +113,11 @@ impl Admission {
             held.retain(|key| replica.pending.get(*key).is_some());
         }
     }
+}
+
+/// Whether the data have all entries of the snapshot. A log that still has its first entry is replayed, and its snapshot is not read.
+fn reaches_snapshot<S: Application>(stamp: Option<Stamp>, replica: &Replica<S>) -> bool {
+    let stamped = stamp.map_or(Index(0), |stamp| stamp.last.index);
+    let raft = replica.raft();
+    !raft.is_restoring() && raft.snapshot().is_none_or(|snapshot| snapshot.last.index <= stamped)
 }

@@ -20,7 +20,7 @@ impl<S: Application> OnDisk<S> {
         if self.queue.len == 0 || !self.is_between_batches(replica) {
             return Ok(false);
         }
-        let identity = replica.raft().cluster_identity();
+        let identity = replica.raft().emitted_identity();
         let target = Target {
             cluster: replica.raft().config().cluster,
             identity,
@@ -68,8 +68,9 @@ impl<S: Application> OnDisk<S> {
 
     /// Backpressure: bounds the entries in memory. Returns whether Raft may have delivered further ones.
     pub(super) fn pace_delivery(&self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) -> bool {
+        let queued_bytes = self.unapplied_bytes(replica);
         if let Some(external) = &mut replica.applier.external {
-            external.queued_bytes = self.queue.bytes;
+            external.queued_bytes = queued_bytes;
         }
         let is_full = self.queue.bytes > QUEUE_BYTES;
         let was_full = replica.applier.raft.pause_delivery(is_full);
@@ -79,5 +80,13 @@ impl<S: Application> OnDisk<S> {
             replica.applier.request(raft::Request::Restored { index }, cx);
         }
         resumes
+    }
+
+    /// The size of the committed entries that the data lack. Those that Raft withholds count as much as those in the queue.
+    fn unapplied_bytes(&self, replica: &Replica<S>) -> u64 {
+        let in_batch = self.work.as_ref().and_then(|work| work.plan.as_ref()).map_or(0, |plan| plan.bytes);
+        let withheld = replica.raft().commit().0.saturating_sub(replica.raft().applying().0);
+        let average = self.queue.bytes.checked_div(self.queue.len as u64).unwrap_or(0);
+        withheld.saturating_mul(average).saturating_add(self.queue.bytes).saturating_add(in_batch)
     }
 }

@@ -16,12 +16,14 @@ pub(in crate::replicated) struct External<C> {
     pub(super) notices: VecDeque<Notice<C>>,
     /// The size of the database's files.
     pub(in crate::replicated) state_bytes: u64,
-    /// The committed entries that wait for a batch.
+    /// An estimate for the committed entries that the data lack.
     pub(in crate::replicated) queued_bytes: u64,
     /// The last index of the current snapshot, if that is a copy. No other snapshot is sent.
     pub(in crate::replicated) copy: Option<Index>,
     /// Whether a full or damaged disk needs a marker.
     needs_marker: bool,
+    /// Whether a follower waits for a copy that this leader fails to make.
+    pub(super) cannot_copy: bool,
     /// The latest digest of the database, with its entry.
     pub(in crate::replicated) digest: Option<(Index, u64)>,
     /// False once the database has returned no digest. Only a job can ask it.
@@ -40,6 +42,7 @@ impl<C> External<C> {
             queued_bytes: 0,
             copy: None,
             needs_marker: false,
+            cannot_copy: false,
             digest: None,
             may_have_digests: true,
         }
@@ -83,6 +86,10 @@ impl<T, C: Payload, E> Applier<T, C, E> {
         };
         external.needs_marker = true;
         true
+    }
+
+    pub(in crate::replicated) fn cannot_copy(&self) -> bool {
+        self.external.as_ref().is_some_and(|external| external.cannot_copy)
     }
 
     pub(super) fn needs_marker(&self) -> bool {

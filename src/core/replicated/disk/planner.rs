@@ -124,7 +124,7 @@ impl Planner {
             self.last = Position { term, index };
             // Only now is the term certain: until its commit, the log may have had an obsolete entry here.
             if index == target.stamped.index && term != target.stamped.term {
-                return Err(Halt::ForeignState);
+                return Err(Halt::StateAhead(index));
             }
             let is_new = index > target.stamped.index;
 

@@ -2,7 +2,7 @@
 //!
 //! | case, in this order | snapshot |
 //! |---|---|
-//! | the disk is full or damaged | a marker, also in place of a copy that is under way |
+//! | the disk is full or damaged, or a copy has data that may have diverged | a marker, also in place of a copy that is under way |
 //! | the log has grown by its threshold, which follows the size of the database | a marker |
 //! | there is a copy, and no follower needs it | a marker, which frees its chunks |
 //! | there is no copy, and a follower that needs one replies | a copy, with growing pauses between attempts |
@@ -11,7 +11,7 @@
 //! copy or catches up after it. One snapshot is saved at a time, so it waits during the checkpoint as well.
 //!
 //! Either kind may replace the other at the same index. A leader must not wait for a new entry: its commit may need the very follower
-//! that waits for the copy.
+//! that waits for the copy. A leader whose copies keep failing hands over, for the same reason.
 
 use super::contents::Content;
 use super::external::SAVE;
@@ -30,6 +30,10 @@ use crate::wire::Encoding;
 const BUDGET_FACTOR: u64 = 4;
 /// The longest pause between two copies, in intervals of the clock.
 const MAX_PAUSE_INTERVALS: u8 = 64;
+/// An upper bound for one part of a marker, without its response.
+const PART_BYTES: u64 = 64;
+/// An upper bound for the other parts and records of a marker.
+const MARKER_BYTES: u64 = 4096;
 
 /// The saving of snapshots with the encoder `E`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,8 +45,12 @@ pub(super) struct Saver<E> {
     /// The intervals until the next copy may begin, and the pause after that one.
     until_copy: u8,
     copy_pause: u8,
+    /// Whether the latest attempt has produced a copy.
+    has_copied: bool,
     /// What the store and the database may still take of the disk.
-    pub(super) free_bytes: u64,
+    free_bytes: u64,
+    /// Their share of the disk, as of the latest report without the temporary files of a copy.
+    capacity_bytes: u64,
 }
 
 /// The worker that copies the database.
@@ -92,7 +100,9 @@ impl<E> Default for Saver<E> {
             is_resting: false,
             until_copy: 0,
             copy_pause: 0,
+            has_copied: false,
             free_bytes: u64::MAX,
+            capacity_bytes: 0,
         }
     }
 }
@@ -124,6 +134,11 @@ impl<E> Saver<E> {
         self.is_resting = true;
     }
 
+    /// Whether the attempts to make a copy have failed for about a minute.
+    pub(super) fn cannot_copy(&self) -> bool {
+        self.copy_pause == MAX_PAUSE_INTERVALS && !self.has_copied && !self.is_copying()
+    }
+
     fn is_copying(&self) -> bool {
         self.save.as_ref().is_some_and(|save| save.kind == Kind::Copy)
     }
@@ -141,9 +156,10 @@ impl<S: Application> OnDisk<S> {
             self.saver.until_copy = 0;
             self.saver.copy_pause = 0;
         }
-        let is_copy_useless =
-            !has_reader || replica.applier.needs_marker() || self.is_copy_overtaken(replica);
-        if (self.saver.is_copying() && is_copy_useless) || replica.applier.is_disk_full {
+        let lacks_room = replica.applier.needs_marker() || replica.applier.is_disk_full;
+        let is_useless =
+            !has_reader || self.is_copy_overtaken(replica) || replica.digests.diverged().is_some();
+        if self.saver.is_copying() && (lacks_room || is_useless) {
             self.abandon_save(replica, cx);
         }
         if self.saver.copier == Copier::Holding && !self.saver.is_copying() {
@@ -165,11 +181,12 @@ impl<S: Application> OnDisk<S> {
     fn due_snapshot(&self, replica: &Replica<S>, now: Time) -> Option<Kind> {
         let (raft, applier) = (replica.raft(), &replica.applier);
         let is_able = self.is_between_batches(replica) && !raft.is_restoring();
-        if !is_able || self.saver.is_resting || applier.is_disk_full {
+        if !is_able || self.saver.is_resting || !self.fits_marker(replica) {
             return None;
         }
         let is_permitted = |reason| raft.may_snapshot(replica.applied(), reason, now).is_ok();
-        if applier.needs_marker() && is_permitted(SnapshotReason::Disk) {
+        let has_doubtful_copy = applier.has_copy() && replica.digests.diverged().is_some();
+        if (applier.needs_marker() || has_doubtful_copy) && is_permitted(SnapshotReason::Disk) {
             return Some(Kind::Marker);
         }
         let frees_copy = applier.has_copy() && !needs_snapshot(replica);
@@ -177,10 +194,36 @@ impl<S: Application> OnDisk<S> {
             return Some(Kind::Marker);
         }
         let wants_copy = !applier.has_copy() && awaits_snapshot(replica, now);
-        let may_copy = self.saver.copier == Copier::Idle && self.saver.until_copy == 0;
+        let is_ready = self.saver.copier == Copier::Idle && self.saver.until_copy == 0;
         // A state that may be wrong must not replace that of a follower.
         let is_trusted = replica.digests.diverged().is_none();
-        (wants_copy && may_copy && is_trusted && is_permitted(SnapshotReason::Follower)).then_some(Kind::Copy)
+        (wants_copy && is_ready && is_trusted && is_permitted(SnapshotReason::Follower)).then_some(Kind::Copy)
+    }
+
+    /// A marker may use the reserve of a full disk: nothing else frees the log, or the chunks of a copy.
+    fn fits_marker(&self, replica: &Replica<S>) -> bool {
+        if !replica.applier.is_disk_full {
+            return true;
+        }
+        let sessions = &replica.applier.state;
+        let numbers: usize = sessions.open.values().map(|session| session.responses.len()).sum();
+        let parts = numbers.saturating_add(sessions.open.len()) as u64;
+        let bytes = parts.saturating_mul(PART_BYTES).saturating_add(sessions.bytes);
+        bytes.saturating_add(MARKER_BYTES) <= self.saver.free_bytes
+    }
+
+    /// Notes a report of the store, and returns the used bytes with those of the database.
+    pub(super) fn on_disk_space(&mut self, replica: &Replica<S>, store_bytes: u64, free_bytes: u64) -> u64 {
+        let mut used_bytes = store_bytes.saturating_add(replica.applier.external_bytes());
+        // The quota has reserved the temporary files of a copy. If they lowered the capacity too, a copy would abort itself. They are
+        // gone once it is saved or installed, but a report may be older than that.
+        if self.saver.copier != Copier::Idle || replica.applier.has_copy() || replica.raft().is_restoring() {
+            used_bytes = used_bytes.max(self.saver.capacity_bytes.saturating_sub(free_bytes));
+        } else {
+            self.saver.capacity_bytes = used_bytes.saturating_add(free_bytes);
+        }
+        self.saver.free_bytes = free_bytes.min(replica.config.max_disk_bytes.saturating_sub(used_bytes));
+        used_bytes
     }
 
     /// Whether the log has grown by more than its budget since the copy began, for example because the checkpoint hangs.
@@ -197,10 +240,11 @@ impl<S: Application> OnDisk<S> {
         } else {
             self.saver.copy_pause = self.saver.copy_pause.saturating_mul(2).clamp(1, MAX_PAUSE_INTERVALS);
             self.saver.until_copy = self.saver.copy_pause;
+            self.saver.has_copied = false;
             // The files and their chunks are on the disk together.
             let needed_bytes = replica.applier.external_bytes().saturating_mul(2);
             let free_bytes = self.saver.free_bytes;
-            if needed_bytes > free_bytes {
+            if needed_bytes > free_bytes || replica.applier.is_disk_full {
                 return self
                     .jobs
                     .push_back((Job::ReportNoRoom { needed_bytes, free_bytes }, Release::Immediate));
@@ -253,10 +297,13 @@ impl<S: Application> OnDisk<S> {
         } else if replica.applier.has_saved_chunk() {
             replica.applier.on_snapshot_replaced((kind == Kind::Copy).then_some(index));
             if kind == Kind::Copy {
+                self.saver.has_copied = true;
                 replica.applier.raft.end_withholding(cx.now());
             }
             replica.applier.saved = replica.applier.saved.saturating_add(1);
             self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
+            // Before the replica's next step, in which the quota would ask for another marker.
+            replica.applier.log_bytes = self.log_bytes;
             self.saver.save = None;
         }
         true

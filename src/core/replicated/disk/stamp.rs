@@ -82,7 +82,7 @@ pub(in crate::replicated) fn needs_installation(
 ) -> Result<bool, Halt> {
     let last = stamp.map_or(Position::default(), |stamp| stamp.last);
     match content {
-        _ if last.index == snapshot.index && last.term != snapshot.term => Err(Halt::ForeignState),
+        _ if last.index == snapshot.index && last.term != snapshot.term => Err(Halt::StateAhead(last.index)),
         _ if last.index >= snapshot.index => Ok(false),
         Content::Copy(_) => Ok(true),
         Content::Marker => Err(Halt::StateBehind(snapshot.index)),

@@ -93,6 +93,8 @@ impl<S: Application> Replica<S> {
                 let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
                 let whole = chunk.snapshot.chunks.saturating_mul(bytes);
                 let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
+                // The files of a copy are unpacked beside its chunks. A node that lacks the room for them halts at every start.
+                let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
                 (rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
@@ -114,8 +116,6 @@ impl<S: Application> Replica<S> {
     fn fits_snapshot(&self, disk: &Disk, whole: u64, rest: u64) -> bool {
         // A snapshot that frees much is a deletion, and may use the reserve.
         let margin = if whole < self.stored_bytes() / 2 { 0 } else { disk.reserve() / 8 };
-        // The files of a copy are unpacked beside its chunks.
-        let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
         whole <= disk.capacity / 2 && rest.saturating_add(margin) <= disk.free
     }
 
