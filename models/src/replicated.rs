@@ -7,12 +7,14 @@
 // | `caller.rs` | the shipped client, and its properties |
 // | `properties.rs` | ghost state, linearizability and the other properties |
 // | `operating.rs` | backups, recoveries and the health of a replica |
+// | `disk.rs` | a state on disk, with a model of its database |
 // | `worlds.rs` | all worlds, and the bounds of each |
 // | `simulation.rs` | long runs with injected faults |
 // | `fuzz.rs` | fuzz targets |
 
 mod caller;
 mod counter;
+mod disk;
 pub mod fuzz;
 mod operating;
 mod properties;

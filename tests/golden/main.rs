@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, reason = "an environment variable enables writing")]
 
 mod crdt;
+mod disk;
 mod gateway;
 #[cfg(feature = "coordination")]
 mod keyspace;

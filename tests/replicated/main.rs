@@ -8,6 +8,7 @@ mod budget;
 mod catch_up;
 mod client;
 mod damage;
+mod disk;
 mod disputes;
 mod ids;
 mod leadership;

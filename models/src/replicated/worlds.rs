@@ -3,10 +3,10 @@
 use quorate::raft::Timer::{Election, Heartbeat, Probe, Transfer};
 use quorate::replicated::Timer::{self, Clock, Deadline, Fetch, Raft, Retry, Work};
 
-use super::ReplicatedSpec;
 use super::caller::Kind;
 use super::properties::Goal;
 use super::spec::Call::{self, Open, Read, ReadPage, Seal, Write};
+use super::{ReplicatedSpec, disk};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
@@ -16,38 +16,48 @@ type Bounded = (ReplicatedSpec, Limits);
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
-    Protocol::new("replicated", "Ongaro, Consensus: Bridging Theory and Practice, 2014, chapter 6")
-        .world("session", "a client's commands, out of order and repeated at another node", session)
-        .world("session-full", "more commands than a session retains", session_full)
-        .world("session-expiry", "a session that expires between two attempts", session_expiry)
-        .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
-        .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
-        .world("client-session", "the shipped client with two numbered commands", client_session)
-        .world("forward", "forwards that are lost, duplicated, repeated and reordered", forward)
-        .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
-        .world("replaced", "a write at a leader that is deposed", replaced)
-        .world("follower-read", "a read at a follower that lags", follower_read)
-        .world("handover", "a forward during a transfer that may time out", handover)
-        .world("upgrade", "all members support a new version", |level| upgrade(level, None))
-        .world("upgrade-waits", "one member lacks the new version", |level| upgrade(level, Some(1)))
-        .world("level-waits", "one member lacks the new level of the library", level_waits)
-        .world("founding", "the first write and session of a new cluster", founding)
-        .world(
-            "founding-mixed",
-            "a new cluster with a member of level 1, which becomes leader",
-            founding_mixed,
-        )
-        .world("caught-up", "a local read at a node that has restarted", caught_up)
-        .world("response-limit", "a retry whose response was dropped, also from a snapshot", response_limit)
-        .world("budget", "a read during a replay of one entry a step", budget)
-        .world("deadline", "a timeout of the state, with timers that expire early or late", deadline)
-        .world("deadline-handover", "a timeout of the state that two leaders count", deadline_handover)
-        .world("leadership", "a write for one term during a transfer of the leadership", leadership)
-        .world("archive", "pages and the snapshots that cover them, across crashes", archive)
-        .world("archive-fetch", "a follower that needs a snapshot and its pages", archive_fetch)
-        .world("repair", "a snapshot that replaces a damaged entry, across crashes", repair)
-        .world("repair-transfer", "a damaged snapshot that is saved anew while it is sent", repair_transfer)
-        .simulated(ReplicatedSpec::sampled)
+    let in_memory =
+        Protocol::new("replicated", "Ongaro, Consensus: Bridging Theory and Practice, 2014, chapter 6")
+            .world("session", "a client's commands, out of order and repeated at another node", session)
+            .world("session-full", "more commands than a session retains", session_full)
+            .world("session-expiry", "a session that expires between two attempts", session_expiry)
+            .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
+            .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
+            .world("client-session", "the shipped client with two numbered commands", client_session)
+            .world("forward", "forwards that are lost, duplicated, repeated and reordered", forward)
+            .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
+            .world("replaced", "a write at a leader that is deposed", replaced)
+            .world("follower-read", "a read at a follower that lags", follower_read)
+            .world("handover", "a forward during a transfer that may time out", handover)
+            .world("upgrade", "all members support a new version", |level| upgrade(level, None))
+            .world("upgrade-waits", "one member lacks the new version", |level| upgrade(level, Some(1)))
+            .world("level-waits", "one member lacks the new level of the library", level_waits)
+            .world("founding", "the first write and session of a new cluster", founding)
+            .world(
+                "founding-mixed",
+                "a new cluster with a member of level 1, which becomes leader",
+                founding_mixed,
+            )
+            .world("caught-up", "a local read at a node that has restarted", caught_up)
+            .world(
+                "response-limit",
+                "a retry whose response was dropped, also from a snapshot",
+                response_limit,
+            )
+            .world("budget", "a read during a replay of one entry a step", budget)
+            .world("deadline", "a timeout of the state, with timers that expire early or late", deadline)
+            .world("deadline-handover", "a timeout of the state that two leaders count", deadline_handover)
+            .world("leadership", "a write for one term during a transfer of the leadership", leadership)
+            .world("archive", "pages and the snapshots that cover them, across crashes", archive)
+            .world("archive-fetch", "a follower that needs a snapshot and its pages", archive_fetch)
+            .world("repair", "a snapshot that replaces a damaged entry, across crashes", repair)
+            .world(
+                "repair-transfer",
+                "a damaged snapshot that is saved anew while it is sent",
+                repair_transfer,
+            )
+            .simulated(ReplicatedSpec::sampled);
+    disk::worlds::add_to(in_memory)
 }
 
 /// `prepared` is answered before the search, which then makes `calls`.

@@ -1,0 +1,25 @@
+//! A state on disk: the shipped `OnDisk` and `Rebuild` around a model of a database.
+
+// | file | concern |
+// |---|---|
+// | `disk/database.rs` | the database, and its files |
+// | `disk/host.rs` | a node with its store, its database and its workers |
+// | `disk/judge.rs` | the rows that the committed log must produce |
+// | `disk/rebuilding.rs` | backups, restores and recoveries |
+// | `disk/spec.rs` | hosts in a world, their script, and the properties |
+// | `disk/healing.rs` | a run without faults from any state |
+// | `disk/worlds.rs` | all worlds, and the bounds of each |
+//
+// `tests/replicated/disk.rs` includes the first four, for scenarios and a simulation.
+
+mod database;
+mod healing;
+mod host;
+#[allow(dead_code, reason = "only the tests run a restored cluster")]
+mod judge;
+#[allow(dead_code, reason = "only the tests make backups")]
+mod rebuilding;
+mod spec;
+pub(super) mod worlds;
+
+use quorate::internal;

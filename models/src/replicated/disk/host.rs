@@ -1,0 +1,423 @@
+//! The host of one node: the shipped replica and its `OnDisk`, with a store, a database, and two workers.
+//!
+//! The store and the database become durable independently, so the data can be ahead of the log. The one ledger of a world would
+//! order their writes. Therefore a host contains both disks, and its [`Event`]s flush them and crash the process.
+//!
+//! A [`Part`] acts at once, unless it is held. Then each of its steps is an event. So a world holds only the parts that it is about.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use quorate::durable::{Image, Record, Recover, RecoverError};
+use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::ledger::{LedgerOf, Output, PendingEffect};
+use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Origin, Release};
+use quorate::raft::{self, Cell, Entry, EntryPayload, Index, LOG};
+use quorate::replicated::{Halt, Member, Message, Notice, Operation, Replica, Request, Timer};
+use serde::{Deserialize, Serialize};
+
+use super::database::{Data, Database, FILE};
+use super::internal::InnerContext;
+use super::internal::replicated::disk::{Echo, Job, JobResult, OnDisk, Response, Stamp};
+
+pub(super) const INVARIANTS: &str = "a node's own invariants";
+pub(super) const JOBS: &str = "a worker gets one job at a time, which fits its files";
+pub(super) const READER: &str = "no copy is made without a reader";
+pub(super) const MARKER: &str = "a marker is never sent";
+pub(super) const WRONG_STATE: &str = "a state that is older than the log, or foreign, never serves";
+
+/// A host that takes more steps for one input loops for ever.
+const MAX_STEPS: usize = 100_000;
+
+pub(super) type Store = Image<Cell, Entry<Operation>>;
+type Node = Replica<Echo>;
+
+/// What works beside the steps of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) enum Part {
+    /// Makes one record durable.
+    Store,
+    /// Passes one loopback, or the result of one read of the store, to the replica.
+    Inbox,
+    /// The worker that changes the database. A job takes two steps: its effect, and the arrival of its result.
+    Writer,
+    /// The worker that copies the database.
+    Copier,
+}
+
+pub(super) const PARTS: [Part; 4] = [Part::Store, Part::Inbox, Part::Writer, Part::Copier];
+
+/// What happens before a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Outage {
+    /// The page cache survives.
+    Kill,
+    PowerCut,
+    /// An operator deletes the database.
+    Deletion,
+    /// An operator puts the database of another cluster in its place.
+    Swap,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Event {
+    Call(Request<Response, ()>),
+    /// A timer expires once, for worlds in which it otherwise never does.
+    Expire(Timer),
+    Hold(Part),
+    Advance(Part),
+    /// Ends the hold and the failures of a part.
+    Resume(Part),
+    /// The jobs of a worker fail. One that has had its effect already fails too.
+    Break(Part),
+    /// The operating system writes the database back.
+    Flush,
+    Restart(Outage),
+    /// Whether all messages from and to this host are lost.
+    Isolate(bool),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Report {
+    Notice(Notice<Response, ()>),
+    /// A read has passed its barrier, and has found this number of rows.
+    Read(RequestId, usize),
+    Committed(Index, Entry<Operation>),
+    Job(Job),
+    Violated(&'static str),
+}
+
+/// The job of a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Task {
+    /// It waits for this number of records.
+    Queued(Job, usize),
+    Done(JobResult),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Host {
+    pub(super) store: Store,
+    pub(super) database: Database,
+    pub(super) replica: Node,
+    /// An error if the start was refused.
+    pub(super) on_disk: Result<OnDisk<Echo>, Halt>,
+    /// The operator's mistake, if any, after which this node may halt.
+    pub(super) mistake: Option<Outage>,
+    /// Whether a job has failed in this run.
+    pub(super) has_failed: bool,
+    pub(super) is_isolated: bool,
+    ledger: LedgerOf<Node>,
+    timers: BTreeSet<Timer>,
+    inbox: VecDeque<InputOf<Node>>,
+    tasks: BTreeMap<Part, Task>,
+    held: BTreeSet<Part>,
+    broken: BTreeSet<Part>,
+    /// The last entry of the snapshot, when this run began.
+    first_snapshot: Index,
+    /// Which members have replied to this leader. A copy depends on that, but comparisons of Raft nodes ignore it.
+    replies: Vec<bool>,
+}
+
+impl Machine for Host {
+    type Config = (Member, Store, Database);
+    type Message = Message;
+    type Timer = Timer;
+    type Request = Event;
+    type Cell = ();
+    type Entry = ();
+    type Notice = Report;
+
+    fn origin(&self) -> Option<Origin> {
+        self.replica.origin()
+    }
+
+    fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message) -> bool {
+        !self.is_isolated && self.replica.admit_message(from, origin, message)
+    }
+
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
+        match input {
+            Input::Start => self.feed(Input::Start, cx),
+            Input::Message { from, message } if !self.is_isolated => {
+                self.feed(Input::Message { from, message }, cx);
+            }
+            Input::Timer(timer) => {
+                self.timers.remove(&timer);
+                self.feed(Input::Timer(timer), cx);
+            }
+            Input::Request(event) => self.on_event(event, cx),
+            Input::Message { .. } | Input::Loaded { .. } => {}
+        }
+        for _ in 0..MAX_STEPS {
+            let is_free = |part: &Part| !self.held.contains(part) && self.can_advance(*part);
+            let Some(part) = PARTS.into_iter().find(is_free) else { return };
+            self.advance(part, cx);
+        }
+        require(false, INVARIANTS, cx);
+    }
+}
+
+impl Host {
+    /// A host whose process is about to start.
+    pub(super) fn new(member: Member, store: Store, mut database: Database) -> Result<Self, RecoverError> {
+        database.delete_leftovers();
+        let ledger = LedgerOf::<Node>::new(member.me);
+        let mut replica = Node::recover(member, &store, 0)?;
+        let on_disk = OnDisk::new(&mut replica, database.current.stamp.as_deref(), database.bytes);
+        Ok(Self {
+            first_snapshot: replica.status().snapshot,
+            store,
+            database,
+            replica,
+            on_disk,
+            mistake: None,
+            has_failed: false,
+            is_isolated: false,
+            ledger,
+            timers: BTreeSet::new(),
+            inbox: VecDeque::new(),
+            tasks: BTreeMap::new(),
+            held: BTreeSet::new(),
+            broken: BTreeSet::new(),
+            replies: Vec::new(),
+        })
+    }
+
+    pub(super) fn member(&self) -> Member {
+        Member { me: self.replica.raft().id(), config: Arc::new(self.replica.config().clone()) }
+    }
+
+    pub(super) fn halt(&self) -> Option<Halt> {
+        self.on_disk.as_ref().err().copied().or(self.replica.halt())
+    }
+
+    pub(super) fn can_advance(&self, part: Part) -> bool {
+        match part {
+            Part::Store => self.ledger.has_pending(),
+            Part::Inbox => !self.inbox.is_empty(),
+            worker => matches!(self.tasks.get(&worker), Some(Task::Queued(_, 0) | Task::Done(_))),
+        }
+    }
+
+    /// The bytes of the snapshot in the store.
+    pub(super) fn snapshot_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let Some(Cell::Snapshot { chunks, .. }) = self.store.get(raft::SNAPSHOT) else { return bytes };
+        for (_, entry) in self.store.log(*chunks) {
+            if let EntryPayload::Chunk(chunk) = &entry.payload {
+                bytes.extend(chunk.data.iter());
+            }
+        }
+        bytes
+    }
+
+    /// Whether that snapshot contains the file of the database.
+    pub(super) fn stores_copy(&self) -> bool {
+        self.snapshot_bytes().windows(FILE.len()).any(|bytes| bytes == FILE.as_bytes())
+    }
+
+    fn on_event(&mut self, event: Event, cx: &mut impl Context<Self>) {
+        match event {
+            Event::Call(request) => self.feed(Input::Request(request), cx),
+            Event::Expire(timer) => self.feed(Input::Timer(timer), cx),
+            Event::Hold(part) => _ = self.held.insert(part),
+            Event::Advance(part) if self.can_advance(part) => self.advance(part, cx),
+            Event::Advance(_) => {}
+            Event::Resume(part) => {
+                self.held.remove(&part);
+                self.broken.remove(&part);
+            }
+            Event::Break(part) => _ = self.broken.insert(part),
+            Event::Flush => self.database.flush(),
+            Event::Restart(outage) => self.restart(outage, cx),
+            Event::Isolate(is_isolated) => self.is_isolated = is_isolated,
+        }
+    }
+
+    fn restart(&mut self, outage: Outage, cx: &mut impl Context<Self>) {
+        let mut database = self.database.clone();
+        let mut mistake = self.mistake;
+        match outage {
+            Outage::Kill => {}
+            Outage::PowerCut => database.current = database.durable.clone(),
+            Outage::Deletion | Outage::Swap => {
+                let stamp = database.current.decoded_stamp().filter(|_| outage == Outage::Swap);
+                let foreign = stamp.map(|stamp| Stamp { cluster: ClusterId(u64::MAX), ..stamp }.encode());
+                mistake = Some(if foreign.is_some() { Outage::Swap } else { Outage::Deletion });
+                database.current = Data { rows: Vec::new(), stamp: foreign };
+                database.flush();
+            }
+        }
+        let Ok(new) = Self::new(self.member(), self.store.clone(), database) else {
+            return require(false, INVARIANTS, cx);
+        };
+        self.timers.iter().for_each(|timer| cx.cancel_timer(*timer));
+        *self = Self { mistake, is_isolated: self.is_isolated, held: self.held.clone(), ..new };
+        self.feed(Input::Start, cx);
+    }
+
+    fn advance(&mut self, part: Part, cx: &mut impl Context<Self>) {
+        match part {
+            Part::Store => self.write_record(cx),
+            Part::Inbox => self.inbox.pop_front().into_iter().for_each(|input| self.feed(input, cx)),
+            worker => self.work(worker, cx),
+        }
+    }
+
+    fn write_record(&mut self, cx: &mut impl Context<Self>) {
+        let Some(batch) = self.ledger.begin_batch(1) else { return };
+        let is_applied = self.ledger.batch().all(|record| self.store.apply(record.clone()).is_ok());
+        self.ledger.complete(batch);
+        let is_equal = self.ledger.has_pending() || self.replica.check_durable_state(&self.store).is_ok();
+        require(is_applied && is_equal, INVARIANTS, cx);
+        for task in self.tasks.values_mut() {
+            if let Task::Queued(_, records) = task {
+                *records = records.saturating_sub(1);
+            }
+        }
+        self.release_outputs(cx);
+    }
+
+    fn work(&mut self, worker: Part, cx: &mut impl Context<Self>) {
+        let failure = if worker == Part::Writer { JobResult::Failed } else { JobResult::CopyFailed };
+        let is_broken = self.broken.contains(&worker);
+        match self.tasks.remove(&worker) {
+            Some(Task::Queued(job, _)) if is_broken && job != Job::DeleteCopy => {
+                self.tasks.insert(worker, Task::Done(failure));
+            }
+            Some(Task::Queued(job, _)) => {
+                let result = self.database.run(job);
+                require(result.is_some(), JOBS, cx);
+                self.tasks.insert(worker, Task::Done(result.unwrap_or(failure)));
+            }
+            Some(Task::Done(result)) => {
+                let result = if is_broken && result != JobResult::CopyDeleted { failure } else { result };
+                self.has_failed |= result == JobResult::Failed;
+                OnDisk::set_state_bytes(&mut self.replica, self.database.bytes);
+                self.call(Err(result), cx);
+            }
+            None => {}
+        }
+    }
+
+    fn feed(&mut self, input: InputOf<Node>, cx: &mut impl Context<Self>) {
+        self.call(Ok(input), cx);
+    }
+
+    /// Passes an input of the replica, or the result of a job, to the shipped code.
+    fn call<C: Context<Self>>(&mut self, input: Result<InputOf<Node>, JobResult>, cx: &mut C) {
+        let Self { on_disk: Ok(on_disk), replica, ledger, timers, .. } = self else { return };
+        let committed = replica.raft().commit();
+        let emit = |effect: EffectOf<Node>, cx: &mut C| match effect {
+            Effect::SetTimer { timer, after } => {
+                timers.insert(timer);
+                cx.set_timer(timer, after);
+            }
+            Effect::CancelTimer(timer) => {
+                timers.remove(&timer);
+                cx.cancel_timer(timer);
+            }
+            effect => Context::<Node>::emit(&mut ledger.context(cx.now(), || 0), effect),
+        };
+        let mut inner = InnerContext::<Self, _, _, Message>::new(cx, emit);
+        match input {
+            Ok(input) => on_disk.step(replica, input, &mut inner),
+            Err(result) => on_disk.finish(replica, result, &mut inner),
+        }
+        require(on_disk.check(replica).is_ok(), INVARIANTS, cx);
+        let jobs: Vec<_> = std::iter::from_fn(|| on_disk.take_job()).collect();
+
+        self.replies = self.followers().iter().map(|peer| peer.last_reply().is_some()).collect();
+        self.report_committed(committed, cx);
+        jobs.into_iter().for_each(|(job, release)| self.queue(job, release, cx));
+        self.release_outputs(cx);
+    }
+
+    fn followers(&self) -> &[raft::Progress] {
+        match self.replica.raft().role() {
+            raft::Role::Leader(leader) => &leader.progress,
+            _ => &[],
+        }
+    }
+
+    fn pending_records(&self) -> impl Iterator<Item = &Record<Cell, Entry<Operation>>> {
+        self.ledger.pending().filter_map(|effect| match effect {
+            PendingEffect::Record(record) => Some(record),
+            PendingEffect::Output(_) => None,
+        })
+    }
+
+    /// Reports the committed entries after `before`, as their records have them. Those in a received snapshot are unknown.
+    fn report_committed(&self, before: Index, cx: &mut impl Context<Self>) {
+        let raft = self.replica.raft();
+        for index in before.max(raft.log_start().index).0 + 1..=raft.commit().0 {
+            let appends = self.pending_records().filter(|it| matches!(it, Record::Append { log: LOG, .. }));
+            let pending = appends.flat_map(Record::appended).filter(|(at, _)| *at == index).last();
+            if let Some(entry) = pending.map(|(_, entry)| entry).or(self.store.entry(LOG, index)) {
+                cx.notify_immediate(Report::Committed(Index(index), entry.clone()));
+            }
+        }
+    }
+
+    fn queue(&mut self, job: Job, release: Release, cx: &mut impl Context<Self>) {
+        cx.notify_immediate(Report::Job(job.clone()));
+        if matches!(job, Job::ReportNoRoom { .. }) {
+            return;
+        }
+        let raft = self.replica.raft();
+        let lacks_log =
+            |peer: &raft::Progress| peer.last_reply().is_some() && peer.next <= raft.log_start().index;
+        require(job != Job::Checkpoint || self.followers().iter().any(lacks_log), READER, cx);
+        require(self.mistake != Some(Outage::Swap), WRONG_STATE, cx);
+
+        let records = if release == Release::AfterPersist { self.pending_records().count() } else { 0 };
+        let worker = if job.is_copying() { Part::Copier } else { Part::Writer };
+        let earlier = self.tasks.insert(worker, Task::Queued(job, records));
+        require(earlier.is_none(), JOBS, cx);
+    }
+
+    fn release_outputs(&mut self, cx: &mut impl Context<Self>) {
+        while let Some(output) = self.ledger.next_output() {
+            match output {
+                Output::Send { to, message } => {
+                    require(!has_chunk(&message) || self.stores_copy(), MARKER, cx);
+                    if !self.is_isolated {
+                        cx.send_immediate(to, message);
+                    }
+                }
+                Output::Loopback(message) => {
+                    self.inbox.push_back(Input::Message { from: self.replica.raft().id(), message });
+                }
+                Output::Load { log, from, upto } => {
+                    let limit = self.replica.config().raft.max_append_entries;
+                    let entries = self.store.range(log, from..=upto).take(limit).cloned().collect();
+                    self.inbox.push_back(Input::Loaded { log, from, entries });
+                }
+                Output::Notify(Notice::Answered { id, .. }) => {
+                    let data = &self.database.current;
+                    let is_own = self.mistake != Some(Outage::Swap);
+                    require(is_own && data.last().index >= self.first_snapshot, WRONG_STATE, cx);
+                    cx.notify_immediate(Report::Read(id, data.rows.len()));
+                }
+                Output::Notify(notice) => cx.notify_immediate(Report::Notice(notice)),
+            }
+        }
+    }
+}
+
+/// Whether a message has bytes of a snapshot.
+fn has_chunk(message: &Message) -> bool {
+    let (Message::Raft(message) | Message::Snapshot(message) | Message::LeveledSnapshot { message, .. }) =
+        message
+    else {
+        return false;
+    };
+    matches!(message, raft::Message::InstallSnapshot { chunk, .. } if chunk.data.is_some())
+}
+
+fn require(holds: bool, property: &'static str, cx: &mut impl Context<Host>) {
+    if !holds {
+        cx.notify_immediate(Report::Violated(property));
+    }
+}

@@ -1,0 +1,109 @@
+//! The quota, and full disks.
+
+use quorate::replicated::{Cause, Error};
+
+use super::fixture::{Fixture, KIB, MIB};
+use super::host::{Event, Part};
+use super::internal::replicated::disk::Job;
+
+#[test]
+fn the_quota_reserves_three_times_the_state() {
+    // A quarter of the disk is the reserve.
+    for (state_bytes, fits) in [(24 * MIB, true), (26 * MIB, false)] {
+        let (mut fixture, [leader, ..]) = Fixture::new(|_| {});
+        fixture.set_state_bytes(leader, state_bytes);
+        fixture.write_many(leader, 1);
+        fixture.report_space(leader, 0, 100 * MIB - state_bytes);
+        let expected = if fits { Ok(2) } else { Err(Error::NotApplied(Cause::DiskFull(leader))) };
+        assert_eq!(fixture.write(leader), expected);
+    }
+}
+
+#[test]
+fn the_quota_counts_the_entries_behind_a_slow_batch() {
+    let (mut fixture, [leader, slow, _]) = Fixture::new(|_| {});
+    fixture.report_space(slow, 0, 100 * MIB);
+    let room = |fixture: &Fixture| fixture.host(slow).replica.room().unwrap().1;
+    let before = room(&fixture);
+    fixture.event(slow, Event::Hold(Part::Writer));
+    for _ in 0..16 {
+        let id = fixture.submit(leader, 512 * KIB);
+        assert!(fixture.result(leader, id).is_ok());
+    }
+    assert_eq!((before - room(&fixture)) / MIB, 8);
+}
+
+#[test]
+fn a_copy_begins_only_if_its_files_and_chunks_fit() {
+    let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
+    fixture.set_state_bytes(leader, 100 * MIB);
+    fixture.write_many(leader, 1);
+    fixture.report_space(leader, 0, 199 * MIB);
+    fixture.event(lagging, Event::Isolate(false));
+    fixture.wait(1);
+    assert_eq!(fixture.count(leader, &Job::Checkpoint), 0);
+    assert!(fixture.count(leader, &Job::ReportNoRoom { needed_bytes: 200 * MIB, free_bytes: 199 * MIB }) > 0);
+}
+
+#[test]
+fn the_files_of_a_copy_take_no_room_from_the_quota() {
+    let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
+    fixture.set_state_bytes(leader, 2800 * MIB);
+    fixture.write_many(leader, 1);
+    fixture.report_space(leader, 0, 7200 * MIB);
+    fixture.event(leader, Event::Hold(Part::Copier));
+    fixture.event(lagging, Event::Isolate(false));
+    fixture.wait(1);
+
+    fixture.report_space(leader, 0, 4400 * MIB);
+    assert_eq!(fixture.write(leader), Ok(32));
+    fixture.wait(2);
+    fixture.event(leader, Event::Resume(Part::Copier));
+    fixture.wait(1);
+    assert_eq!((fixture.count(leader, &Job::Checkpoint), fixture.rows(lagging)), (1, 32));
+}
+
+#[test]
+fn a_needed_follower_declines_a_copy_whose_files_do_not_fit() {
+    let (mut fixture, [leader, dead, lagging]) =
+        Fixture::lagging(|config| config.raft.max_chunk_bytes = 1024);
+    // A store has a reserve for small writes, so the copy must be larger than that.
+    fixture.write_many(leader, 1200);
+    let parts = fixture.host(leader).database.current.parts().len() as u64;
+    fixture.report_space(lagging, 0, parts * 120);
+    fixture.event(dead, Event::Isolate(true));
+    fixture.event(lagging, Event::Isolate(false));
+    fixture.wait(2);
+    let copy_bytes = fixture.host(leader).snapshot_bytes().len() as u64;
+    assert!(fixture.host(leader).stores_copy() && (copy_bytes..2 * copy_bytes).contains(&(parts * 120)));
+    assert_eq!(fixture.rows(lagging), 0);
+
+    fixture.report_space(lagging, 0, 100 * MIB);
+    fixture.wait(4);
+    assert_eq!(fixture.rows(lagging), 1230);
+}
+
+#[test]
+fn a_full_disk_saves_the_marker_that_frees_a_copy() {
+    for (free_bytes, fits) in [(MIB, true), (KIB, false)] {
+        let (mut fixture, [_, _, lagging]) = Fixture::lagging(|_| {});
+        fixture.event(lagging, Event::Hold(Part::Writer));
+        fixture.event(lagging, Event::Isolate(false));
+        fixture.wait(1);
+        assert!(fixture.host(lagging).stores_copy());
+        fixture.report_space(lagging, 100 * MIB, free_bytes);
+        fixture.event(lagging, Event::Resume(Part::Writer));
+        assert_eq!((fixture.rows(lagging), fixture.host(lagging).stores_copy()), (30, !fits));
+    }
+}
+
+#[test]
+fn a_short_disk_saves_one_marker_for_a_long_log() {
+    let (mut fixture, [leader, follower, _]) = Fixture::new(|_| {});
+    for _ in 0..8 {
+        let id = fixture.submit(leader, 900 * KIB);
+        assert!(fixture.result(leader, id).is_ok());
+    }
+    fixture.report_space(follower, 7 * MIB, 25 * MIB);
+    assert_eq!(fixture.count(follower, &Job::Sync), 1);
+}

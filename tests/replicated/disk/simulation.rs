@@ -1,0 +1,334 @@
+//! A seeded simulation: clients under power cuts, failed jobs, full disks, lost nodes, restores and recoveries.
+//!
+//! A run has three clusters. Each later one is founded on a backup or on a survivor of the one before it, and gets its other members
+//! under faults. The reference judges every report. Once the faults end, each node must serve, with equal data.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::id::{ClusterId, NodeId};
+use quorate::machine::Machine;
+use quorate::raft::{MemberChange, Status, StoreId};
+use quorate::replicated::{CommandNumber, Config, Halt, Member, Request};
+
+use super::database::{Database, command};
+use super::fixture::{Fixture, KIB, MIB, config};
+use super::host::{Event, Outage, PARTS, Part};
+use super::internal::replicated::disk::Job;
+use super::judge::Judge;
+use super::rebuilding::{Founded, back_up, check_recovered, recover, restore};
+use crate::tier;
+
+const SEEDS: u64 = 60;
+/// The random events of one cluster.
+const EVENTS: usize = 500;
+/// For how many rounds of 200 ms a cluster may heal.
+const HEALING_ROUNDS: usize = 150;
+
+struct Run {
+    fixture: Fixture,
+    /// That of a node that joins.
+    config: Config,
+    /// The nodes that the operator wants as voters, each with the one that it replaces.
+    newcomers: Vec<(NodeId, Option<NodeId>)>,
+    next_node: u64,
+    /// The latest numbered write: its value and its number.
+    numbered: Option<(u64, CommandNumber)>,
+    /// The files of the next cluster.
+    successor: Option<Founded>,
+    reached: BTreeSet<&'static str>,
+}
+
+#[test]
+fn a_database_under_faults_replacements_and_restores() {
+    let seeds = std::env::var("QUORATE_SEEDS").ok().map(|seeds| {
+        let (first, end) = seeds.split_once("..").expect("QUORATE_SEEDS is a range, such as 0..50");
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+    let is_thorough = tier::IS_DEEP && seeds.is_none();
+    let mut reached = BTreeSet::new();
+    for seed in seeds.unwrap_or(tier::seeds(0..SEEDS)) {
+        println!("QUORATE_SEEDS={seed}..{}", seed + 1);
+        let mut run = Run::new(seed.try_into().unwrap());
+        for _ in 0..3 {
+            (0..EVENTS).for_each(|_| run.random_event());
+            run.heal();
+            run.found_successor();
+        }
+        reached.append(&mut run.reached);
+    }
+    println!("reached: {reached:?}");
+    let all = ["failed job", "installation", "no room", "recovery", "replacement", "restore"];
+    assert!(reached.contains("installation") && (!is_thorough || reached == all.into()), "{reached:?}");
+}
+
+impl Run {
+    fn new(seed: u32) -> Self {
+        let nodes = [1, 2, 3].map(NodeId);
+        let mut run = Self {
+            fixture: Fixture::empty(seed, Judge::default()),
+            config: config(1, &nodes),
+            newcomers: Vec::new(),
+            next_node: 4,
+            numbered: None,
+            successor: None,
+            reached: BTreeSet::new(),
+        };
+        run.config.compact_after_bytes = run.pick(&[100, 400, 2000]);
+        run.config.clock_interval = Duration::from_millis(run.pick(&[100, 300]));
+        run.config.max_calls_per_step = run.pick(&[1, 64]);
+        run.config.max_version = run.pick(&[0, 1]);
+        run.config.raft.trailing_entries = run.pick(&[0, 0, 4]);
+        run.config.raft.max_chunk_bytes = run.pick(&[40, 200, 4096]);
+        run.config.raft.max_cached_entries = run.pick(&[2, 1024]);
+        run.config.raft.max_append_entries = run.pick(&[2, 1024]);
+        run.config.raft.max_command_bytes = 100;
+        run.config.raft.pre_vote = run.pick(&[false, true]);
+        for node in nodes {
+            run.start(node, run.config.clone(), Founded::default());
+        }
+        run.config.raft.voters.clear();
+        run.fixture.wait(1);
+        run
+    }
+
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.fixture.cluster.choose(all.len())]
+    }
+
+    fn judge(&self) -> &Judge {
+        self.fixture.cluster.application.as_ref().unwrap()
+    }
+
+    fn start(&mut self, node: NodeId, config: Config, Founded { store, data }: Founded) {
+        self.fixture.start(node, config, store, Database::with_data(data));
+        self.fixture.set_state_bytes(node, 100);
+    }
+
+    fn random_event(&mut self) {
+        let node = self.pick(&self.fixture.cluster.ids());
+        let part = self.pick(&PARTS);
+        match self.fixture.cluster.choose(100) {
+            0..25 => self.call(node),
+            25..45 => self.pass_time(),
+            45..55 => self.disturb_network(),
+            55..60 => self.fixture.event(node, Event::Hold(part)),
+            60..72 => self.fixture.event(node, Event::Advance(part)),
+            72..84 => self.fixture.event(node, Event::Resume(part)),
+            84..86 => self.fixture.event(node, Event::Flush),
+            86..92 => {
+                let is_isolated = self.pick(&[false, false, true]);
+                self.fixture.event(node, Event::Isolate(is_isolated));
+            }
+            92..97 => self.fault(node),
+            _ => self.operate(node),
+        }
+        self.fixture.check();
+    }
+
+    fn call(&mut self, node: NodeId) {
+        let id = self.fixture.next_id();
+        let write = |value, number| Request::Write { id, command: command(value, 0), number };
+        let request = match (self.fixture.cluster.choose(12), self.judge().session, self.numbered) {
+            (0, ..) => Request::Read { id, query: () },
+            (1, ..) => Request::ReadLocal { id, query: () },
+            (2 | 3, None, _) => Request::OpenSession { id },
+            (2 | 3, _, Some((value, number))) => write(value, Some(number)),
+            (4, Some(session), last) => {
+                let number = last.map_or(0, |(_, last)| last.number + 1);
+                let number = CommandNumber { session, number, acknowledged: number.saturating_sub(2) };
+                self.numbered = Some((id.0, number));
+                write(id.0, Some(number))
+            }
+            _ => write(id.0, None),
+        };
+        self.fixture.event(node, Event::Call(request));
+    }
+
+    fn pass_time(&mut self) {
+        match self.fixture.cluster.choose(4) {
+            0 => _ = self.fixture.cluster.expire_next(),
+            1 => self.fixture.cluster.deliver_round(),
+            _ => {
+                let time = Duration::from_millis(self.pick(&[0, 20, 150]));
+                self.fixture.advance(time);
+                self.admit_newcomers();
+            }
+        }
+    }
+
+    /// Loses, duplicates or reorders one message.
+    fn disturb_network(&mut self) {
+        let cluster = &mut self.fixture.cluster;
+        let at = cluster.choose(cluster.network.len());
+        let Some(envelope) = cluster.network.remove(at) else { return };
+        let copies = cluster.choose(3);
+        (0..copies).for_each(|_| cluster.network.push_front(envelope.clone()));
+        cluster.deliver_one();
+    }
+
+    fn fault(&mut self, node: NodeId) {
+        match self.fixture.cluster.choose(12) {
+            0 => self.fixture.event(node, Event::Break(Part::Writer)),
+            1 => self.fixture.event(node, Event::Break(Part::Copier)),
+            2 => {
+                let free_bytes = self.pick(&[0, 150, 8 * KIB]);
+                self.fixture.report_space(node, 100 * KIB, free_bytes);
+            }
+            3 | 4 => self.fixture.report_space(node, 0, 4096 * MIB),
+            5 | 6 => self.restart(node, Outage::Kill),
+            7 => self.fixture.cluster.ids().into_iter().for_each(|node| self.restart(node, Outage::PowerCut)),
+            _ => self.restart(node, Outage::PowerCut),
+        }
+    }
+
+    fn restart(&mut self, node: NodeId, outage: Outage) {
+        if self.fixture.host(node).has_failed {
+            self.reached.insert("failed job");
+        }
+        self.fixture.event(node, Event::Restart(outage));
+    }
+
+    fn operate(&mut self, node: NodeId) {
+        if let Some(Halt::StateFailed(_)) = self.fixture.host(node).halt() {
+            return self.restart(node, Outage::Kill);
+        }
+        let founder = self.founder();
+        let host = self.fixture.host(node).clone();
+        match self.fixture.cluster.choose(5) {
+            0 if self.can_lose_node() => {
+                self.fixture.cluster.nodes.remove(&node);
+                self.add_newcomer(Some(node));
+                self.reached.insert("replacement");
+            }
+            1 if host.database.current.stamp.is_some() => {
+                let (founded, _) = restore(&back_up(&host).unwrap(), founder).unwrap();
+                assert_eq!(founded.data.rows, host.database.current.rows);
+                self.successor = Some(founded);
+                self.reached.insert("restore");
+            }
+            2 if host.database.current.stamp.is_some()
+                && host.store.last_index(quorate::raft::LOG) > Some(0) =>
+            {
+                let (founded, _) = recover(&host, founder).unwrap();
+                assert_eq!(check_recovered(self.judge(), &host, &founded.data.rows), Ok(()));
+                self.successor = Some(founded);
+                self.reached.insert("recovery");
+            }
+            _ => {
+                let Some(leader) = self.fixture.leader() else { return };
+                let id = self.fixture.next_id();
+                self.fixture.event(leader, Event::Call(Request::TransferLeadership { id, to: node }));
+            }
+        }
+    }
+
+    /// Whether three nodes vote, and each of them has that in its store.
+    fn can_lose_node(&self) -> bool {
+        let ids = self.fixture.cluster.ids();
+        let knows_voters = |node: &NodeId| {
+            let host = self.fixture.host(*node);
+            let members = host.replica.raft().membership();
+            let votes = |node: &NodeId| members.get(*node).is_some_and(|it| it.status == Status::Voter);
+            ids.iter().all(votes) && !host.can_advance(Part::Store)
+        };
+        ids.len() == 3 && self.newcomers.is_empty() && ids.iter().all(knows_voters)
+    }
+
+    fn add_newcomer(&mut self, replaces: Option<NodeId>) {
+        let node = NodeId(self.next_node);
+        self.next_node += 1;
+        self.start(node, self.config.clone(), Founded::default());
+        self.newcomers.push((node, replaces));
+    }
+
+    /// Repeats the operator's request for the first newcomer, until its vote is committed.
+    fn admit_newcomers(&mut self) {
+        let (Some(leader), Some(&(node, replaces))) = (self.fixture.leader(), self.newcomers.first()) else {
+            return;
+        };
+        let raft = self.fixture.host(leader).replica.raft();
+        let promotion = MemberChange::Promote { node, replaces };
+        let changes = match raft.membership().get(node).map(|member| member.status) {
+            Some(Status::Voter) if raft.commit() == raft.last().index => {
+                self.newcomers.remove(0);
+                return;
+            }
+            Some(Status::Learner) => vec![promotion],
+            Some(_) => return,
+            None => {
+                let store = StoreId(self.fixture.host(node).origin().unwrap().store);
+                vec![MemberChange::Add { node, store, address: Vec::new().into() }, promotion]
+            }
+        };
+        let id = self.fixture.next_id();
+        self.fixture.event(leader, Event::Call(Request::ChangeMembers { id, changes }));
+    }
+
+    fn heal(&mut self) {
+        let nodes = self.fixture.cluster.ids();
+        for node in nodes.iter().copied() {
+            PARTS.into_iter().for_each(|part| self.fixture.event(node, Event::Resume(part)));
+            self.fixture.event(node, Event::Isolate(false));
+            if self.fixture.host(node).halt().is_some() {
+                self.restart(node, Outage::Kill);
+            }
+            self.fixture.report_space(node, 0, 4096 * MIB);
+        }
+        let has_healed = (0..HEALING_ROUNDS).any(|_| {
+            self.fixture.advance(Duration::from_millis(200));
+            self.admit_newcomers();
+            self.is_settled()
+        });
+        let statuses: Vec<_> =
+            nodes.iter().map(|node| (node, self.fixture.host(*node).replica.status())).collect();
+        assert!(has_healed, "the cluster does not heal: {statuses:#?}, newcomers {:?}", self.newcomers);
+
+        for node in nodes.iter().copied() {
+            assert!(self.fixture.write(node).is_ok(), "{node} does not write");
+        }
+        for node in nodes {
+            assert_eq!(self.fixture.read(node), Ok(self.judge().rows.len()), "{node}");
+            let has_job = |wanted: fn(&Job) -> bool| self.fixture.jobs(node).any(wanted);
+            self.reached.extend(has_job(|job| *job == Job::Install).then_some("installation"));
+            self.reached.extend(has_job(|job| matches!(job, Job::ReportNoRoom { .. })).then_some("no room"));
+        }
+        self.fixture.check();
+    }
+
+    /// Whether all nodes have applied the whole log, and have freed their copies.
+    fn is_settled(&self) -> bool {
+        let Some(leader) = self.fixture.leader().filter(|_| self.newcomers.is_empty()) else { return false };
+        let last = self.fixture.host(leader).replica.raft().last();
+        self.fixture.cluster.nodes.values().map(|node| &node.machine).all(|host| {
+            let has_room = host.replica.room().is_none_or(|(_, bytes)| bytes > KIB);
+            let status = host.replica.status();
+            let is_idle = status.applied == last && status.pending == 0;
+            is_idle && has_room && !host.stores_copy() && host.database.checkpoint.is_none()
+        })
+    }
+
+    /// The only voter of the next cluster.
+    fn founder(&self) -> Member {
+        let me = NodeId(1);
+        let mut config = self.config.clone();
+        config.raft.cluster = ClusterId(config.raft.cluster.0 + 1);
+        config.raft.voters = vec![me];
+        Member { me, config: Arc::new(config) }
+    }
+
+    /// Abandons the cluster, if an operator has prepared the files of another one.
+    fn found_successor(&mut self) {
+        let Some(founded) = self.successor.take() else { return };
+        let Member { me, config } = self.founder();
+        let mut fixture =
+            Fixture::empty(self.fixture.cluster.random.draw(), Judge::founded_on(&founded.data));
+        fixture.continue_ids(&self.fixture);
+        self.fixture = fixture;
+        self.config.raft.cluster = config.raft.cluster;
+        self.numbered = None;
+        self.start(me, Config::clone(&config), founded);
+        (0..2).for_each(|_| self.add_newcomer(None));
+    }
+}
