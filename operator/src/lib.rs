@@ -6,6 +6,8 @@
 //! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
 //! [`stop_on_signals`]. Any other kind of node implements [`Operated`], and is [`Mounted`].
 //!
+//! For a [state on disk](quorate::driver::service::DiskStateMachine), call [`Command::run_on_disk`] and [`Run::start_on_disk`].
+//!
 //! All commands block. They print results to standard output, and progress to standard error.
 //!
 //! # Access
@@ -23,9 +25,11 @@ mod acceptor;
 mod backup;
 #[cfg(feature = "tls")]
 mod certificates;
+mod disk;
 mod election;
 mod error;
 mod http;
+mod kind;
 mod members;
 mod node;
 mod operated;
@@ -43,6 +47,8 @@ mod socket;
 mod status;
 
 use quorate::driver::service::Served;
+
+use self::kind::{InMemory, Kind};
 
 pub use backup::{Backup, Verify};
 #[cfg(feature = "tls")]
@@ -85,14 +91,18 @@ impl<N: NodeOptions> Command<N> {
     /// # Errors
     /// Those of the command. Return them from `main`, which prints them and exits with a failure.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
+        self.run_for(InMemory::<S>::new())
+    }
+
+    fn run_for(&self, kind: impl Kind) -> Result<(), Error> {
         match self {
             Self::Init(init) => init.run(),
             Self::Status(status) => status.run(),
             Self::Members(members) => members.run(),
             Self::Backup(backup) => backup.run(),
             Self::Verify(verify) => verify.run(),
-            Self::Restore(restore) => restore.run::<S>(),
-            Self::Recover(recover) => recover.run::<S>(),
+            Self::Restore(restore) => restore.run_for(kind),
+            Self::Recover(recover) => recover.run_for(kind),
             #[cfg(feature = "tls")]
             Self::Certificates(certificates) => certificates.run(),
         }

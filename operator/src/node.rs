@@ -192,11 +192,19 @@ impl<N: NodeOptions> Run<N> {
     /// # Errors
     /// As `start`.
     pub fn start_without_signals<S: Served>(&self) -> Result<Server<S>, Error> {
+        let service = self.open(|setup, directory| setup.start::<S>(directory))?;
+        Server::mount(&service, self.node.directory(), &self.monitoring)
+    }
+
+    /// Starts the node with the function for its kind of state.
+    pub(crate) fn open<T>(
+        &self,
+        start: impl FnOnce(Setup, &Path) -> Result<T, StartError>,
+    ) -> Result<T, Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
         let me = setup.options.identity.node;
         log_opening(me, directory);
-        let service = setup.start::<S>(directory).map_err(|error| explain_start(error, me, directory))?;
-        Server::mount(&service, directory, &self.monitoring)
+        start(setup, directory).map_err(|error| explain_start(error, me, directory))
     }
 }
 

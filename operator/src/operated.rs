@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use quorate::driver::NodeError;
-use quorate::driver::service::{Event, Health, Member, Served, Service};
+use quorate::driver::service::{DiskService, DiskStateMachine, Event, Health, Member, Served, Service};
 use quorate::id::NodeId;
 use quorate::raft::{MemberChange, StoreId};
 use quorate::replicated;
@@ -91,44 +91,55 @@ pub fn ask_node<N: Operated>(directory: &Path, request: &N::Request) -> Result<N
     }
 }
 
+/// Both kinds of service have these methods, under the same names.
+macro_rules! forward_to_service {
+    () => {
+        type Request = ();
+        type Answer = ();
+
+        fn health(&self) -> Health {
+            self.health()
+        }
+
+        fn members(&self) -> Vec<Member> {
+            self.members()
+        }
+
+        fn joining_store(&self) -> Option<StoreId> {
+            self.joining_store()
+        }
+
+        fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error> {
+            self.change_members(changes).wait()
+        }
+
+        fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
+            self.transfer_leadership(to).wait().map_err(|error| Error::Refused(error.to_string()))
+        }
+
+        fn backup(&self, sink: &mut dyn Write) -> Result<(), Error> {
+            self.backup_to(sink, |_, _| {})?;
+            Ok(())
+        }
+
+        fn answer(&self, (): ()) -> Result<(), Error> {
+            Ok(())
+        }
+
+        fn next_event(&self) -> Option<Event> {
+            self.next_event()
+        }
+
+        fn join(&self) -> Result<(), NodeError> {
+            self.join()
+        }
+    };
+}
+
 impl<S: Served> Operated for Service<S> {
-    type Request = ();
-    type Answer = ();
+    forward_to_service!();
+}
 
-    fn health(&self) -> Health {
-        self.health()
-    }
-
-    fn members(&self) -> Vec<Member> {
-        self.members()
-    }
-
-    fn joining_store(&self) -> Option<StoreId> {
-        self.joining_store()
-    }
-
-    fn change_members(&self, changes: Vec<MemberChange>) -> Result<(), replicated::Error> {
-        self.change_members(changes).wait()
-    }
-
-    fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
-        self.transfer_leadership(to).wait().map_err(|error| Error::Refused(error.to_string()))
-    }
-
-    fn backup(&self, sink: &mut dyn Write) -> Result<(), Error> {
-        self.backup_to(sink, |_, _| {})?;
-        Ok(())
-    }
-
-    fn answer(&self, (): ()) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn next_event(&self) -> Option<Event> {
-        self.next_event()
-    }
-
-    fn join(&self) -> Result<(), NodeError> {
-        self.join()
-    }
+impl<D: DiskStateMachine> Operated for DiskService<D> {
+    forward_to_service!();
 }

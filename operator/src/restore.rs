@@ -9,6 +9,7 @@ use quorate::durable::Identity;
 
 use crate::backup::sync_directory;
 use crate::error::{cannot, passed_over};
+use crate::kind::{InMemory, Kind};
 use crate::output::{Ticker, log, print};
 use crate::{Error, NodeArgs, NodeOptions};
 
@@ -35,12 +36,16 @@ impl<N: NodeOptions> Restore<N> {
     /// # Errors
     /// The backup is damaged or of another service, another source is newer, the options name peers, or the directory is not empty.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
+        self.run_for(InMemory::<S>::new())
+    }
+
+    pub(crate) fn run_for<K: Kind>(&self, kind: K) -> Result<(), Error> {
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        self.comparison.run::<S>(&setup, &self.backup, None)?;
+        self.comparison.run::<K>(&setup, &self.backup, None)?;
         if self.comparison.plan {
             return Ok(());
         }
-        conclude(&setup.restore::<S>(&self.backup, directory, progress())?, &setup);
+        conclude(&kind.restore(&setup, &self.backup, directory)?, &setup);
         Ok(())
     }
 }
@@ -76,16 +81,21 @@ impl<N: NodeOptions> Recover<N> {
     /// # Errors
     /// The old node runs or its store is damaged, another source is newer, the options name peers, or a directory would be overwritten.
     pub fn run<S: Served>(&self) -> Result<(), Error> {
+        self.run_for(InMemory::<S>::new())
+    }
+
+    pub(crate) fn run_for<K: Kind>(&self, kind: K) -> Result<(), Error> {
+        // Before any source is read, and also for a mere plan.
+        let salvage = self.salvage.then(K::salvage).transpose()?;
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
-        self.comparison.run::<S>(&setup, self.from.as_deref().unwrap_or(directory), self.backup.as_ref())?;
+        self.comparison.run::<K>(&setup, self.from.as_deref().unwrap_or(directory), self.backup.as_ref())?;
         if self.comparison.plan {
             return Ok(());
         }
         let recover = |old: &Path, new: &Path| {
-            Ok(if self.salvage {
-                setup.salvage::<S>(old, new, progress())?.to_string()
-            } else {
-                setup.recover::<S>(old, new, progress())?.to_string()
+            Ok(match salvage {
+                Some(salvage) => salvage(&setup, old, new)?.to_string(),
+                None => kind.recover(&setup, old, new)?.to_string(),
             })
         };
         let report = match &self.from {
@@ -114,13 +124,13 @@ struct Comparison {
 
 impl Comparison {
     /// Prints the plan, if there is anything to compare or it was asked for.
-    fn run<S: Served>(&self, setup: &Setup, chosen: &Path, backup: Option<&PathBuf>) -> Result<(), Error> {
+    fn run<K: Kind>(&self, setup: &Setup, chosen: &Path, backup: Option<&PathBuf>) -> Result<(), Error> {
         let others: Vec<_> = self.with.iter().chain(backup).collect();
         if others.is_empty() && !self.plan {
             return Ok(());
         }
         log("reading each source");
-        let plan = setup.plan_recovery::<S>(chosen, &others)?;
+        let plan = K::plan(setup, chosen, &others)?;
         print(&plan);
         if self.plan || self.accept_loss { Ok(()) } else { plan.check().map_err(|newer| passed_over(&newer)) }
     }
@@ -129,7 +139,7 @@ impl Comparison {
 /// The old directory is renamed only once the new store is complete, so a refusal leaves it in place.
 fn recover_in_place(
     directory: &Path,
-    recover: impl Fn(&Path, &Path) -> Result<String, Error>,
+    recover: impl FnOnce(&Path, &Path) -> Result<String, Error>,
 ) -> Result<String, Error> {
     let missing = format!("read the old store in {} (--from names another one)", directory.display());
     let directory = directory.canonicalize().map_err(cannot(missing))?;
@@ -170,7 +180,7 @@ fn is_same_volume(_: &Path, _: &Path) -> bool {
     true
 }
 
-fn progress() -> impl FnMut(Stage, Progress) {
+pub(crate) fn progress() -> impl FnMut(Stage, Progress) {
     let mut ticker = Ticker::default();
     move |stage, progress| ticker.show(format_args!("{stage}: {progress}"))
 }
