@@ -64,6 +64,14 @@ impl Lock {
     }
 }
 
+/// Whether the file exists, and has a [`Lock`]. Nothing is written.
+pub(in crate::driver) fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| {
+        let lock = Lock(file);
+        matches!(lock.0.try_lock_shared(), Err(TryLockError::WouldBlock))
+    })
+}
+
 /// A child process that is being started shares the descriptor, so closing it might not end the lock.
 impl Drop for Lock {
     fn drop(&mut self) {

@@ -139,6 +139,10 @@ fn open_survivor(directory: &Path) -> Result<StoreReader<Cell, Stored>, BackupEr
     if !tree::exists(&directory.join(HOME)) {
         return Err(BackupError::Setup(lacks_database(directory)));
     }
+    // The store closes before the last batch has returned. Files that still change would give a torn copy.
+    if Home::is_locked(directory) {
+        return Err(BackupError::Store(StoreError::Locked { path: directory.join(HOME) }));
+    }
     Ok(store)
 }
 

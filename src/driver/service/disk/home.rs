@@ -46,6 +46,11 @@ impl Home {
         Ok(Lock::take(&path.join(LOCK))?.map(|lock| Self { path, _lock: lock }))
     }
 
+    /// Whether a call or a reader of the node in `directory` still uses its database.
+    pub(super) fn is_locked(directory: &Path) -> bool {
+        tree::is_locked(&directory.join(HOME).join(LOCK))
+    }
+
     pub(super) fn outgoing(&self) -> PathBuf {
         self.path.join(OUTGOING)
     }

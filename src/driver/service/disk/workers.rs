@@ -12,7 +12,7 @@ use super::files::Packer;
 use super::home::{Current, Home, OpenState};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::{Inbox, Stop};
-use crate::driver::runtime::monitor::{Channel, Monitor, block_on};
+use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
 use crate::driver::runtime::{Stopwatch, catch_unwind, lock, spawn_thread, tree};
 use crate::driver::service::Event;
 use crate::driver::service::erased::Erased;
@@ -43,8 +43,8 @@ impl Attachment {
         cx: &mut impl Context<Replica<Erased>>,
     ) {
         let results = take(&mut *lock(&self.workers.results));
+        OnDisk::set_state_bytes(replica, self.workers.state_bytes());
         for result in results {
-            OnDisk::set_state_bytes(replica, self.workers.state_bytes.load(Ordering::Relaxed));
             self.core.finish(replica, result, cx);
         }
         self.core.step(replica, input, cx);
@@ -159,7 +159,7 @@ impl Workers {
     /// The thread that changes the database.
     fn change(&self, mut state: OpenState) {
         let mut measured = Stopwatch::start();
-        while let Some(Order { job, inbox, .. }) = self.next_order(&self.changes) {
+        while let Some(Order { job, inbox, .. }) = self.next_change(&state) {
             let is_batch = matches!(job, Job::Apply(_));
             // The destructor of a replaced database is code of the application too.
             let Ok(result) = catch_unwind(AssertUnwindSafe(|| self.carry_out(&mut state, job))) else {
@@ -177,6 +177,14 @@ impl Workers {
             self.finish(result, &inbox);
         }
         self.publish(None);
+    }
+
+    /// Measures the database once in each pause. The last batch may have deleted data, and the quota may refuse all further ones.
+    fn next_change(&self, state: &OpenState) -> Option<Order> {
+        block_for(MEASURE_INTERVAL, self.next_order(&self.changes)).unwrap_or_else(|| {
+            self.state_bytes.store(state.bytes(), Ordering::Relaxed);
+            block_on(self.next_order(&self.changes))
+        })
     }
 
     fn carry_out(&self, state: &mut OpenState, job: Job) -> Result<JobResult, StateError> {
@@ -210,7 +218,7 @@ impl Workers {
     /// The thread that copies the database for followers.
     fn copy(self: &Arc<Self>) {
         let mut copy: Option<Checkpoint> = None;
-        while let Some(Order { job, inbox, state }) = self.next_order(&self.copies) {
+        while let Some(Order { job, inbox, state }) = block_on(self.next_order(&self.copies)) {
             let result = match (job, &mut copy) {
                 (Job::Checkpoint, None) => {
                     self.checkpoint().map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
@@ -255,9 +263,9 @@ impl Workers {
         Ok(Checkpoint { stamp, packer: Packer::new(&path).map_err(failed)?, _turn: turn })
     }
 
-    fn next_order(&self, queue: &Channel<Order>) -> Option<Order> {
+    async fn next_order(&self, queue: &Channel<Order>) -> Option<Order> {
         loop {
-            let order = block_on(queue.pop())?;
+            let order = queue.pop().await?;
             if !self.is_closed.load(Ordering::Relaxed) {
                 return Some(order);
             }
