@@ -62,6 +62,8 @@ pub mod simulation;
 #[cfg(feature = "driver")]
 mod store;
 
+#[cfg(all(feature = "driver", feature = "raft"))]
+pub use crate::driver::service::check::check_disk_state;
 #[doc(inline)]
 pub use quorate_core::testing::*;
 #[cfg(feature = "driver")]

@@ -34,6 +34,8 @@ macro_rules! dispatch {
 }
 
 mod callers;
+#[cfg(all(feature = "raft", feature = "testing"))]
+pub(super) mod child;
 mod clock;
 pub(super) mod directory;
 pub(super) mod duplex;

@@ -83,6 +83,8 @@ pub use crate::replicated::backup::{
 };
 pub use backup::{BackupError, BackupInfo, Salvaged};
 pub use cluster::Cluster;
+#[cfg(feature = "testing")]
+pub(crate) use disk::check;
 pub use disk::{Batch, DiskService, DiskStateMachine, Fallible, ReadGuard};
 pub use feed::Leadership;
 pub use health::Health;

@@ -9,8 +9,11 @@
 // | `disk/workers.rs` | the two threads that carry out jobs |
 // | `disk/start.rs` | a node starts |
 // | `disk/backup.rs` | backups, restores and recoveries |
+// | `disk/check.rs` | the test of an application's database |
 
 mod backup;
+#[cfg(feature = "testing")]
+pub(crate) mod check;
 mod erased;
 mod files;
 mod home;

@@ -45,6 +45,8 @@ impl<C> Batch<C> {
 /// - **A change of the schema is a command**, with a new [version](Self::version_of). If `open` made it, the nodes would change at
 ///   different entries.
 /// - **Deletions must shrink the files.** The [quota](crate::replicated#the-quota) counts their size.
+///
+/// `docs/disk.md` replicates SQLite. `testing::check_disk_state` tests an implementation.
 pub trait DiskStateMachine: Sized + Send + 'static {
     /// A change of the data.
     type Command: Data;

@@ -1,0 +1,332 @@
+//! The conformance check for a [`DiskStateMachine`]: batches, copies and crashes are compared with a reference.
+//!
+//! The reference is another database of the same type, which is never interrupted. The index in a stamp counts the commands that
+//! the data must have. The commands repeat without end, so a copy or a kill always meets a running batch.
+
+use core::time::Duration;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::erased::{AnyReader, Kind, Opened, call, kind_of};
+use super::files::Packer;
+use super::{DiskStateMachine, Fallible};
+use crate::driver::runtime::child::{Parent, Role, kill_self, write_file};
+use crate::driver::runtime::monitor::Monitor;
+use crate::driver::runtime::{
+    Stopwatch, block_thread, random, read_file, spawn_joinable, spawn_thread, tree,
+};
+use crate::id::ClusterId;
+use crate::internal::replicated::disk::{EncodedBatch, Response, Stamp};
+use crate::internal::replicated::encode_with;
+use crate::raft::{Index, Position, Term};
+use crate::replicated::Encoded;
+use crate::wire;
+
+/// The lengths of batches that are compared with batches of one command. The last is the longest that a node makes.
+const LENGTHS: [u64; 3] = [2, 3, LONGEST];
+const LONGEST: u64 = 1024;
+const COPIES: usize = 12;
+const KILLS: usize = 32;
+/// A child is killed within the time of this many batches.
+const BATCHES_UNTIL_KILL: u32 = 4;
+/// The file with the commands, and the database, of the children.
+const COMMANDS: &str = "commands";
+const KILLED: &str = "killed";
+
+/// Checks an implementation of [`DiskStateMachine`] with your `commands`. Call it in a `#[test]`.
+///
+/// `dump` returns all data as text, in a defined order and without the stamp. The commands are repeated as often as needed. Include
+/// some that the data refuse, and some that change the data each time, such as an increment. All batches have the latest version.
+///
+/// | it finds | by |
+/// |---|---|
+/// | results that depend on the bounds of batches | comparing responses, data and digests for batches of several lengths |
+/// | a stamp that is not stored or not returned | opening the database again, also after an empty batch |
+/// | an inconsistent or old copy | making checkpoints while batches are applied |
+/// | a stamp outside the transaction | killing a child process during its batches |
+///
+/// **It cannot see a missing [`sync`](DiskStateMachine::sync)**: the operating system retains the writes of a killed process.
+/// Copies and kills happen at random times, so a fault that lasts for a tiny part of a batch may escape one run.
+///
+/// Each child runs the current test again, up to this call. So do nothing before the call that must not be repeated. The
+/// databases are in the temporary directory of the system.
+///
+/// # Panics
+/// If the implementation violates a rule, or one of its calls fails. The message names the rule.
+pub fn check_disk_state<D: DiskStateMachine>(
+    options: D::Options,
+    commands: &[D::Command],
+    dump: impl Fn(&D::Reader) -> Fallible<String>,
+) {
+    assert!(!commands.is_empty(), "commands is empty: pass some that change the data");
+    let encode = |command| encode_with(D::ENCODING, command).expect("each command reads back as written");
+    let subject = Subject {
+        kind: kind_of::<D>(options),
+        commands: commands.iter().map(encode).collect(),
+        version: D::VERSION,
+    };
+    let dump = |reader: &AnyReader| dump((**reader).downcast_ref().ok_or("the reader has another type")?);
+    if let Err(violation) = run(subject, &dump) {
+        panic!("check_disk_state: {violation}");
+    }
+}
+
+type Dump<'a> = &'a dyn Fn(&AnyReader) -> Fallible<String>;
+
+fn run(subject: Subject, dump: Dump<'_>) -> Fallible {
+    match Role::of_next_call()? {
+        Role::Bystander => Ok(()),
+        Role::Child(directory) => apply_until_killed(subject, &directory),
+        Role::Parent(parent) => {
+            let check = Check { subject, dump, parent };
+            check.bounds()?;
+            check.stamps()?;
+            check.kills()?;
+            check.copies()
+        }
+    }
+}
+
+/// The implementation under test.
+#[derive(Clone)]
+struct Subject {
+    kind: Arc<dyn Kind>,
+    commands: Arc<[Encoded]>,
+    version: u32,
+}
+
+/// An open database, with the number of commands that its stamp names.
+struct Instance {
+    subject: Subject,
+    opened: Opened,
+    applied: u64,
+}
+
+impl Subject {
+    fn open(&self, directory: &Path) -> Fallible<Instance> {
+        let opened = call(|| "`open`".into(), || self.kind.open(directory))?;
+        let stamp = opened.stamp.as_deref().map(Stamp::decode).transpose();
+        let stamp = stamp.map_err(|_| {
+            "`open` returns a stamp that no batch had: store its bytes unchanged, and return `None` for a new database"
+        })?;
+        Ok(Instance { subject: self.clone(), opened, applied: stamp.map_or(0, |stamp| stamp.last.index.0) })
+    }
+}
+
+impl Instance {
+    /// Applies the next `length` commands in one batch.
+    fn apply(&mut self, length: u64) -> Fallible<Vec<Response>> {
+        let all = &self.subject.commands;
+        let following = all.iter().cycle().skip(usize::try_from(self.applied)? % all.len());
+        let last = self.applied + length;
+        let commands = (self.applied + 1..=last).map(Index).zip(following.cloned()).collect();
+        self.apply_stamped(commands, last)
+    }
+
+    fn apply_stamped(&mut self, commands: Vec<(Index, Encoded)>, last: u64) -> Fallible<Vec<Response>> {
+        let version = self.subject.version;
+        let position = Position { term: Term(1), index: Index(last) };
+        let stamp = Stamp { cluster: ClusterId(1), identity: None, last: position, version };
+        let batch = EncodedBatch { commands, version, stamp, wants_digest: false };
+        let doing = || format!("`apply` of the batch up to command {last}");
+        let responses = call(doing, || self.opened.database.apply(&batch))?;
+        self.applied = last;
+        Ok(responses)
+    }
+
+    /// Applies the commands up to `last`, in batches of at most `length`.
+    fn advance(&mut self, last: u64, length: u64) -> Fallible<Vec<Response>> {
+        let mut responses = Vec::new();
+        while self.applied < last {
+            responses.extend(self.apply(length.min(last - self.applied))?);
+        }
+        Ok(responses)
+    }
+
+    fn sync(&mut self) -> Fallible {
+        Ok(call(|| "`sync`".into(), || self.opened.database.sync())?)
+    }
+
+    fn digest(&mut self) -> Fallible<Option<u64>> {
+        Ok(call(|| "`digest`".into(), || self.opened.database.digest())?)
+    }
+}
+
+struct Check<'a> {
+    subject: Subject,
+    dump: Dump<'a>,
+    parent: Parent,
+}
+
+impl Check<'_> {
+    fn bounds(&self) -> Fallible {
+        const RULE: &str = "results depend on the bounds of batches, or on more than the commands";
+        let count = self.subject.commands.len() as u64;
+        let mut reference = self.create("single")?;
+        let expected = reference.advance(count, 1)?;
+        for length in LENGTHS {
+            let mut instance = self.create(&format!("batches-of-{length}"))?;
+            let responses = instance.advance(count, length)?;
+            let rule = format!("{RULE}. In batches of {length}, and not of 1");
+            if let Some(at) = responses.iter().zip(&expected).position(|(one, other)| one != other) {
+                return Err(format!("{rule}, commands[{at}] has another response").into());
+            }
+            self.compare(&instance, &reference, &rule)?;
+            if instance.digest()? != reference.digest()? {
+                return Err(format!("{rule}, the same data have another digest").into());
+            }
+        }
+        Ok(())
+    }
+
+    fn stamps(&self) -> Fallible {
+        let mut instance = self.create("reopened")?;
+        instance.apply(1)?;
+        // Entries without a command raise the stamp too.
+        instance.apply_stamped(Vec::new(), 2)?;
+        instance.sync()?;
+        drop(instance);
+        if self.subject.open(&self.path("reopened"))?.applied != 2 {
+            return Err("`open` must return the stamp of the last batch, also of an empty one".into());
+        }
+        Ok(())
+    }
+
+    fn kills(&self) -> Fallible {
+        // The test may have chosen its commands at random.
+        let mut commands = Vec::new();
+        wire::encode_with_checksum(&*self.subject.commands, COMMANDS.as_bytes(), usize::MAX, &mut commands)?;
+        write_file(&self.path(COMMANDS), &commands)?;
+
+        let mut reference = self.create("never-killed")?;
+        drop(self.create(KILLED)?);
+        for _ in 0..KILLS {
+            self.parent.run_child()?;
+            let survivor = self.subject.open(&self.path(KILLED))?;
+            if survivor.applied <= reference.applied {
+                return Err("a kill has lost a batch that `sync` had made durable".into());
+            }
+            reference.advance(survivor.applied, LONGEST)?;
+            let rule = "store the stamp and the whole batch in one transaction. After a kill";
+            self.compare(&survivor, &reference, rule)?;
+        }
+        Ok(())
+    }
+
+    fn copies(&self) -> Fallible {
+        let mut reference = self.create("never-copied")?;
+        for (directory, returned) in self.copy_during_batches()? {
+            // A node opens a checkpoint once, and then sends its files to another directory.
+            drop(self.subject.open(&directory)?);
+            let mut packer = Packer::new(&directory)?;
+            while packer.next_part()?.is_some() {}
+            let moved = directory.with_extension("moved");
+            tree::rename(&directory, &moved)?;
+
+            let copy = self.subject.open(&moved)?;
+            if copy.applied < returned.max(reference.applied) {
+                return Err(
+                    "a copy must have the stamp of the latest batch, and has none or an older one".into()
+                );
+            }
+            reference.advance(copy.applied, LONGEST)?;
+            self.compare(
+                &copy,
+                &reference,
+                "`checkpoint` must read stamp and data in one transaction. In a copy",
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Returns the directory of each copy, with the commands that were applied before it began.
+    fn copy_during_batches(&self) -> Fallible<Vec<(PathBuf, u64)>> {
+        let mut instance = self.create("copied")?;
+        instance.apply(1)?;
+        let reader = Arc::clone(&instance.opened.reader);
+        let writer = Arc::new(Writer { applied: AtomicU64::new(instance.applied), ..Writer::default() });
+        let shared = Arc::clone(&writer);
+        let thread = spawn_joinable("batches".into(), Box::new(move || shared.run(&mut instance)))?;
+
+        let copy = |number| {
+            let directory = self.path(&format!("copy-{number}"));
+            tree::create_directory(&directory)?;
+            let returned = writer.applied.load(Ordering::SeqCst);
+            call(|| "`checkpoint`".into(), || self.subject.kind.checkpoint(&reader, &directory))?;
+            Ok((directory, returned))
+        };
+        let copies: Fallible<Vec<_>> = (0..COPIES).map(copy).collect();
+        writer.is_stopped.store(true, Ordering::SeqCst);
+        thread.join();
+        writer.failure.change(Option::take).map_or(copies, Err)
+    }
+
+    fn compare(&self, instance: &Instance, reference: &Instance, rule: &str) -> Fallible {
+        let dump = |instance: &Instance| call(|| "`dump`".into(), || (self.dump)(&instance.opened.reader));
+        let found = dump(instance)?;
+        let expected = dump(reference)?;
+        if found == expected {
+            return Ok(());
+        }
+        let equal = found.lines().zip(expected.lines()).take_while(|(one, other)| one == other).count();
+        let [found, expected] = [&found, &expected].map(|text| text.lines().nth(equal).unwrap_or_default());
+        let (applied, line) = (instance.applied, equal + 1);
+        Err(format!("{rule}, the stamp names {applied} commands, but line {line} of the dump is {found:?}, and not {expected:?}").into())
+    }
+
+    fn create(&self, name: &str) -> Fallible<Instance> {
+        tree::create_directory(&self.path(name))?;
+        self.subject.open(&self.path(name))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.parent.directory.join(name)
+    }
+}
+
+/// The thread that applies batches beside the checkpoints.
+#[derive(Default)]
+struct Writer {
+    applied: AtomicU64,
+    is_stopped: AtomicBool,
+    failure: Monitor<Option<Box<dyn core::error::Error + Send + Sync>>>,
+}
+
+impl Writer {
+    fn run(&self, instance: &mut Instance) {
+        let mut outcome = Ok(());
+        while outcome.is_ok() && !self.is_stopped.load(Ordering::SeqCst) {
+            outcome = instance.apply(2).map(drop);
+            self.applied.store(instance.applied, Ordering::SeqCst);
+        }
+        self.failure.change(|failure| *failure = outcome.err());
+    }
+}
+
+/// The child kills itself. A parent on a busy machine would come late, and always at the end of a time slice.
+fn apply_until_killed(mut subject: Subject, directory: &Path) -> Fallible {
+    let commands: Vec<Encoded> =
+        wire::decode_with_checksum(&read_file(&directory.join(COMMANDS))?, COMMANDS.as_bytes())?;
+    subject.commands = commands.into();
+    let mut instance = subject.open(&directory.join(KILLED))?;
+    instance.apply(1)?;
+    instance.sync()?;
+
+    // The fastest of some batches, because a stall of the machine may lengthen any one.
+    let mut batch_time = Duration::MAX;
+    for _ in 0..3 {
+        let stopwatch = Stopwatch::start();
+        instance.apply(2)?;
+        batch_time = batch_time.min(stopwatch.elapsed());
+    }
+    let thousandths = u32::try_from(random() % 1000)?;
+    let delay = batch_time * BATCHES_UNTIL_KILL * thousandths / 1000;
+    spawn_thread("killer".into(), move || {
+        block_thread(delay);
+        kill_self()
+    })?;
+    loop {
+        instance.apply(2)?;
+    }
+}
