@@ -309,6 +309,10 @@ mod manual {
     #[doc = include_str!("../docs/operating.md")]
     mod operating {}
 
+    #[cfg(all(feature = "raft", feature = "driver"))]
+    #[doc = include_str!("../docs/disk.md")]
+    mod disk {}
+
     #[cfg(all(feature = "raft", feature = "wire", feature = "testing"))]
     #[doc = include_str!("../docs/backups.md")]
     mod backups {}

@@ -3,6 +3,7 @@
 //! | to | read |
 //! |---|---|
 //! | build a first service | [`tutorial`], then [`service`] |
+//! | replicate a database such as SQLite | [`disk`] |
 //! | start, probe and retry any family | [`adapters`] |
 //! | learn the model and its terms | [`concepts`], [`glossary`] |
 //! | understand the protocols | [`raft`], [`how_it_works`] |

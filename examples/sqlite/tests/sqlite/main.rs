@@ -1,0 +1,12 @@
+//! The example as real processes, and the driver of a state on disk within this process.
+
+mod check;
+mod copies;
+mod fixture;
+mod guide;
+mod kills;
+mod processes;
+mod program;
+mod serving;
+mod starting;
+mod tally;
