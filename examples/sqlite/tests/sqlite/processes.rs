@@ -35,8 +35,8 @@ pub struct Cluster {
 impl Cluster {
     pub fn start() -> Self {
         let root = tempfile::tempdir().unwrap();
-        // Nodes 4 and 5 are for new clusters.
-        let cluster = Self { processes: Processes::new(PROGRAM, root.path()), port: free_ports(10), root };
+        // Nodes 4 to 6 are for new clusters.
+        let cluster = Self { processes: Processes::new(PROGRAM, root.path()), port: free_ports(12), root };
         for node in NODES {
             cluster.operate(&["init"], node).unwrap();
             cluster.start_node(node);
@@ -55,24 +55,27 @@ impl Cluster {
         run(PROGRAM, self.arguments(command, node))
     }
 
-    /// Each node after the third is a cluster of its own.
+    /// Nodes 4 and 5 each found a cluster, and node 6 belongs to that of node 5.
     fn arguments(&self, command: &[&str], node: u16) -> Vec<String> {
-        let address = |node| format!("127.0.0.1:{}", self.client_port(node) + 5);
         let mut arguments: Vec<_> = command.iter().map(|word| (*word).to_owned()).collect();
         arguments.extend([
             format!("--dir={}", self.directory(node)),
             format!("--id={node}"),
-            format!("--address={}", address(node)),
+            format!("--address={}", self.address(node)),
             "--election-timeout=400ms".to_owned(),
             "--short-log".to_owned(),
         ]);
         if NODES.contains(&node) {
             let peers = NODES.into_iter().filter(|peer| *peer != node);
-            arguments.extend(peers.map(|peer| format!("--peer={peer}={}", address(peer))));
+            arguments.extend(peers.map(|peer| format!("--peer={peer}={}", self.address(peer))));
         } else {
-            arguments.push(format!("--cluster={node}"));
+            arguments.push(format!("--cluster={}", node.min(5)));
         }
         arguments
+    }
+
+    pub fn address(&self, node: u16) -> String {
+        format!("127.0.0.1:{}", self.client_port(node) + 6)
     }
 
     pub fn client_port(&self, node: u16) -> u16 {

@@ -1,6 +1,6 @@
 //! The commands of the program.
 
-use example_support::{Processes, free_ports};
+use example_support::{Processes, free_ports, run};
 
 use crate::processes::{Cluster, NODES, PROGRAM, output, send};
 
@@ -72,4 +72,22 @@ fn a_backup_and_a_survivor_each_found_a_new_cluster() {
         assert!(expected.contains(&balance), "node {node} has {balance}, and not {expected:?}");
         assert!(pay_ada(&cluster, node) > balance);
     }
+    add_node_6(&cluster);
+}
+
+/// The log of a recovered cluster lacks the old entries, so a new member needs a copy.
+fn add_node_6(cluster: &Cluster) {
+    cluster.operate(&["init", "--join"], 6).unwrap();
+    cluster.start_node(6);
+    let store = || {
+        let json = output(&["status", "--json", "--dir", &cluster.directory(6)])?;
+        Some(json.split_once("\"store\":\"")?.1.split_once('"')?.0.to_owned())
+    };
+    let store = cluster.processes.wait("the store of the new node", store).unwrap();
+    let member = format!("6={}", cluster.address(6));
+    let add = ["members", "add", &member, "--store", &store, "--timeout=120", "--dir", &cluster.directory(5)];
+    run(PROGRAM, add).unwrap();
+    let balance = cluster.balance(5, "ada");
+    assert!(pay_ada(cluster, 6) > balance);
+    assert!(cluster.generation(6) > 1);
 }
