@@ -34,6 +34,8 @@ macro_rules! dispatch {
 }
 
 mod callers;
+#[cfg(all(feature = "raft", feature = "testing"))]
+pub(super) mod child;
 mod clock;
 pub(super) mod directory;
 pub(super) mod duplex;
@@ -56,6 +58,8 @@ pub(super) mod socket;
 mod tests;
 mod throttle;
 pub(super) mod timing_out;
+#[cfg(feature = "raft")]
+pub(super) mod tree;
 
 use core::panic::UnwindSafe;
 use core::time::Duration;

@@ -3,6 +3,14 @@
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 
+/// A state on disk.
+pub mod disk {
+    pub use crate::replicated::backup::disk::{CopyWriter, Database, Rebuild, last_entry};
+    pub use crate::replicated::disk::{
+        Echo, EncodedBatch, FilePart, Job, JobResult, OnDisk, Response, Stamp,
+    };
+}
+
 pub use crate::replicated::addresses::{AddressBook, PeerChange, Place};
 pub use crate::replicated::allowance::HostSpace;
 pub use crate::replicated::application::{Application, Constants, Hooks, PreparedCommand, Retainable};
@@ -41,6 +49,10 @@ mod functions {
 
     pub fn bytes_of(encoded: &Encoded) -> &[u8] {
         &encoded.0
+    }
+
+    pub const fn progress_of(done: u64, total: Option<u64>) -> crate::replicated::backup::Progress {
+        crate::replicated::backup::Progress { done, total }
     }
 
     pub fn has_work<S: Application>(replica: &Replica<S>) -> bool {

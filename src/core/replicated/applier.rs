@@ -1,7 +1,8 @@
 //! A Raft node with a state machine: applies committed entries, compacts the log, and restores snapshots.
 //!
-//! The state is in memory only. After a restart, the latest snapshot and the log rebuild it.
+//! The state is in memory only. After a restart, the latest snapshot and the log rebuild it. For data on disk, see `disk.rs`.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem::replace;
@@ -10,9 +11,11 @@ use super::archive::Archive;
 use super::backlog::Backlog;
 pub(crate) use super::codec::Encoder;
 use super::codec::{PartSource, take_parts};
+use super::disk::External;
 use crate::Payload;
 use crate::id::RequestId;
 use crate::machine::{Context, Effect, EffectOf, InnerContext, Input, InputOf, Machine, Release};
+use crate::raft::lagging::SnapshotReason;
 use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Term};
 use crate::time::Time;
 use crate::wire::Encoding;
@@ -117,6 +120,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(crate) hides_priority: bool,
     /// The same, for as long as its disk is full or lacks a page.
     pub(super) is_impaired: bool,
+    /// Set if the state is on disk.
+    pub(super) external: Option<Box<External<C>>>,
 }
 
 /// The snapshot that is being saved or restored. `chunk` is the number of its next chunk.
@@ -169,6 +174,7 @@ where
             level: 0,
             hides_priority: false,
             is_impaired: false,
+            external: None,
         }
     }
 
@@ -179,6 +185,8 @@ where
         let level = self.level;
         let is_renewing = self.is_renewing;
         let notices = &mut self.notices;
+        let mut external = self.external.as_deref_mut();
+        let known = external.as_ref().map_or(known, |external| external.copy.unwrap_or_default());
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
                 Effect::Persist(record) => Effect::Persist(record),
@@ -201,7 +209,10 @@ where
                 Effect::SetTimer { timer, after } => Effect::SetTimer { timer: H::timer(timer), after },
                 Effect::CancelTimer(timer) => Effect::CancelTimer(H::timer(timer)),
                 Effect::Load { log, from, upto } => Effect::Load { log, from, upto },
-                Effect::Notify { notice, release } => return notices.push_back((notice, release)),
+                Effect::Notify { notice, release } => match &mut external {
+                    Some(external) if External::concerns(&notice) => return external.push(notice),
+                    _ => return notices.push_back((notice, release)),
+                },
             });
         });
         self.raft.step(input, &mut cx);
@@ -225,13 +236,10 @@ where
             }
             let Some((notice, release)) = self.notices.pop_front() else {
                 self.renew_outdated_snapshot(cx.now());
+                if self.is_snapshot_due() {
+                    self.compact(SnapshotReason::Growth, cx.now());
+                }
                 match self.work {
-                    Work::None
-                        if self.is_snapshot_due() && self.may_save() && !self.raft.retains_log(cx.now()) =>
-                    {
-                        self.begin_save();
-                        continue;
-                    }
                     Work::Save { chunk: 0, .. } if !self.state.is_copying_snapshot() => {
                         self.save_chunk(cx);
                         continue;
@@ -263,8 +271,9 @@ where
         self.backlog.len > 0 || matches!(self.work, Work::Save { chunk: 0, .. })
     }
 
-    fn is_snapshot_due(&self) -> bool {
-        let of_snapshot = self.snapshot_bytes.min(SMALL_SNAPSHOT_BYTES).max(self.snapshot_bytes / 2);
+    pub(super) fn is_snapshot_due(&self) -> bool {
+        let state_bytes = self.snapshot_bytes.max(self.external_bytes());
+        let of_snapshot = state_bytes.min(SMALL_SNAPSHOT_BYTES).max(state_bytes / 2);
         let threshold = self.compact_after_bytes.max(of_snapshot);
         if self.log_bytes <= threshold / 2 {
             return false;
@@ -305,37 +314,24 @@ where
                     _ => return Some(Event::RestoreFailed(snapshot.last.index)),
                 }
             }
-            // For example, a peer is receiving the last snapshot. The next attempt begins once the log has grown again.
+            // A leader has begun to send its own snapshot. The next attempt begins once the log has grown again.
             (Notice::Refused { id: SNAPSHOT, .. }, _) => self.work = Work::None,
             (notice, _) => return Some(Event::Notice(notice, release)),
         }
         None
     }
 
-    /// A backup may be copying the state.
-    fn may_save(&self) -> bool {
-        !self.is_disk_full && !self.state.is_copying_snapshot()
-    }
-
-    /// Begins a snapshot before it is due, unless there is nothing to save or another one is in progress. Returns whether it did.
-    pub(crate) fn compact(&mut self) -> bool {
-        let is_newer = self.applied.index > self.raft.snapshot().map_or(Index(0), |it| it.last.index);
-        let is_useful = is_newer || self.raft.is_repaired_by(self.applied.index);
-        let begins = is_useful && matches!(self.work, Work::None) && self.may_save();
-        if begins {
-            // A full or damaged disk cannot wait for a follower.
-            self.raft.end_retention();
-            self.begin_save();
+    /// Begins a snapshot, if this node is able to save one and [Raft permits it](Raft::may_snapshot). Returns whether it did.
+    pub(crate) fn compact(&mut self, reason: SnapshotReason, now: Time) -> bool {
+        if self.external.is_some() {
+            return self.request_marker(reason);
         }
-        begins
-    }
-
-    /// As [`compact`](Self::compact), for the sake of one follower. It costs no other follower its progress.
-    pub(super) fn renew(&mut self, now: Time) -> bool {
-        let begins = !self.raft.is_serving_follower(now) && self.compact();
+        // A backup may be copying the state.
+        let is_able =
+            matches!(self.work, Work::None) && !self.is_disk_full && !self.state.is_copying_snapshot();
+        let begins = is_able && self.raft.permit_snapshot(self.applied.index, reason, now);
         if begins {
-            // Raft would protect the transfer that waits for this snapshot.
-            self.raft.take_advanced();
+            self.begin_save();
         }
         begins
     }
@@ -348,7 +344,7 @@ where
         let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
         let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
         if is_outdated && !self.is_impaired && self.raft.take_new_transfers(now) {
-            self.is_renewing = is_saving || self.renew(now);
+            self.is_renewing = is_saving || self.compact(SnapshotReason::Follower, now);
         }
     }
 
@@ -430,13 +426,19 @@ where
         if !bytes.is_empty() {
             return Some(Event::RestoreFailed(index));
         }
-        (self.state, self.applied) = (state, snapshot.last);
+        self.adopt(state, snapshot.last, cx);
+        Some(Event::Restored)
+    }
+
+    /// Replaces the state by that of the snapshot up to `last`.
+    pub(super) fn adopt<H: Host<C>>(&mut self, state: T, last: Position, cx: &mut impl Context<H>) {
+        let index = last.index;
+        (self.state, self.applied) = (state, last);
         self.archive.covered = (index, 0);
         // The snapshot contains the entries that still wait.
         (self.backlog, self.log_bytes, self.unsaved_bytes) = (Backlog::EMPTY, 0, 0);
         self.restored = self.restored.saturating_add(1);
         self.request(Request::Restored { index }, cx);
-        Some(Event::Restored)
     }
 }
 

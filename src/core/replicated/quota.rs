@@ -4,6 +4,8 @@
 //! they may take half of the disk, after a *reserve* for deletions, trailing entries and the overhead of the store. A state that
 //! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
 //! then on. The archive is never copied, so it counts once.
+//!
+//! A state on disk counts three times. Each side of a transfer holds its database, the files of the copy, and their chunks.
 
 mod minority;
 mod relief;
@@ -18,6 +20,7 @@ use super::{Cause, CommandNumber, Encoded, Message, Replica};
 use crate::Payload;
 use crate::id::NodeId;
 use crate::machine::Context;
+use crate::raft::lagging::SnapshotReason;
 
 /// The reserve is a quarter of the disk, up to this size.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
@@ -143,14 +146,23 @@ impl<S: Application> Replica<S> {
     }
 
     fn own_room(&self) -> Option<u64> {
-        let room = self.quota.disk?.room(self.stored_bytes(), self.applier.state.sealed.bytes);
+        let room = self.quota.disk?.room(self.stored_bytes(), self.single_bytes());
         Some(room.min(self.quota.allowed_room))
     }
 
     fn stored_bytes(&self) -> u64 {
         let applier = &self.applier;
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
-        log.into_iter().fold(self.raft().snapshot_bytes(), u64::saturating_add)
+        let state = match &applier.external {
+            Some(external) => external.state_bytes.saturating_add(external.queued_bytes),
+            None => self.raft().snapshot_bytes(),
+        };
+        log.into_iter().fold(state, u64::saturating_add)
+    }
+
+    /// The bytes that count once, beside those that are stored.
+    fn single_bytes(&self) -> u64 {
+        self.applier.state.sealed.bytes.saturating_add(self.applier.external_bytes())
     }
 
     #[cfg(feature = "std")]
@@ -258,12 +270,14 @@ impl<S: Application> Replica<S> {
         disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
         let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;
         let allowed_log_bytes = self.stored_bytes().saturating_mul(self.quota.allowed_log_percent) / 100;
-        let is_due = self.applier.log_bytes > room.max(disk.reserve() / 16)
-            || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES)
+        let is_short = self.applier.log_bytes > room.max(disk.reserve() / 16)
             || may_free
-            || follows_up
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
-        if is_due && self.applier.compact() {
+        let is_due =
+            is_short || follows_up || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES);
+        // Only a lack of room may cost a follower its progress.
+        let reason = if is_short { SnapshotReason::Disk } else { SnapshotReason::Growth };
+        if is_due && self.applier.compact(reason, cx.now()) {
             (disk.is_changed, disk.intervals) = (false, 0);
             disk.was_nearly_full &= !follows_up;
             if may_free {

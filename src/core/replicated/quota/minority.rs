@@ -93,6 +93,8 @@ impl<S: Application> Replica<S> {
                 let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
                 let whole = chunk.snapshot.chunks.saturating_mul(bytes);
                 let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
+                // The files of a copy are unpacked beside its chunks. A node that lacks the room for them halts at every start.
+                let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
                 (rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
@@ -119,7 +121,7 @@ impl<S: Application> Replica<S> {
 
     /// Whether half of the reserve is used. A node on a disk like those of the others never gets so far.
     fn is_overdrawn(&self, disk: &Disk) -> bool {
-        let needed = disk.needed(self.stored_bytes()).saturating_add(self.applier.state.sealed.bytes);
+        let needed = disk.needed(self.stored_bytes()).saturating_add(self.single_bytes());
         needed.saturating_sub(disk.reserve() / 2) > disk.capacity || disk.free <= disk.reserve() / 8
     }
 
