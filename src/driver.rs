@@ -5,16 +5,16 @@
 //!
 //! | to | use the module |
 //! |---|---|
-//! | replicate your state machine, on one Raft group or on many | `service`, `sharding` |
-//! | change several systems together | `transactions`, `sagas` |
-//! | use locks, leases and unique ids | `coordination` |
-//! | store events, and queue messages | `events` |
-//! | replicate data without a leader | `crdt`, `leaderless` |
-//! | call other nodes and services | `rpc`, `routing`, `admission` |
+//! | replicate your state machine, on one Raft group or on many | [`service`], [`sharding`] |
+//! | change several systems together | [`transactions`], [`sagas`] |
+//! | use locks, leases and unique ids | [`coordination`] |
+//! | store events, and queue messages | [`events`] |
+//! | replicate data without a leader | [`crdt`], [`leaderless`] |
+//! | call other nodes and services | [`rpc`], [`routing`], [`admission`] |
 //!
 //! Each store is made once by `create`. `start` refuses a missing store, whereas `open` may create one. The handle of each node is a
 //! [`RunningNode`](running::RunningNode), and the errors of its requests are [`Retryable`](crate::retryable::Retryable).
-//! `docs/adapters.md` shows all three.
+//! [`docs/guides/adapters.md`] shows all three.
 //!
 //! To run a bare machine, call [`start`] with [`Options`] and a [`Store`], usually a [`WalStore`]. It recovers the machine, and
 //! returns a [`Handle`] for requests, and the [`Notices`] from the machine to the application, in order. The event loop, the network
@@ -54,6 +54,8 @@
 //! `quorate`, with events for starts, stops, connections and batches. No event contains data of the application.
 //!
 //! No thread of a node waits for a log. Its lines for standard error, and its events for the subscriber, pass through a [`LogQueue`].
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/adapters.md`]: crate::manual::adapters")]
 #![allow(clippy::disallowed_types, reason = "the driver shares state between tasks")]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests use real files, sockets and threads"))]
 

@@ -22,24 +22,24 @@
 //! |---|---|
 //! | consensus: leader election and log replication | [`raft`] |
 //! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
-//! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | `coordination`, `driver::coordination` (feature `coordination`) |
-//! | event sourcing, CQRS, outbox, publish-subscribe, queues | `events`, `driver::events` (feature `events`) |
-//! | sharding: shard map, split, merge, live moves, rebalancing | `sharding`, `driver::sharding` (feature `sharding`) |
-//! | many Raft groups in one process (multi-Raft) | `driver::service::Host` |
-//! | distributed transactions: two-phase commit (2PC) | [`commit`], `driver::transactions` |
+//! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | [`coordination`], [`driver::coordination`] (feature `coordination`) |
+//! | event sourcing, CQRS, outbox, publish-subscribe, queues | [`events`], [`driver::events`] (feature `events`) |
+//! | sharding: shard map, split, merge, live moves, rebalancing | [`sharding`], [`driver::sharding`] (feature `sharding`) |
+//! | many Raft groups in one process (multi-Raft) | [`driver::service::Host`] |
+//! | distributed transactions: two-phase commit (2PC) | [`commit`], [`driver::transactions`] |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
-//! | durable sagas of your own functions, with results, sleeps and signals | `driver::sagas` |
+//! | durable sagas of your own functions, with results, sleeps and signals | [`driver::sagas`] |
 //! | long-running transactions with compensation: sagas with an orchestrator | [`saga`] |
 //! | event-driven sagas without an orchestrator: choreography | [`saga::choreography`] |
 //! | high availability: replicate a durable state machine with Raft | [`on_raft`] |
 //! | a replicated transaction coordinator or saga orchestrator | [`commit_on_raft`], [`saga_on_raft`] |
 //! | local-first data that replicas change without coordination: CRDTs | [`crdt`] |
-//! | leaderless quorum replication: N, R and W, read repair, linearizable registers (ABD) | `leaderless`, `driver::leaderless` (feature `leaderless`) |
+//! | leaderless quorum replication: N, R and W, read repair, linearizable registers (ABD) | [`leaderless`], [`driver::leaderless`] (feature `leaderless`) |
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
 //! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
-//! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], `driver::rpc` |
-//! | consistent hashing, load balancing, health checks, failover, single-flight caching | `routing`, `driver::routing` (feature `routing`) |
+//! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], [`driver::rpc`] |
+//! | consistent hashing, load balancing, health checks, failover, single-flight caching | [`routing`], [`driver::routing`] (feature `routing`) |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
 //! | your own event loop, transport or store | [`node`] |
 //! | write-ahead ordering, group commit, timers | [`ledger`] |
@@ -48,11 +48,11 @@
 //! | majority quorums | [`quorum`] |
 //! | commands, work and inputs of your application | [`Payload`] |
 //! | time, timeouts with jitter, identifiers | [`time`], [`id`] |
-//! | serialisation and network frames | `wire` (feature `wire`) |
-//! | a ready-made event loop on threads or tokio, with TCP and an embedded store | `driver` (feature `std` or `tokio`) |
-//! | a replicated service with `write(command).await` and `read(query).await` | `driver::service` |
-//! | a cluster in memory, for tests of your application | `testing` (feature `testing`) |
-//! | your application on the driver, under kills and partitions, from one seed | `testing::simulation` (features `testing` and `std`) |
+//! | serialisation and network frames | [`wire`] (feature `wire`) |
+//! | a ready-made event loop on threads or tokio, with TCP and an embedded store | [`driver`] (feature `std` or `tokio`) |
+//! | a replicated service with `write(command).await` and `read(query).await` | [`driver::service`] |
+//! | a cluster in memory, for tests of your application | [`testing`] (feature `testing`) |
+//! | your application on the driver, under kills and partitions, from one seed | [`testing::simulation`] (features `testing` and `std`) |
 //! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
 //!
 //! # Promises
@@ -202,9 +202,16 @@
         feature = "resilience",
         feature = "crdt",
         feature = "rpc",
-        feature = "wire"
+        feature = "wire",
+        feature = "coordination",
+        feature = "events",
+        feature = "sharding",
+        feature = "leaderless",
+        feature = "routing",
+        feature = "testing",
+        feature = "driver"
     )),
-    allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families of protocols")
+    allow(rustdoc::broken_intra_doc_links, reason = "the documentation links to all families and adapters")
 )]
 // Labels each item with the features that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -216,6 +223,7 @@ extern crate alloc;
 #[cfg(feature = "driver")]
 pub mod driver;
 #[cfg(all(doc, not(doctest), feature = "manual"))]
+#[doc = quorate_derive::manual_index!()]
 pub mod manual;
 pub mod prelude;
 #[cfg(feature = "testing")]
@@ -237,87 +245,91 @@ mod manual {
     mod readme {}
 
     #[cfg(all(feature = "raft", feature = "testing"))]
-    #[doc = include_str!("../docs/raft.md")]
+    #[doc = include_str!("../docs/learn/raft.md")]
     mod raft {}
 
     #[cfg(all(feature = "commit", feature = "crdt", feature = "resilience", feature = "saga"))]
-    #[doc = include_str!("../docs/how-it-works.md")]
+    #[doc = include_str!("../docs/learn/how-it-works.md")]
     mod how_it_works {}
 
     #[cfg(all(feature = "commit", feature = "crdt", feature = "resilience", feature = "saga"))]
     #[cfg(all(feature = "raft", feature = "wire"))]
-    #[doc = include_str!("../docs/event-loop.md")]
+    #[doc = include_str!("../docs/embed/event-loop.md")]
     mod event_loop {}
 
     #[cfg(all(feature = "cbor", feature = "raft", feature = "driver"))]
-    #[doc = include_str!("../docs/service.md")]
+    #[doc = include_str!("../docs/guides/service.md")]
     mod service {}
 
     #[cfg(all(feature = "raft", feature = "driver"))]
-    #[doc = include_str!("../docs/adapters.md")]
+    #[doc = include_str!("../docs/guides/adapters.md")]
     mod adapters {}
 
     #[cfg(all(feature = "commit", feature = "raft", feature = "driver"))]
-    #[doc = include_str!("../docs/transactions.md")]
+    #[doc = include_str!("../docs/guides/transactions.md")]
     mod transactions {}
 
     #[cfg(all(feature = "raft", feature = "saga", feature = "driver-tokio"))]
-    #[doc = include_str!("../docs/sagas.md")]
+    #[doc = include_str!("../docs/guides/sagas.md")]
     mod sagas {}
 
     #[cfg(all(feature = "coordination", feature = "saga", feature = "driver-tokio", feature = "testing"))]
-    #[doc = include_str!("../docs/simulation.md")]
+    #[doc = include_str!("../docs/check/simulation.md")]
     mod simulation {}
 
     #[cfg(all(feature = "coordination", feature = "driver"))]
-    #[doc = include_str!("../docs/coordination.md")]
+    #[doc = include_str!("../docs/systems/coordination.md")]
     mod coordination {}
 
     #[cfg(all(feature = "derive", feature = "driver"))]
-    #[doc = include_str!("../docs/crdts.md")]
+    #[doc = include_str!("../docs/guides/crdts.md")]
     mod crdts {}
 
     #[cfg(all(feature = "crdt", feature = "driver"))]
-    #[doc = include_str!("../docs/lists.md")]
+    #[doc = include_str!("../docs/guides/lists.md")]
     mod lists {}
 
     #[cfg(all(feature = "events", feature = "driver"))]
-    #[doc = include_str!("../docs/events.md")]
+    #[doc = include_str!("../docs/systems/events.md")]
     mod events {}
 
     #[cfg(all(feature = "leaderless", feature = "driver"))]
-    #[doc = include_str!("../docs/leaderless.md")]
+    #[doc = include_str!("../docs/systems/leaderless.md")]
     mod leaderless {}
 
     #[cfg(all(feature = "resilience", feature = "driver-http"))]
-    #[doc = include_str!("../docs/admission.md")]
+    #[doc = include_str!("../docs/guides/admission.md")]
     mod admission {}
 
     #[cfg(all(feature = "routing", feature = "driver-http"))]
-    #[doc = include_str!("../docs/routing.md")]
+    #[doc = include_str!("../docs/systems/routing.md")]
     mod routing {}
 
     #[cfg(all(feature = "sharding", feature = "driver"))]
-    #[doc = include_str!("../docs/sharding.md")]
+    #[doc = include_str!("../docs/systems/sharding.md")]
     mod sharding {}
 
     #[cfg(all(feature = "rpc", feature = "driver"))]
-    #[doc = include_str!("../docs/calls.md")]
+    #[doc = include_str!("../docs/systems/calls.md")]
     mod calls {}
 
     #[cfg(all(feature = "raft", feature = "driver"))]
-    #[doc = include_str!("../docs/operating.md")]
+    #[doc = include_str!("../docs/operate/operating.md")]
     mod operating {}
 
     #[cfg(all(feature = "raft", feature = "driver"))]
-    #[doc = include_str!("../docs/disk.md")]
+    #[doc = include_str!("../docs/guides/disk.md")]
     mod disk {}
 
     #[cfg(all(feature = "raft", feature = "wire", feature = "testing"))]
-    #[doc = include_str!("../docs/backups.md")]
+    #[doc = include_str!("../docs/embed/backups.md")]
     mod backups {}
 
     #[cfg(all(feature = "raft", feature = "driver-tls"))]
-    #[doc = include_str!("../docs/network.md")]
+    #[doc = include_str!("../docs/operate/network.md")]
     mod network {}
+
+    #[cfg(all(feature = "raft", feature = "driver-tls"))]
+    #[doc = include_str!("../docs/embed/transport.md")]
+    mod transport {}
 }

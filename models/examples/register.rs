@@ -1,5 +1,5 @@
 //! A register with chain replication (van Renesse and Schneider, 2004), and two clients. The history of their calls must be
-//! linearizable. `docs/checking.md` explains it. `BUG=hasty` plants a bug.
+//! linearizable. `docs/check/checking.md` explains it. `BUG=hasty` plants a bug.
 
 use quorate::ledger::Output;
 use quorate_check::history::{

@@ -1,4 +1,4 @@
-//! A token ring after Dijkstra (1974), model checked with message loss and crashes. `docs/checking.md` explains it.
+//! A token ring after Dijkstra (1974), model checked with message loss and crashes. `docs/check/checking.md` explains it.
 
 use quorate_check::prelude::*;
 

@@ -1,5 +1,5 @@
 //! The token ring of `token_ring.rs`, continued: bounds of its own, a liveness property, deterministic simulation, and
-//! a planted bug. `docs/checking.md` explains it.
+//! a planted bug. `docs/check/checking.md` explains it.
 //!
 //! ```text
 //! cargo run --profile checks -p quorate-models --example token_ring_extended -- check

@@ -155,12 +155,12 @@ pub fn registry() -> Registry {
 }
 
 /// Compiles and runs the code of the guide. `tests/examples.rs` compares what the guide quotes from the
-/// examples. The file is a link to `docs/checking.md`, so that the package contains it.
+/// examples. The file is a link to `docs/check/checking.md`, so that the package contains it.
 #[cfg(doctest)]
 #[doc = include_str!("checking.md")]
 mod guide {}
 
-/// Compiles and runs the code of `docs/fuzzing.md`, to which the file is a link.
+/// Compiles and runs the code of `docs/check/fuzzing.md`, to which the file is a link.
 #[cfg(doctest)]
 #[doc = include_str!("fuzzing.md")]
 mod fuzzing_guide {}

@@ -37,7 +37,7 @@ const REGISTER: &str = include_str!("../examples/register.rs");
 const TOKEN_RING: &str = include_str!("../examples/token_ring.rs");
 const TOKEN_RING_EXTENDED: &str = include_str!("../examples/token_ring_extended.rs");
 const PLANS: &str = include_str!("../../examples/order_saga/tests/plans.rs");
-const GUIDE: &str = include_str!("../../docs/checking.md");
+const GUIDE: &str = include_str!("../../docs/check/checking.md");
 
 /// Runs a command line. Returns the exit status and the output.
 fn run(registry: &Registry, args: &[&str]) -> (u8, String) {

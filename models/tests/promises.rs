@@ -1,4 +1,4 @@
-//! The properties and the tests that `docs/promises.md` names exist.
+//! The properties and the tests that `models/promises.md` names exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ const FOLDERS: [&str; 3] = ["src", "tests", "models/tests"];
 #[test]
 fn each_promise_names_checks_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page = fs::read_to_string(root.join("docs/promises.md")).unwrap();
+    let page = fs::read_to_string(root.join("models/promises.md")).unwrap();
     let mut tests = BTreeSet::new();
     for folder in FOLDERS {
         collect_tests(&root.join(folder), &mut tests);
@@ -42,7 +42,7 @@ fn each_promise_names_checks_that_exist() {
         missing.extend(properties.iter().map(|name| format!("{heading}: no quick world has \"{name}\"")));
     }
     missing.extend(unlisted.iter().map(|name| format!("no heading ends with `{name}`")));
-    assert!(missing.is_empty(), "docs/promises.md is stale:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "models/promises.md is stale:\n{}", missing.join("\n"));
 }
 
 /// The entries in the last column of the tables of a section.

@@ -1,6 +1,6 @@
 //! Operator commands for any [replicated service](quorate::driver::service): a program mounts them in its `clap` command line.
 //!
-//! Flatten [`Command`] to get all of them, and add [`Run`] to run a node. `docs/commands.md` in quorate's source has the program.
+//! Flatten [`Command`] to get all of them, and add [`Run`] to run a node. `docs/operate/commands.md` in quorate's source has the program.
 //!
 //! Each command is also a type of its own, so a program can mount some of them. Commands that need the description of a node
 //! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
@@ -110,9 +110,9 @@ impl<N: NodeOptions> Command<N> {
 }
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/commands.md")]
+#[doc = include_str!("../../docs/operate/commands.md")]
 struct Manual;
 
 #[cfg(all(doctest, feature = "saga"))]
-#[doc = include_str!("../../docs/saga-clusters.md")]
+#[doc = include_str!("../../docs/operate/saga-clusters.md")]
 struct SagaManual;

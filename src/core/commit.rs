@@ -1,5 +1,7 @@
 //! Atomic commit with two-phase commit (2PC): all participants of a distributed transaction commit, or none does.
 //!
+//! [`docs/guides/transactions.md`] is the guide to the adapter.
+//!
 //! # Start here
 //! To run transactions over your databases, use `driver::transactions`. In an event loop of your own:
 //!
@@ -113,6 +115,8 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! [`docs/guides/transactions.md`]: ../../quorate/manual/transactions/index.html
 
 // | file | concern | source |
 // |---|---|---|

@@ -1,7 +1,7 @@
 //! Coordination: a replicated [`keyspace`] with leases and watches, and the recipes on it.
 //!
 //! # Start here
-//! Applications open a `driver::coordination::KeyspaceNode`, and `docs/coordination.md` is the guide. Everything here is pure: the
+//! Applications open a `driver::coordination::KeyspaceNode`, and [`docs/systems/coordination.md`] is the guide. Everything here is pure: the
 //! values that such a node accepts and returns, and the machines behind it.
 //!
 //! | to | use |
@@ -15,6 +15,8 @@
 //!
 //! Only an event loop of your own needs the machines: [`keyspace::Keyspace`] is the replicated state, [`locks::Contender`] acquires
 //! a lock, and [`Holder`] decides when to renew a lease. [`keyspace::KeyspacePart`] is internal to snapshots.
+//!
+//! [`docs/systems/coordination.md`]: ../../quorate/manual/coordination/index.html
 
 pub(crate) mod client;
 mod error;

@@ -1,6 +1,8 @@
 //! Conflict-free replicated data types (CRDTs): replicas change their own copy without coordination, exchange the changes in any
 //! order, and converge to the same state (strong eventual consistency).
 //!
+//! [`docs/guides/crdts.md`] is the guide.
+//!
 //! | for | use | of two concurrent changes |
 //! |---|---|---|
 //! | a value | [`MvRegister`] | both remain |
@@ -68,6 +70,8 @@
 //!
 //! Sources: Shapiro et al., "Conflict-free replicated data types" (2011). Almeida et al., "Delta state replicated data types"
 //! (2018), for causal contexts and dot stores.
+//!
+//! [`docs/guides/crdts.md`]: ../../quorate/manual/crdts/index.html
 
 // | file | content |
 // |---|---|

@@ -1,7 +1,7 @@
 //! Event sourcing and publish-subscribe on one replicated log.
 //!
 //! # Start here
-//! Applications open a `driver::events::EventNode`, in one directory or on Raft with several nodes. `docs/events.md` is the guide.
+//! Applications open a `driver::events::EventNode`, in one directory or on Raft with several nodes. [`docs/systems/events.md`] is the guide.
 //! This module has the values and the traits that such a node works with.
 //!
 //! | to | use |
@@ -36,6 +36,8 @@
 //! assert_eq!(scan.missing_page(), None); // old events would need a page from the disk
 //! assert_eq!(scan.into_events()[0].data, b"Ada");
 //! ```
+//!
+//! [`docs/systems/events.md`]: ../../quorate/manual/events/index.html
 
 // | file | concern |
 // |---|---|

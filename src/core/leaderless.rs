@@ -2,7 +2,7 @@
 //! Every member coordinates operations. There is no election, so the failure of a minority causes no pause.
 //!
 //! # Start here
-//! Applications use `driver::leaderless`, and `docs/leaderless.md` is the guide. In an event loop of your own:
+//! Applications use `driver::leaderless`, and [`docs/systems/leaderless.md`] is the guide. In an event loop of your own:
 //!
 //! 1. List the members in a [`Config`]. Its [`Quorums`] set R, W and the [`Consistency`].
 //! 2. Recover the [`Registers`] of each member from a [`Launch`].
@@ -40,6 +40,8 @@
 //! assert!(matches!(effects[..], [Effect::Persist(_), Effect::Notify { notice: Notice::Written { result: Ok(()), .. }, .. }]));
 //! # Ok::<(), quorate::durable::RecoverError>(())
 //! ```
+//!
+//! [`docs/systems/leaderless.md`]: ../../quorate/manual/leaderless/index.html
 
 // | file | concern |
 // |---|---|

@@ -8,7 +8,7 @@
 //! | `WireNode` (feature `wire`) | bytes | your transport carries datagrams or streams |
 //! | [`TypedNode`] | messages | you encode messages yourself, or all nodes are in one process |
 //!
-//! A `WireNode` contains a `TypedNode`, and so does the event loop of `quorate::driver`. The page `docs/event-loop.md` of the manual
+//! A `WireNode` contains a `TypedNode`, and so does the event loop of `quorate::driver`. The page [`docs/embed/event-loop.md`] of the manual
 //! has a whole program.
 //!
 #![cfg_attr(feature = "raft", doc = "```")]
@@ -36,6 +36,8 @@
 //! }
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! [`docs/embed/event-loop.md`]: ../../quorate/manual/event_loop/index.html
 
 mod draws;
 pub(crate) mod duties;

@@ -3,7 +3,7 @@
 //!
 //! # Start here
 //! To replicate the state of an application, use `driver::service`, or the module `replicated` in an event loop of your own. Use this
-//! module if you need only the log. `docs/raft.md` explains the algorithm.
+//! module if you need only the log. [`docs/learn/raft.md`] explains the algorithm, and [`docs/embed/event-loop.md`] runs it.
 //!
 //! 1. List the voters in a [`Config`], and recover one [`Raft`] for each [`Member`]. A [node](crate::node) runs it.
 //! 2. Send [`Request::Propose`] to the leader.
@@ -50,6 +50,9 @@
 //! assert!(effects.iter().any(|effect| matches!(effect, Effect::Persist(_))));
 //! # Ok::<(), quorate::raft::ConfigError>(())
 //! ```
+//!
+//! [`docs/learn/raft.md`]: ../../quorate/manual/raft/index.html
+//! [`docs/embed/event-loop.md`]: ../../quorate/manual/event_loop/index.html
 
 // | file | concern | source |
 // |---|---|---|

@@ -1,6 +1,8 @@
 //! State machine replication: a replicated service from one deterministic [`StateMachine`], with linearizable reads and
 //! exactly-once retries.
 //!
+//! [`docs/guides/service.md`] is the guide to the adapter.
+//!
 //! A [`Replica`] is a Raft node together with a copy of the state. It accepts writes and reads whether it leads or not,
 //! saves and restores snapshots, and follows changes of the members. Like every machine it does no I/O. After Ongaro's
 //! dissertation, chapter 6.
@@ -132,6 +134,8 @@
 //!
 //! # Which effects wait for the disk
 //! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
+//!
+//! [`docs/guides/service.md`]: ../../quorate/manual/service/index.html
 
 // | file | concern |
 // |---|---|

@@ -1,6 +1,8 @@
 //! Admission control and resilience patterns: circuit breaker, bulkhead, rate limiter, retries, deadlines, hedging and
 //! backpressure. They protect a caller from a failing service, and the service from its callers.
 //!
+//! [`docs/guides/admission.md`] is the guide.
+//!
 //! | to | use |
 //! |---|---|
 //! | stop calling a service that fails or is slow | [`breaker`] |
@@ -21,6 +23,8 @@
 //! - **A configuration file names only what differs from the defaults** (feature `serde`). An unknown key is an error.
 //!   A duration is `"250ms"`, `"1.5s"`, `"1h 30m"` or `{ secs = 1, nanos = 0 }`. A range is one duration, or has `min` and `max`.
 //! - **Nothing is durable.** A token is valid only for the value that issued it.
+//!
+//! [`docs/guides/admission.md`]: ../../quorate/manual/admission/index.html
 
 pub mod adaptive;
 mod backoff;

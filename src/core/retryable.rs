@@ -3,7 +3,9 @@
 /// The error of a request, in any family. It tells a retry loop whether another attempt is safe and useful.
 ///
 /// An error describes one call, with the retries that its adapter has made. It knows nothing of your earlier calls. So once an attempt
-/// may have run, your loop must not report a later refusal as "nothing has changed". `docs/adapters.md` has such a loop.
+/// may have run, your loop must not report a later refusal as "nothing has changed". [`docs/guides/adapters.md`] has such a loop.
+///
+/// [`docs/guides/adapters.md`]: ../../quorate/manual/adapters/index.html
 pub trait Retryable {
     /// Whether the request may have taken effect, in part or in full, or may still do so.
     ///

@@ -1,5 +1,7 @@
 //! Where a request goes: consistent hashing, load balancing, health checks, failover, and single-flight cache loads.
 //!
+//! [`docs/systems/routing.md`] is the guide.
+//!
 //! | to | use |
 //! |---|---|
 //! | map keys to endpoints, with replicas in distinct failure domains | [`hashing`] |
@@ -18,6 +20,8 @@
 //! - **A configuration file names only what differs from the defaults** (feature `serde`). An unknown key is an error.
 //!   A duration is `"250ms"`, `"1h 30m"` or `{ secs = 1, nanos = 0 }`.
 //! - **Nothing is durable.** A token or an id is valid only for the value that issued it.
+//!
+//! [`docs/systems/routing.md`]: ../../quorate/manual/routing/index.html
 
 /// Implements `Recover` for a machine that persists nothing.
 macro_rules! recover_as_new {

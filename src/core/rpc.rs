@@ -2,7 +2,7 @@
 //! that the callee deduplicates: at-most-once execution.
 //!
 //! # Start here
-//! Applications use `driver::rpc`, which has handlers and awaitable calls. `docs/calls.md` is the guide.
+//! Applications use `driver::rpc`, which has handlers and awaitable calls. [`docs/systems/calls.md`] is the guide.
 //!
 //! In an event loop of your own, run an [`RpcNode`] with a [`Config`], and a new [`Incarnation`] at each start. It is both caller and
 //! callee. A [`Request`] begins, cancels or answers a call. A [`Notice`] asks you to run a handler, or has the result of a call.
@@ -59,6 +59,8 @@
 //!
 //! Sources: Birrell and Nelson, "Implementing Remote Procedure Calls", 1984; Lampson, "Reliable Messages and Connection
 //! Establishment", 1993.
+//!
+//! [`docs/systems/calls.md`]: ../../quorate/manual/calls/index.html
 
 // | file | concern |
 // |---|---|

@@ -1,6 +1,8 @@
 //! Sagas: long-running distributed transactions over many services. A saga either completes all of its steps or undoes
 //! them with compensating transactions, and holds no lock on any service meanwhile.
 //!
+//! [`docs/guides/sagas.md`] is the guide to the adapter.
+//!
 //! # Start here
 //! To run sagas of your own functions, use `driver::sagas`. Its machine is [`workflow::Engine`]. For sagas without a central node, see
 //! [`choreography`]. To call other nodes from an event loop of your own:
@@ -107,6 +109,8 @@
 //!
 //! *Subsagas are expanded* ([`StepGraph::add_subsaga`]): their steps become steps of the one saga, so all promises hold
 //! for them too.
+//!
+//! [`docs/guides/sagas.md`]: ../../quorate/manual/sagas/index.html
 
 // | file | concern | source |
 // |---|---|---|

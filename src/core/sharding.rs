@@ -3,7 +3,7 @@
 //! # Start here
 //! 1. Store your state in a [`Table`], by [`Key`].
 //! 2. Implement [`Keyed`], and choose its [`Partitioning`]: by hash slot or by range.
-//! 3. Run it with `driver::sharding`. Its [`Layout`] shows where each [`Shard`] is. `docs/sharding.md` is the guide.
+//! 3. Run it with `driver::sharding`. Its [`Layout`] shows where each [`Shard`] is. [`docs/systems/sharding.md`] is the guide.
 //!
 //! # Without the driver
 //! Only an event loop of your own needs the other types. None of them does I/O.
@@ -121,6 +121,8 @@
 //! - Restoring a backup of only the map or only one group: it would own keys that it has given away. The driver
 //!   restores shards by moves instead.
 //! - Moving a machine with an archive. For log time, see [`Keyed::expiring`].
+//!
+//! [`docs/systems/sharding.md`]: ../../quorate/manual/sharding/index.html
 
 // | file | concern |
 // |---|---|

@@ -1,5 +1,7 @@
 //! [Admission control](crate::resilience) for threads, tokio and tower.
 //!
+//! [`docs/guides/admission.md`] is the guide.
+//!
 //! | to | use |
 //! |---|---|
 //! | make a call with retries, hedges and a deadline | [`SharedPolicy::call_blocking`], `SharedPolicy::call` (feature `tokio`) |
@@ -37,6 +39,32 @@
 //! the label `policy`:
 //! - the counter `quorate_policy_events_total`, whose label `event` names admissions, refusals, outcomes and transitions;
 //! - the gauges `quorate_policy_running` and `quorate_policy_waiting`.
+//!
+//! # Allow slow calls
+//!
+//! A caller that hangs never reports a result. So each call has a *lease*, and the breaker counts a failure when the lease ends.
+//!
+//! By default the lease covers the timeout of the call, so a slow call within its timeout is no failure. A permit from `acquire` has no timeout, so its
+//! lease lasts for 60 seconds. Call `permit.allow(timeout)` if it needs more.
+//!
+//! To count slowness against a service, set one of these keys of the breaker. Both apply whatever the timeout is, and neither cancels a call.
+//!
+//! | key | effect |
+//! |---|---|
+//! | `"slow": { "after": "2s", "threshold": [1, 2] }` | The breaker opens when half of the calls took 2 seconds or more. |
+//! | `"lease": "10s"` | A call that still runs after 10 seconds counts as failed at that moment. |
+//!
+//! # Limits and defaults
+//!
+//! | part | default |
+//! |---|---|
+//! | policy | only a bulkhead: 1,024 calls run, and 1,024 wait |
+//! | breaker | opens for 60 s when half of the last 100 calls failed; then admits 10 probes; reopens when 5 have failed, and closes when 6 have succeeded |
+//! | lease | the timeout of the attempt plus 1 s, and at least 60 s |
+//! | retries | 2, with backoff and jitter, within 30 s; not idempotent; no hedging. In a file, `failed = false` disables the retries of that class |
+//! | IPv6 prefix | 64 bits; 1 to 128 |
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/admission.md`]: crate::manual::admission")]
 
 mod call;
 mod channel;

@@ -2,7 +2,7 @@
 //!
 //! # Start here
 //! Call [`KeyspaceNode::open`] for a single node, or [`KeyspaceNode::start`] for a member of a cluster. Each request returns a
-//! [`KeyspaceCall`]: `.await` it on any executor, or block with `.wait()`. `docs/coordination.md` is the guide.
+//! [`KeyspaceCall`]: `.await` it on any executor, or block with `.wait()`. [`docs/systems/coordination.md`] is the guide.
 //!
 //! | to | call | and hold |
 //! |---|---|---|
@@ -26,6 +26,8 @@
 //! # node.close()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/coordination.md`]: crate::manual::coordination")]
 
 mod admission;
 mod backlog;

@@ -1,5 +1,7 @@
 //! A replica of a CRDT on a disk and a network (local-first replication): change it, read it, and subscribe to its changes.
 //!
+//! [`docs/guides/crdts.md`] is the guide.
+//!
 //! [`Setup`] opens a [`SyncedCrdt`], on threads or on tokio. The model-checked [`AntiEntropy`] makes every decision, and its
 //! [module](crate::crdt::sync) states the promises.
 //!
@@ -18,6 +20,8 @@
 //! assert_eq!(updates.recv(), Some(Update::Changed(vec!["cellar".into(), "shelf".into()])));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/crdts.md`]: crate::manual::crdts")]
 
 // | file | concern |
 // |---|---|

@@ -1,7 +1,7 @@
 //! The awaitable interface of [`events`](crate::events): an event store in one directory, or replicated over several nodes.
 //!
 //! # Start here
-//! Call [`EventNode::open`] for a single node, or [`EventNode::start`] for a member of a cluster. `docs/events.md` is the guide.
+//! Call [`EventNode::open`] for a single node, or [`EventNode::start`] for a member of a cluster. [`docs/systems/events.md`] is the guide.
 //!
 //! | to | use |
 //! |---|---|
@@ -29,6 +29,25 @@
 //! node.close()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Limits and defaults
+//! The settings belong to [`GroupConfig`](crate::events::broker::GroupConfig), [`BrokerLimits`](crate::events::broker::BrokerLimits),
+//! [`EventLimits`](crate::events::EventLimits) and [`Aggregate`](crate::events::aggregate::Aggregate), which have further ones.
+//!
+//! | what | default | setting | beyond it |
+//! |---|---|---|---|
+//! | backlog of one group, with dead letters | 512 MiB | `max_backlog_bytes` | `GroupFull` |
+//! | backlogs of all groups | 1 GiB | `max_bytes` | `Full`, which names the largest group |
+//! | messages that no group needs, even on a full disk | 1 hour, 64 MiB | `retain_for`, `retain_bytes` | the oldest are removed |
+//! | one message | 512 KiB | fixed | `OutOfRange` |
+//! | messages that wait in a producer | 64 MiB | fixed | the publish fails |
+//! | credit of a consumer | at most 1,024 | fixed | `OutOfRange` |
+//! | one append | 1,024 events, 1 MB | fixed | `EventCount`, `TooLarge` |
+//! | remembered ids of events | 100,000 | `id_window` | a retry is not recognised |
+//! | idempotency keys of an aggregate | 256 | `REMEMBERED_KEYS` | the oldest is forgotten |
+//! | retries of a request | 10 s | fixed | an error that states whether the outcome is unknown |
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/events.md`]: crate::manual::events")]
 
 // | file | concern |
 // |---|---|

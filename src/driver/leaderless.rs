@@ -5,8 +5,10 @@
 //! 2. Call [`Leaderless::put`], [`Leaderless::get`] and [`Leaderless::delete`] at any member.
 //! 3. After the loss of a disk, create the store again, and call [`Leaderless::rebuild`].
 //!
-//! `docs/leaderless.md` has a cluster of three. The [machine](crate::leaderless) makes every decision: this module encodes values
+//! [`docs/systems/leaderless.md`] has a cluster of three. The [machine](crate::leaderless) makes every decision: this module encodes values
 //! and wakes callers. It never repeats a write.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/leaderless.md`]: crate::manual::leaderless")]
 
 mod bytes;
 

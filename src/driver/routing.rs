@@ -1,5 +1,7 @@
 //! [Routing](crate::routing) for threads, tokio and tower.
 //!
+//! [`docs/systems/routing.md`] is the guide.
+//!
 //! | to | use |
 //! |---|---|
 //! | share a load balancer between threads or tasks | [`SharedBalancer`] |
@@ -21,6 +23,16 @@
 //! ```
 //!
 //! Each type is a model-checked machine behind a mutex.
+//!
+//! # Limits and defaults
+//!
+//! | setting | default or limit |
+//! |---|---|
+//! | `weight` | 1; with 0, the endpoint counts as absent |
+//! | sum of the weights | 52,428 for `hash`; any for `peak_ewma` and `round_robin`; otherwise 2^20, after division by their greatest common divisor |
+//! | `Cache::set_refresh_pause` | 1 s without a refresh of a key, after one has failed |
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/routing.md`]: crate::manual::routing")]
 
 #[cfg(feature = "driver-tokio")]
 mod cache;

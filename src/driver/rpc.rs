@@ -5,8 +5,10 @@
 //! 2. Register the handlers on a [`Setup`], and start the node. It needs no disk.
 //! 3. [`Rpc::call`] returns a [`Call`] to await or to block on. A [`CallError`] states whether the handler may have run.
 //!
-//! `docs/calls.md` has a client and a server. The [machine](crate::rpc) makes every decision. This module encodes values, runs
+//! [`docs/systems/calls.md`] has a client and a server. The [machine](crate::rpc) makes every decision. This module encodes values, runs
 //! handlers, and wakes callers.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/calls.md`]: crate::manual::calls")]
 
 mod call;
 mod handler;
@@ -85,6 +87,16 @@ impl<Q, A> fmt::Debug for Method<Q, A> {
 }
 
 /// A node before its start: its options, limits and handlers. A node without handlers is a pure client.
+///
+/// # Limits and defaults
+/// [`Config`] has the others.
+///
+/// | field | default | meaning |
+/// |---|---|---|
+/// | `options.limits.requests` | 4,096 | open calls to all callees |
+/// | `options.limits.connections` | 256 | clients that are connected at the same time |
+/// | `config.retry_interval` | 200 ms | the time between two probes for lost messages. Only a lost request is sent again, so a slow handler causes no copies |
+/// | `options.limits.stop_timeout` | 5 s | the longest clean stop |
 #[must_use = "nothing runs before `start`"]
 pub struct Setup {
     /// The identity, addresses and runtime. Answers travel on the callee's connection to the caller, so both nodes need a listener,

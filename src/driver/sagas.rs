@@ -5,7 +5,7 @@
 //! 2. Register it with [`Setup::with`], and call [`Setup::open`]. A deployment calls [`Setup::create`] once, and then [`Setup::start`].
 //! 3. Call [`Sagas::run`] with a key of your own, such as an order number. The [`Report`] has the outcome.
 //!
-//! `docs/sagas.md` is the guide. The model-checked [`Engine`](crate::saga::workflow) makes every decision and states the promises.
+//! [`docs/guides/sagas.md`] is the guide. The model-checked [`Engine`](crate::saga::workflow) makes every decision and states the promises.
 //! This module only calls your functions.
 //!
 //! | later, to | use |
@@ -40,6 +40,8 @@
 //! - **Deduplicate by [`Step::call_key`].** A function is called again after a failure, a timeout or a crash.
 //! - **A compensation without a result must bar [`Step::idempotency_key`]** at the other system. The step's request may still be
 //!   on its way, or running on a deposed leader. Within one process, no two calls for a key overlap.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/sagas.md`]: crate::manual::sagas")]
 
 // | file | concern |
 // |---|---|

@@ -7,7 +7,7 @@
 //! 3. Call [`Service::write`] and [`Service::read`]. Each request is submitted at once and returns a [`Reply`]: `.await` it, or block
 //!    with [`.wait()`](Reply::wait).
 //!
-//! `docs/service.md` builds an HTTP service.
+//! [`docs/guides/service.md`] builds an HTTP service, and [`docs/operate/operating.md`] is the runbook. [`docs/guides/disk.md`] replicates a database.
 //!
 //! | later, to | use |
 //! |---|---|
@@ -34,6 +34,10 @@
 //! let sum = service.read(()).wait()?;
 //! # Ok(()) }
 //! ```
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/service.md`]: crate::manual::service")]
+#![cfg_attr(feature = "manual", doc = "[`docs/operate/operating.md`]: crate::manual::operating")]
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/disk.md`]: crate::manual::disk")]
 
 pub(super) mod alone;
 mod backup;

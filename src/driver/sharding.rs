@@ -6,7 +6,7 @@
 //! 3. Call [`Node::write`] and [`Node::read`] at any node. An [`Error`] states whether the command may have run.
 //!
 //! A [`Node`] routes requests, holds the replicas that the [`Layout`] gives it, and moves shards. The leader of the shard map detects
-//! failures and runs the planner. `docs/sharding.md` has a whole program, and `docs/operating-shards.md` is the runbook.
+//! failures and runs the planner. [`docs/systems/sharding.md`] has a whole program, and [`docs/operate/operating-shards.md`] is the runbook.
 //!
 //! | later, to | use |
 //! |---|---|
@@ -40,6 +40,18 @@
 //! and errors of requests, the detection of dead nodes, the voters of the map, and the creation and deletion of replicas. Further
 //! worlds take a backup, lose a group, and lose the map, at each step of a move. The simulation runs whole nodes that are half dead or
 //! full, and backups and restores under random faults.
+//!
+//! # Two clusters with one id
+//!
+//! An address may pass from one cluster to another with the same `ClusterId`. So each cluster draws a random identity, which every message carries.
+//! A node drops the messages of another identity, and reports
+//! `LinkErrorKind::OtherCluster`. A node that joins takes the identity of the first node that answers, so check that address.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/systems/sharding.md`]: crate::manual::sharding")]
+#![cfg_attr(
+    feature = "manual",
+    doc = "[`docs/operate/operating-shards.md`]: crate::manual::operating_shards"
+)]
 
 // | file | concern |
 // |---|---|

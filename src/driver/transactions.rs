@@ -2,7 +2,7 @@
 //!
 //! # Start here
 //! Implement [`Resource`] for each database or service, add the resources to a [`Setup`], and
-//! [run](Transactions::run) transactions over them. `docs/transactions.md` has a complete program. The package
+//! [run](Transactions::run) transactions over them. [`docs/guides/transactions.md`] has a complete program. The package
 //! `quorate-postgres` has a resource for PostgreSQL.
 //!
 //! | later, to | use |
@@ -23,6 +23,8 @@
 //! After a crash, a prepare without a durable vote is aborted. A branch with a yes vote gets the coordinator's outcome,
 //! or the presumption of its mode. A prepared branch that its participant does not know never had such a vote: a scan
 //! finds it, [reports](Event::OrphanAborted) it, and it is aborted. The scan touches only [ids](BranchId) of this store.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/guides/transactions.md`]: crate::manual::transactions")]
 
 // | file | concern |
 // |---|---|

@@ -1,7 +1,7 @@
 //! Deterministic simulation of your application on the shipped driver, with fault injection.
 //!
 //! [`simulate`] runs a test once for each seed. The event loop, the frames, the log store, the adapters and your own functions are the
-//! real code. Time, scheduling, random numbers, sockets and files are simulated, so a seed reproduces its run. `docs/simulation.md` is the
+//! real code. Time, scheduling, random numbers, sockets and files are simulated, so a seed reproduces its run. [`docs/check/simulation.md`] is the
 //! guide, and says what code may not do in a simulation.
 //!
 #![cfg_attr(feature = "coordination", doc = "```")]
@@ -32,6 +32,8 @@
 //! - A path may lead through a file, as if that were a directory.
 //! - A simulation needs `panic = "unwind"`, and adds a panic hook that acts only on its own threads. If other code replaces that hook,
 //!   a panic still fails the test, but the report may lack its place. Only a panic that your own code catches can then go unnoticed.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/check/simulation.md`]: crate::manual::simulation")]
 
 #[cfg(feature = "raft")]
 #[doc(inline)]

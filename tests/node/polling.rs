@@ -95,5 +95,8 @@ fn a_load_precedes_the_batch_of_later_records() {
 
 #[test]
 fn the_manual_shows_the_loop_that_its_programs_include() {
-    assert!(include_str!("../../docs/event-loop.md").contains(include_str!("../../docs/event-loop.rs")));
+    assert!(
+        include_str!("../../docs/embed/event-loop.md")
+            .contains(include_str!("../../docs/embed/event-loop.rs"))
+    );
 }

@@ -36,7 +36,7 @@ fn spawn(test: &str, directory: &Path) -> Child {
 #[test]
 fn the_guide_shows_the_tested_program() {
     let program = include_str!("guide.rs");
-    assert!(include_str!("../../docs/sagas.md").contains(program));
+    assert!(include_str!("../../docs/guides/sagas.md").contains(program));
     assert!(program.lines().skip_while(|line| !line.starts_with("fn main")).count() < 30);
 }
 

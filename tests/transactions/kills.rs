@@ -33,7 +33,7 @@ mod guide {
 #[test]
 fn the_guide_shows_this_program_within_30_lines() {
     let program = include_str!("guide.rs");
-    assert!(include_str!("../../docs/transactions.md").contains(program));
+    assert!(include_str!("../../docs/guides/transactions.md").contains(program));
     let beside_business = program.split_once("// The business functions").unwrap().0;
     assert!(beside_business.lines().count() <= 30);
 }

@@ -55,6 +55,6 @@ fn three_nodes_count_while_each_is_killed_in_turn() {
 #[test]
 fn the_guide_shows_the_whole_program_in_50_lines() {
     let program = include_str!("../src/main.rs");
-    assert!(include_str!("../../../docs/service.md").contains(program));
+    assert!(include_str!("../../../docs/guides/service.md").contains(program));
     assert!(program.lines().filter(|line| !line.is_empty()).count() <= 50);
 }

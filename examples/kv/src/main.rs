@@ -39,7 +39,7 @@
 //! - A node whose disk was lost, emptied or damaged, or that is started with other peers, refuses to start, or the
 //!   other nodes reject it. They continue without it, until `kv replace` puts a new node in its place.
 //! - Not covered: a directory that is replaced by an older copy of itself, and damage right after a power cut
-//!   (`docs/operating.md`).
+//!   (`docs/operate/operating.md`).
 //! - All requests are linearizable, and those of one connection take effect in order. Reads use ReadIndex, and write nothing
 //!   to the log, unless they are pipelined with a write: then they share its entry.
 //! - Errors are unambiguous. After `TRYAGAIN` and `CLUSTERDOWN` the request was not applied and never will be.

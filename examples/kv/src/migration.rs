@@ -1,4 +1,4 @@
-//! The commands in stores of format 1: see `docs/upgrading.md`.
+//! The commands in stores of format 1: see `docs/operate/upgrading.md`.
 
 use bytes::Bytes;
 use quorate::replicated::{Encoded, Operation};

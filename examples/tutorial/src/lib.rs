@@ -1,4 +1,4 @@
-//! The ticket shop of `docs/tutorial.md`. The page quotes each part of this file, and its programs are this package's doctests.
+//! The ticket shop of `docs/learn/tutorial.md`. The page quotes each part of this file, and its programs are this package's doctests.
 //!
 //! The functions that start a node have no type parameters. So each service is compiled once, here, and not in each doctest.
 #![allow(
@@ -209,15 +209,15 @@ pub mod release2 {
 
 // Part: the end
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/tutorial.md")]
+#[doc = include_str!("../../../docs/learn/tutorial.md")]
 mod tutorial {}
 
 #[test]
 fn the_tutorial_quotes_each_part() {
-    let page = include_str!("../../../docs/tutorial.md");
+    let page = include_str!("../../../docs/learn/tutorial.md");
     let (quoted, _) = include_str!("lib.rs").split_once("// Part: the end").expect("the end is marked");
     for part in quoted.split("// Part: ").skip(1) {
         let (name, code) = part.split_once('\n').expect("a part has a name");
-        assert!(page.contains(code.trim()), "docs/tutorial.md differs from the part \"{name}\"");
+        assert!(page.contains(code.trim()), "docs/learn/tutorial.md differs from the part \"{name}\"");
     }
 }

@@ -18,7 +18,7 @@ use super::types::replica_of;
 /// invariants. Each delta is encoded and decoded on its way, so a value that does not read back is found too. Wall clocks agree, and
 /// advance after every second change: some writes tie, and others do not.
 ///
-/// `docs/checking.md` has an example.
+/// `docs/check/checking.md` has an example.
 #[must_use = "call `assert_holds`"]
 pub struct CrdtCheck<S: DotStore> {
     subject: UserType<S>,

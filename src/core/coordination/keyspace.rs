@@ -1,6 +1,6 @@
 //! A replicated key-value store with revisions (MVCC), transactions, leases and watches. It has the semantics of etcd 3.5.
 //!
-//! [`Keyspace`] is a pure [`StateMachine`]. `driver::coordination` runs it, and `docs/coordination.md` shows its use.
+//! [`Keyspace`] is a pure [`StateMachine`]. `driver::coordination` runs it, and [`docs/systems/coordination.md`] shows its use.
 //!
 //! ```
 //! use std::time::Duration;
@@ -36,6 +36,8 @@
 //! compacted, so old watchers must read the keys again. The leases of the backup retain their keys for one whole time to live,
 //! but cannot be renewed: their holders may have had keys that the backup lacks. A holder from the old cluster may act until its
 //! own deadline, at most [`max_ttl`](KeyspaceLimits::max_ttl) after that cluster has stopped. Until then, only fencing tokens protect.
+//!
+//! [`docs/systems/coordination.md`]: ../../../quorate/manual/coordination/index.html
 
 // | file | concern |
 // |---|---|

@@ -121,7 +121,7 @@ pub enum ListOp<T> {
 /// [change both together](super::Crdt::apply_all).
 ///
 /// An item that arrives before the neighbour beside which it was inserted is at one end of the list, until that neighbour arrives.
-/// [`Delta::follows`](super::Delta::follows) detects this. A [`ListFollower`] reports changes with their indices.
+/// [`Delta::follows`](super::Delta::follows) detects this: hold a delta back while it is false. A [`ListFollower`] reports changes with their indices.
 ///
 /// # Tombstones
 /// A removal drops the value, but leaves its position, as does a move and the removal of the whole list from a map. A
@@ -138,6 +138,59 @@ pub enum ListOp<T> {
 ///
 /// An item depends on the neighbour beside which it was placed, and on all that this one depends on. So in a queue, the last item
 /// depends on every earlier position. A compaction shortens such chains, and a collection mostly does not.
+///
+/// # Store and send a list yourself
+///
+/// The driver does all of this section by itself.
+///
+/// Items that one replica inserts one after another form a *run*. A run is stored as its first position, its length and its values. `save`
+/// writes runs. For a delta or a patch, serialise `delta.packed()` or `patch.packed()`; the receiver decodes it as usual. Removing 10,000
+/// adjacent items then takes under 400 bytes, instead of 143 kB. Packing has no effect on JSON and other text formats.
+///
+/// **Always pack a patch.** A replica that lacks only recent edits receives about as much as their deltas. But if it is further behind, the patch names
+/// every range that was ever removed. `Crdt::patch` lists the cases.
+///
+/// # Collect without the driver
+///
+/// Without the driver, let one replica collect:
+///
+/// 1. Clone its state.
+/// 2. Wait until every replica has reported a `seen()` that contains all events of the clone, and no event that the collecting replica lacks.
+///    All replicas may go on editing meanwhile.
+/// 3. Call `compact` with the clone, and send `delta.packed()` to all. Unpacked, that delta can be ten times as long as the state.
+/// 4. At rest, repeat this until the delta is empty. Some positions are freed only by the second or third call.
+///
+/// ```
+/// use quorate::crdt::{Crdt, List, ListOp, Replica};
+/// use quorate::id::NodeId;
+///
+/// fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let mut me = Replica::fresh(NodeId(1));
+///     let mut queue = Crdt::<List<u32>>::default();
+///     let _ = queue.apply(&mut me, ListOp::Push(0))?;
+///     for job in 1..10_000 {
+///         let _ = queue.apply_all(&mut me, [ListOp::Push(job), ListOp::Remove(0)])?;
+///     }
+///     let stable = queue.clone(); // a sole replica waits for nobody
+///     let _ = queue.compact(&mut me, &stable)?;
+///     assert!(queue.save()?.len() < 150);
+///     Ok(())
+/// }
+/// ```
+///
+/// `collect` needs no clone. But it frees positions only while no change is under way, and it does not
+/// shrink a queue.
+///
+/// # Limits and defaults
+///
+/// | what | value |
+/// |---|---|
+/// | a collection begins | after `collect_after_events` (4,096) events and removed entries; an insertion is two events |
+/// | garbage under load | it keeps growing until every member has replied to a collection. A member that only reads is asked once per `sync_interval` |
+/// | garbage at rest | what arose since the last collection, and chains of up to 16 positions on which an item depends |
+/// | changes remembered for short patches | about 400; fewer if they remove many items. `save` retains only so many that its output grows by at most 1/32 |
+/// | time of `follow` | linear in the runs, and in the items between the first and the last change |
+/// | time of `patch`, `save` and a collection | linear in the state |
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct List<T> {
     pub(super) items: Table<T>,

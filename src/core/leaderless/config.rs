@@ -77,7 +77,7 @@ pub struct Config {
     /// Unanswered messages are repeated after this time, then ever more rarely. Each MiB in open operations delays the first
     /// repetition by this time, until half of the timeout has passed. Default: 100 ms.
     pub retry_interval: Duration,
-    /// An operation without a quorum fails after this time. Default: 5 s.
+    /// An operation without a quorum fails after this time, with `NoQuorum`, `NotCounting`, or for a write `InDoubt`. Default: 5 s.
     pub timeout: Duration,
 }
 

@@ -9,8 +9,10 @@
 //! | restore | [`Restoration::from_backup`] | those bytes | the records of a new store |
 //! | recover | [`Restoration::from_survivor`] | the store of a stopped node | the records of a new store |
 //!
-//! A restore and a recovery found a [new cluster](NewCluster). `docs/backups.md` has the whole program. `driver::service` runs
+//! A restore and a recovery found a [new cluster](NewCluster). [`docs/embed/backups.md`] has the whole program. `driver::service` runs
 //! the same machines, so each side reads the backups of the other.
+//!
+//! [`docs/embed/backups.md`]: ../../../quorate/manual/backups/index.html
 
 // | file | concern |
 // |---|---|

@@ -117,6 +117,11 @@ impl SharedPolicy {
     /// Each overloaded result, such as HTTP 429, counts as overload here. So users with quotas of their own need a policy each.
     /// A permanent error, such as HTTP 404, neither raises nor lowers the limit, however long it takes.
     ///
+    /// **A mix of fast and slow calls can mislead that limit.** Suppose 20 to 40 % of the successes take three or more times as long as the others, as the
+    /// misses of a cache do. A run of slow calls then looks like a queue, and for a while the limit falls below what an idle service could take. If the slow calls also
+    /// scatter widely, the limit can stay too high under overload. Give each kind of call its own policy, or set the adaptive `min` to your usual number of
+    /// concurrent calls.
+    ///
     /// # Errors
     /// [`ConfigError`], if a configuration is invalid.
     pub fn adaptive(name: &str, config: Config, limit: adaptive::Config) -> Result<Self, ConfigError> {
@@ -180,6 +185,29 @@ impl SharedPolicy {
     /// rest of the current pause.
     ///
     /// The default is 0: only the declined call waits, because the answer may concern a single user or server.
+    ///
+    /// Suppose a service answers 429 with `Retry-After: 120`. By default only that call waits, because the answer may concern one user or one
+    /// server. If it concerns your whole process, as with a quota for your API key, let it pause all calls:
+    ///
+    /// ```
+    /// use quorate::driver::admission::SharedPolicy;
+    /// use quorate::resilience::policy::Refusal;
+    /// use quorate::resilience::retry::{self, Class};
+    /// use std::time::Duration;
+    ///
+    /// fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let search = SharedPolicy::new("search", Default::default())?;
+    ///     search.set_max_pause(Duration::from_secs(300));
+    ///
+    ///     let declined = Class::Overloaded { retry_after: Duration::from_secs(120) };
+    ///     let _ = search.call_blocking(retry::Config::default(), |_| declined, |_| Err::<(), _>(429));
+    ///     assert!(matches!(search.try_acquire(), Err(Refusal::Limited { .. })));
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// A new call waits for the end of the pause if its deadline allows that. Otherwise it is refused at once, with the remaining time. The limit
+    /// protects you from a wrong header: here, a request to pause for a day stops the calls for 5 minutes.
     pub fn set_max_pause(&self, limit: Duration) {
         self.change(|policy, now| policy.set_max_pause(limit, now));
         self.step(Input::Timer(()), |_, _, _| ());

@@ -90,6 +90,14 @@ impl JobRunner {
     /// How far this node's clock is behind the one that last ran or declared the job. More than a few seconds mean that one of them is
     /// wrong, and that this runner waits as much longer. Beyond a minute, a waiting runner also warns on standard error,
     /// every ten minutes.
+    ///
+    /// Each runner uses its own wall clock. Suppose one is two hours ahead: it runs each occurrence two hours early. The other runners wait for
+    /// the next occurrence that is left, so the job pauses for two hours once that clock is corrected. `runner.clock_lag()` returns the
+    /// difference for your monitoring.
+    ///
+    /// Beyond `max_clock_error`, `job` and `next_run` fail with `ClockBehind`. In both cases, correct the clock and reset the job: call
+    /// `remove_job` and then `job`, in one program. Waiting runners continue, because they end only after their job has been missing for 5 s.
+    /// Restart those that have failed.
     pub fn clock_lag(&self) -> KeyspaceCall<Duration, JobError> {
         let Self { node, job, .. } = self.clone();
         KeyspaceCall::lazy(async move {

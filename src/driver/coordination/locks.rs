@@ -50,6 +50,8 @@ impl KeyspaceNode {
     /// Returns the key, which holds until it is deleted or the lease ends. The log confirms the result, so a node that lags
     /// grants nothing to a lease that has ended.
     ///
+    /// That client has no guard. Its fencing token is the `create_revision()` of the returned key, which is also what `guard.token()` returns.
+    ///
     /// Calls with one lease share one key. Dropping one of them deletes the key, unless another may have succeeded or
     /// still waits. A waiting call has 250 ms to show itself. If its node is slower, or a member runs an older release, it
     /// may queue again at the end, or fail with [`RecipeError::KeyLost`].

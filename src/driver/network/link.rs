@@ -5,7 +5,7 @@
 //! the checks of identities, and [TLS](crate::driver::Options), if that is set.
 //!
 //! Pass a link to `with_link` of any `Setup`, or of [`Options`](crate::driver::Options::with_link). [`MemoryNetwork`] has links for tests.
-//! `docs/network.md` has an example.
+//! [`docs/embed/transport.md`] has an example.
 //!
 //! # What a link must guarantee
 //! - **Authentication is the link's job.** A node trusts the sender in a frame's header. [`PeerIdentity::Verified`] restricts a
@@ -33,6 +33,8 @@
 //!
 //! The node drops an unfinished `send` or `receive` only together with its connection, and an unfinished `accept` only when it stops.
 //! So they need not be safe to cancel. It drops the link before `join` returns.
+//!
+#![cfg_attr(feature = "manual", doc = "[`docs/embed/transport.md`]: crate::manual::transport")]
 
 mod halves;
 mod memory;

@@ -43,6 +43,28 @@ const NAME_BYTES: usize = 16 << 10;
 const MIN_FREE_BYTES: u64 = 1 << 20;
 
 /// Everything that [`Sagas`] needs to start.
+///
+/// # Limits and defaults
+/// [`Config::new`] has the others.
+///
+/// | setting | default | meaning |
+/// |---|---|---|
+/// | `policy.timeout` | 60 s | the time for one call |
+/// | `policy.backoff`, `max_backoff` | 100 ms, 30 s | the pause doubles between these, less a jitter of up to half |
+/// | `policy.max_attempts`, `max_undo_attempts` | 300 each | attempts of a step, and of its compensation |
+/// | `config.sagas_per_block` | 128 | ended sagas that move to the archive together; 0 switches the archive off |
+/// | `config.max_sagas` | 1,000,000; replicated 100,000 | sagas outside the archive |
+/// | `options.limits.stop_timeout` | 5 s | a graceful stop |
+/// | fixed | 64 steps; 1,024 bytes of a key; 256 bytes of a name or an error | |
+///
+/// # Limits on three nodes
+///
+/// | setting of `Setup` | default | note |
+/// |---|---|---|
+/// | `options.limits.requests` | 4,096 | at each node; 256 of them, or 4 MiB, travel to the leader at a time |
+/// | `config.max_sagas` | 100,000 | outside the archive; one directory allows a million |
+/// | `raft.election_timeout` | 1 to 2 s | a new leader reads those sagas in one step, so raise it with `max_sagas`, and for sagas with many items |
+/// | `raft.max_uncommitted_bytes` | 64 MiB | the bytes that wait for replication; then `Busy` |
 #[derive(Debug)]
 pub struct Setup {
     /// The retention and the limits. Its plans and its cluster are set for you. Use the same limits on all replicas.

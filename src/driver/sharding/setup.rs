@@ -34,6 +34,19 @@ const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
 const NODE_BYTES_MIN: u64 = 16 << 20;
 
 /// Everything that a node of a sharded service needs to start. See the [module](super).
+///
+/// # Limits and defaults
+///
+/// | setting | default | change it with |
+/// |---|---|---|
+/// | delay before a repair | 5 minutes | `kv shards repair-delay`, `Timing::down_after` |
+/// | time until a node is silent | 6 heartbeats of 250 ms | `Timing::heartbeat_interval` |
+/// | time until a disk counts as hung | 14 s | `Timing::stuck_after`, plus 4 s |
+/// | probation, in which a node that has failed gets no shards | at most 30 s | three times `Timing::stuck_after` |
+/// | pace of one move, and of a restore | 64 MiB a second | `Timing::copy_bytes_per_second` |
+/// | budget of a node | its volume | `Setup::max_node_bytes`, at least 16 MiB |
+/// | reserve | a quarter of the budget, at most 1 GiB | |
+/// | backups at the same time | 4; a further one may fail | |
 #[derive(Debug)]
 pub struct Setup {
     /// The configuration of each group, and the options of the driver, such as TLS.

@@ -36,6 +36,18 @@ pub fn simulate(seeds: Range<u64>, test: impl AsyncFn(Sim) + Send + Sync + 'stat
 /// | `QUORATE_SEEDS` | `17`, `0..1000` | replaces the seeds of each test |
 /// | `QUORATE_FAULTS` | `2,5`, `none`, `all` | injects only these of the random faults, and removes none after a failure |
 /// | `QUORATE_TIMELINE` | `all` | prints the whole timeline of each run |
+///
+/// # Limits and defaults
+///
+/// | setting | default | change it with |
+/// |---|---|---|
+/// | period of faults | 30 s | `FaultMix::duration`, up to an hour |
+/// | one random fault | 10 ms to 20 s; up to three at once | `FaultMix::longest_fault` |
+/// | drift of a clock; step of a wall clock | 1 %; 10 s | `FaultMix::max_drift_ppm`, `max_clock_step` |
+/// | a run counts as hung | after both a million turns, and 15 virtual minutes more than its longest period of faults | `Simulation::time_limit` |
+/// | a task counts as blocked | after 30 real seconds | `Simulation::real_time_limit` |
+/// | seeds that run twice | the first | `Simulation::repeat_first` |
+/// | search for fewer faults | 20 real seconds | `QUORATE_FAULTS=all` skips it |
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing until it is run"]
 pub struct Simulation {

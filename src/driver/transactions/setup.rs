@@ -37,6 +37,19 @@ const NODE_BYTES: usize = 10;
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything that a coordinator or a served resource needs to start. See the [module](super).
+///
+/// # Limits and defaults
+/// The fields below and [`Config::new`] have the others.
+///
+/// | field of `Setup` | default | meaning |
+/// |---|---|---|
+/// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare has one to two of these; the wait for a place has two vote timeouts |
+/// | `config.resend_interval` | 1 to 1.5 s | the pause before a failed call is repeated |
+/// | `config.max_transactions` | 4,096 | open transactions; then `Busy` |
+/// | `config.max_participants` | 64 | resources in one transaction; a store has 60 names for those that are not remote |
+/// | `options.limits.stop_timeout` | 5 s | the longest clean stop |
+/// | `options.limits.message_bytes` | 8 MiB | on three nodes, all work of one transaction |
+/// | `raft.election_timeout` | 0.5 to 1 s | the silence after which a leader is replaced; a request waits for ten of the longest |
 pub struct Setup<W> {
     /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
     /// after `resend_interval`.

@@ -9,7 +9,7 @@ use super::fixture::{Family, Outcome, Program, SECOND, until_ready};
 const ATTEMPTS: usize = 3;
 const SYNC: Duration = Duration::from_millis(40);
 
-/// The loop of `docs/adapters.md`. Here the attempts have the pauses.
+/// The loop of `docs/guides/adapters.md`. Here the attempts have the pauses.
 async fn retry(is_idempotent: bool, mut attempt: impl AsyncFnMut() -> Outcome) -> Outcome {
     let mut in_doubt = None;
     let mut attempts = 0;

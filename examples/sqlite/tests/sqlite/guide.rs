@@ -1,8 +1,8 @@
-//! The code in `docs/disk.md` is that of this package.
+//! The code in `docs/guides/disk.md` is that of this package.
 
 #[test]
 fn the_guide_shows_the_whole_state_machine() {
-    let guide = include_str!("../../../../docs/disk.md");
+    let guide = include_str!("../../../../docs/guides/disk.md");
     assert!(guide.contains(include_str!("../../src/bank.rs")));
 
     // Each other block has lines of the program or of a test.

@@ -15,13 +15,15 @@ use crate::id::{CellId, LogId};
 /// read back as written, the write fails with [`StoreError::Encode`], and nothing of its batch is stored.
 ///
 /// [`create`](Self::create) creates the store, once in the life of a node; [`open`](Self::open) never does. Opening
-/// succeeds only if every acknowledged batch is there. `docs/operating.md` describes what a power cut together with
+/// succeeds only if every acknowledged batch is there. [`docs/operate/operating.md`] describes what a power cut together with
 /// damage can still hide.
 ///
 /// Each value has a checksum that also covers its key, so reading detects damaged and misplaced values. The database
 /// locks its file: a second process, or a second handle in the same process, cannot open it.
 ///
 /// Prefer [`WalStore`] for a new program: it writes less, and returns the space of discarded entries.
+///
+#[cfg_attr(feature = "manual", doc = "[`docs/operate/operating.md`]: crate::manual::operating")]
 #[derive(Debug)]
 pub struct RedbStore<V, E>(Backend<V, E>);
 
