@@ -136,6 +136,25 @@ fn a_service_on_disk_refuses_a_state_in_memory() {
     assert_eq!(wait("a read", || service.read(()).wait().ok()), 5);
 }
 
+#[test]
+fn a_start_takes_the_newest_database_and_deletes_leftovers() {
+    let mut fixture = Fixture::started(1);
+    fixture.write(1, &Change::Add(5));
+    fixture.stop(1);
+
+    // As after a crash between the rename of a copy and the deletion of its predecessor.
+    let home = fixture.directory(1).join("quorate.state");
+    fs::rename(home.join("1"), home.join("10")).unwrap();
+    let leftovers = ["9", "incoming", "outgoing"].map(|name| home.join(name));
+    for directory in &leftovers {
+        fs::create_dir(directory).unwrap();
+        fs::write(directory.join(FILE), "torn").unwrap();
+    }
+    fixture.start(1);
+    fixture.expect_sum(5);
+    assert!(!leftovers.iter().any(|directory| directory.exists()));
+}
+
 /// Why node 1 does not start, or stops before its first read.
 fn refusal(fixture: &mut Fixture) -> String {
     if let Err(error) = fixture.start_with(1, fixture.setup(1)) {
