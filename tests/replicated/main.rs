@@ -9,6 +9,7 @@ mod catch_up;
 mod client;
 mod damage;
 mod disputes;
+mod distance;
 mod ids;
 mod leadership;
 mod levels;

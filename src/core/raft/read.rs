@@ -4,6 +4,10 @@
 //! asks its leader for such an index. Each node has one batch of reads in flight. Reads that arrive meanwhile form the next
 //! batch, since a message that was sent before a read arrived proves nothing about that read.
 //!
+//! A batch that has no answer after the longest election timeout is refused. A `Replica` has deadlines of its own, so its follower
+//! repeats the batch instead. The batch takes no further read, so each copy leaves after all of its reads have arrived, and the
+//! answer to any copy confirms them.
+//!
 //! All effects are immediate: a committed index stays committed, whatever this node's disk loses.
 //!
 //! Rounds advance with reads and not with heartbeats, since a number for each heartbeat would make every world
@@ -256,6 +260,24 @@ impl<C: Payload> Raft<C> {
         let oldest = if in_flight.is_empty() { waiting } else { in_flight };
         oldest.refuse(Refusal::TimedOut, cx);
         self.continue_reads(cx);
+    }
+
+    /// At a follower with a batch in flight: its leader, the same message again, and the time until the next repetition.
+    ///
+    /// The caller sends that message in place of a step with [`Timer::Read`], and sets the timer again. No refusal then bounds the
+    /// reads behind the batch, so this drops those for which `is_awaited` is false.
+    #[cfg(feature = "wire")]
+    pub(crate) fn repeat_reads(
+        &mut self,
+        is_awaited: impl Fn(RequestId) -> bool,
+    ) -> Option<(NodeId, Message<C>, Delay)> {
+        let Role::Follower { leader: Some(leader) } = self.role else { return None };
+        if self.reads.in_flight.is_empty() {
+            return None;
+        }
+        self.reads.waiting.local.retain(|id| is_awaited(*id));
+        let copy = Message::ReadIndex { term: self.term, batch: self.reads.forwarded };
+        Some((leader, copy, self.request_timeout()))
     }
 
     /// Continues with the next batch, after one has ended.

@@ -1,13 +1,13 @@
 //! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
 
 use super::application::{Application, PreparedCommand};
-use super::pending::{Key, Pending, Task, Wait};
+use super::pending::{FENCE, Key, Pending, Task, Wait};
 use super::{
     Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
     SessionLimits, Timer,
 };
 use crate::id::RequestId;
-use crate::machine::Context;
+use crate::machine::{Context, Input};
 use crate::raft::{self, Commands, Index, Refusal, Term};
 use crate::time::Delay;
 
@@ -263,6 +263,17 @@ impl<S: Application> Replica<S> {
         if is_admin {
             self.fail(key, Cause::Refused(reason), cx);
         }
+    }
+
+    /// A batch of reads has no answer yet. A follower repeats it: over a long link, the answer to a new batch would be late as well.
+    pub(super) fn on_read_timeout(&mut self, cx: &mut impl Context<Self>) {
+        let is_awaited = |key| key == FENCE || self.pending.get(key).is_some();
+        let Some((leader, copy, timeout)) = self.applier.raft.repeat_reads(is_awaited) else {
+            return self.applier.step(Input::Timer(raft::Timer::Read), cx);
+        };
+        // Immediate, like the first copy: the id of the batch is durable.
+        cx.send_immediate(leader, Message::Raft(copy));
+        cx.set_timer(Timer::Raft(raft::Timer::Read), timeout);
     }
 
     /// Attempts the requests that had waited for a leader, a session or a version.

@@ -110,6 +110,7 @@ impl<S: Application> Machine for Replica<S> {
                 self.applier.step(Input::Start, cx);
             }
             Input::Message { from, message } => self.on_message(from, message, cx),
+            Input::Timer(Timer::Raft(raft::Timer::Read)) => self.on_read_timeout(cx),
             Input::Timer(Timer::Raft(timer)) => self.applier.step(Input::Timer(timer), cx),
             Input::Timer(Timer::Retry) => self.on_retry_timeout(cx),
             Input::Timer(Timer::Clock) => self.on_clock_timeout(cx),

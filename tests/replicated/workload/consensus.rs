@@ -31,7 +31,7 @@ pub struct Consensus {
     pub committed: Vec<Entry>,
     pub leaderships: BTreeMap<Term, Leadership>,
     nodes: BTreeMap<NodeId, NodeHistory>,
-    /// When each batch of reads was forwarded.
+    /// When each batch of reads was first forwarded.
     batches: BTreeMap<(NodeId, BatchId), Moment>,
 }
 
@@ -45,6 +45,8 @@ struct NodeHistory {
     promised_until: Time,
     /// The step that sent the latest batch of reads that a leader has answered.
     answered_batch: u64,
+    /// The latest batch of this run, with its leader and term. Only this one may be repeated.
+    latest_batch: Option<(BatchId, NodeId, Term)>,
 }
 
 pub struct Leadership {
@@ -59,6 +61,10 @@ pub struct Leadership {
 
 /// Logs.
 impl Consensus {
+    pub fn on_restart(&mut self, node: NodeId) {
+        self.nodes.entry(node).or_default().latest_batch = None;
+    }
+
     pub fn on_durable(&mut self, node: NodeId, record: Record<Cell, Entry>) {
         let log = &mut self.nodes.entry(node).or_default().log;
         match record {
@@ -194,8 +200,15 @@ impl Consensus {
                 raise(&mut self.nodes.entry(raft.id()).or_default().promised_until, now.time.after(promise));
             }
             Message::TimeoutNow { term } => self.leaderships.get_mut(&term).unwrap().has_given_up = true,
-            Message::ReadIndex { batch, .. } => {
-                assert!(self.batches.insert((raft.id(), batch), now).is_none(), "{batch:?} is used twice");
+            Message::ReadIndex { batch, term } => {
+                let latest = &mut self.nodes.entry(raft.id()).or_default().latest_batch;
+                // A copy confirms no read that has arrived after the original.
+                if latest.replace((batch, to, term)) != Some((batch, to, term)) {
+                    assert!(
+                        self.batches.insert((raft.id(), batch), now).is_none(),
+                        "{batch:?} is used twice"
+                    );
+                }
             }
             Message::ReadIndexReply { batch, index, .. } => {
                 let sent = self.batches[&(to, batch)];

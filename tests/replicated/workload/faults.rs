@@ -297,6 +297,7 @@ impl Fixture {
         node.restart();
         node.disk_works = false;
         self.consensus.check_log(node.machine.raft());
+        self.consensus.on_restart(id);
         self.verdicts.on_start(id, self.moment());
         self.step(id, Input::Start);
     }
