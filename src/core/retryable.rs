@@ -12,6 +12,8 @@ pub trait Retryable {
 
     /// Whether the same request may succeed later, or at another node. That does not make a repetition safe.
     ///
+    /// An error that lasts until an operator acts, such as a full disk, is not transient. It may still concern only one node.
+    ///
     /// The errors of a stopped node are transient, although its handle never recovers. So limit the attempts.
     fn is_transient(&self) -> bool;
 

@@ -1,5 +1,6 @@
 //! The health of a replica, in the same terms as that of a service. Nothing here affects the protocol.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -47,6 +48,8 @@ impl Vitals {
             is_stopped: false,
             disk_timeout: crate::raft::Config::new(cluster, []).disk_timeout,
             stalled_after: Duration::MAX,
+            patience: Duration::MAX,
+            former_members: BTreeSet::new(),
         }
     }
 }

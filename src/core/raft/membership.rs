@@ -11,11 +11,14 @@
 // | file | concern |
 // |---|---|
 // | `membership/change.rs` | changes that an operator asks for, and the steps in which they happen |
+// | `membership/former.rs` | the nodes whose removal is committed |
 // | `membership/lead.rs` | a leader appends these steps |
 // | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
 // | `membership/log.rs` | the memberships in the log |
 
 mod change;
+#[cfg(feature = "wire")]
+mod former;
 mod lead;
 mod leave;
 mod log;

@@ -1,5 +1,6 @@
 //! The health of a node: whether it is ready, or what it waits for.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
@@ -11,6 +12,8 @@ use crate::time::Time;
 
 /// A node is no longer alive once it has stood still for this long.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node dials a former member until that member has not answered for this long.
+const FORMER_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The health as of a node's latest step. The driver's `Health` describes the public fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,6 +35,10 @@ pub struct Vitals {
     pub disk_timeout: Duration,
     /// Even an idle node takes a step in each interval of its clock.
     pub(crate) stalled_after: Duration,
+    /// How long a follower stays ready while its leader does not answer on its connection.
+    pub(crate) patience: Duration,
+    /// The nodes whose removal is committed.
+    pub(crate) former_members: BTreeSet<NodeId>,
 }
 
 impl Vitals {
@@ -56,6 +63,27 @@ impl Vitals {
         }
         health
     }
+
+    /// Adds what only the transport knows. A follower that receives heartbeats may be unable to send, and then serves no request.
+    ///
+    /// `unanswered_for` returns for how long a peer has not answered on this node's connections: zero while it answers, and `None`
+    /// if it never has. A node that starts without a way to its leader is thus never ready.
+    #[must_use]
+    pub fn with_connections(mut self, unanswered_for: impl FnOnce(NodeId) -> Option<Duration>) -> Self {
+        if self.condition == Condition::Ready
+            && let Some(leader) = self.status.leader.filter(|leader| *leader != self.node)
+            && unanswered_for(leader).is_none_or(|time| time >= self.patience)
+        {
+            self.condition = Condition::LeaderUnreachable(leader);
+        }
+        self
+    }
+
+    /// Whether the node goes on dialling `peer`, which has no connection to it, and has not answered for this long.
+    #[must_use]
+    pub fn dials(&self, peer: NodeId, unanswered_for: Duration) -> bool {
+        unanswered_for < FORMER_MEMBER_TIMEOUT || !self.former_members.contains(&peer)
+    }
 }
 
 /// The condition of a node whose disk has been in one call for `busy_for`. A hung disk is the cause of whatever else it waits for.
@@ -72,7 +100,7 @@ pub fn with_disk(condition: Condition, busy_for: Duration, disk_timeout: Duratio
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Condition {
-    /// It has a leader, and has applied what was committed a moment ago.
+    /// It reaches its leader, and has applied what was committed a moment ago.
     Ready,
     /// The first start of a cluster needs all of its nodes.
     #[non_exhaustive]
@@ -110,6 +138,12 @@ pub enum Condition {
     DiskHangs(Duration),
     /// Its disk lacks the room to follow the other nodes. It refuses writes, and catches up once it has room.
     DiskFull,
+    /// It receives the messages of this leader, but cannot send to it: its own connection has been unanswered for four times the
+    /// longest election timeout, or since its start. A connection that falls silent first takes three or four keep-alive intervals
+    /// to close.
+    ///
+    /// A node of shards that sends through a relay is judged by its connection to that relay.
+    LeaderUnreachable(NodeId),
 }
 
 /// The progress of a long operation.
@@ -191,6 +225,7 @@ impl Condition {
             Self::Stopped => "stopped",
             Self::DiskHangs(_) => "disk_hangs",
             Self::DiskFull => "disk_full",
+            Self::LeaderUnreachable(_) => "leader_unreachable",
         }
     }
 }
@@ -225,6 +260,10 @@ impl fmt::Display for Condition {
             }
             Self::DiskFull => f.write_str(
                 "the disk is too full to follow the other nodes: free space, enlarge it, or delete data",
+            ),
+            Self::LeaderUnreachable(leader) => write!(
+                f,
+                "cannot reach the leader {leader}: check its address, and this host's resolver and firewall"
             ),
             Self::Ready | Self::Joining { .. } | Self::Stopping | Self::Stopped => f.write_str(self.name()),
         }

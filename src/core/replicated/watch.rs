@@ -1,6 +1,7 @@
 //! Derives the health of a node from its replica. Nothing here affects the protocol.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -9,10 +10,10 @@ use super::health::{Condition, MemberHealth, Obstacle, Progress, Vitals};
 use super::{Message, Operation, Replica};
 use crate::Payload;
 use crate::id::NodeId;
-use crate::raft::{self, Index, MemberInfo, Mode, Raft, Role, Status};
+use crate::raft::{self, Index, MemberInfo, Membership, Mode, Raft, Role, Status};
 use crate::time::Time;
 
-/// A member is live, and a state is current, for this many election timeouts.
+/// A member is live, a state is current, and a lost connection is excused, for this many election timeouts.
 const PATIENCE: u32 = 4;
 
 /// What a node observes besides the state of Raft.
@@ -31,6 +32,8 @@ pub struct Watch {
     rejections: BTreeMap<NodeId, raft::Rejection>,
     /// At a leader: the live members that lack entries, each with its last index, and since when that has not changed.
     behind: BTreeMap<NodeId, (Index, Time)>,
+    /// The members when the former ones were last published, and whether they were committed.
+    members: Option<(Arc<Membership>, bool)>,
 }
 
 /// What a state waits for: the finished part, and the whole.
@@ -62,6 +65,8 @@ impl Watch {
             is_stopped: false,
             disk_timeout: raft.config().disk_timeout,
             stalled_after: replica.config().clock_interval.saturating_add(raft.config().disk_timeout),
+            patience: patience(raft),
+            former_members: BTreeSet::new(),
         };
         Self::default().publish(replica, now, &mut health);
         health
@@ -168,7 +173,21 @@ impl Watch {
         health.members.clear();
         health.members.extend(present.map(|(slot, member)| self.member(raft, slot, member, now)));
         health.disk_timeout = raft.config().disk_timeout;
+        health.patience = patience(raft);
         self.mark_stuck(now, health);
+        self.publish_former_members(raft, health);
+    }
+
+    /// They change only with the members and with their commit, so most steps skip the search.
+    fn publish_former_members<C: Payload>(&mut self, raft: &Raft<C>, health: &mut Vitals) {
+        let is_committed = raft.members_index() <= raft.commit();
+        let is_published = self.members.as_ref().is_some_and(|(members, was_committed)| {
+            Arc::ptr_eq(members, raft.membership()) && *was_committed == is_committed
+        });
+        if !is_published {
+            self.members = Some((Arc::clone(raft.membership()), is_committed));
+            health.former_members = raft.former_members();
+        }
     }
 
     /// Replies to heartbeats do not wait for the disk. So only its log shows a leader that the disk of a member hangs.

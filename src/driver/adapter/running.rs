@@ -50,7 +50,7 @@ pub trait RunningNode: Send + Sync {
 
     /// The answer for a readiness probe: whether the node can serve requests, as far as it knows. False once a clean stop has begun.
     ///
-    /// A node on Raft needs a leader, and must have caught up. A leaderless member needs a store that counts, and connections to a
+    /// A node on Raft must reach a leader, and have caught up. A leaderless member needs a store that counts, and connections to a
     /// quorum. Any other node only has to run. By default, no node is ready once its disk has hung for 3 s.
     fn is_ready(&self) -> bool;
 

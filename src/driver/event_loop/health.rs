@@ -26,7 +26,7 @@ pub struct NodeHealth {
     pub node: NodeId,
     /// Whether it runs.
     pub condition: NodeCondition,
-    /// Its peers, by ascending id. A node that has stopped has none.
+    /// The peers that it dials, by ascending id. A node that has stopped has none.
     pub peers: Vec<PeerHealth>,
     /// The counters of the driver.
     pub metrics: Metrics,

@@ -46,6 +46,13 @@ struct Queue<M> {
     origin: Option<Origin>,
     /// Whether the peer has answered on the open connection.
     is_answered: bool,
+    /// The end of the last connection on which the peer has answered, or else the first attempt to connect. `None` before that
+    /// attempt, and while the peer answers.
+    unanswered_since: Option<Time>,
+    /// Whether the peer has answered on any connection.
+    has_answered: bool,
+    /// Whether the task has left out its latest attempt to connect.
+    is_paused: bool,
     /// What the peer has announced on its latest connection, which may have ended.
     capabilities: Option<Capabilities>,
     /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
@@ -61,6 +68,9 @@ impl<M> Outbox<M> {
             stop: false,
             origin: None,
             is_answered: false,
+            unanswered_since: None,
+            has_answered: false,
+            is_paused: false,
             capabilities: None,
             closer: None,
             opened: None,
@@ -94,6 +104,20 @@ impl<M> Outbox<M> {
     /// Whether there is a connection on which the expected node has answered.
     pub(super) fn is_answered(&self) -> bool {
         self.queue.read(|queue| queue.is_answered)
+    }
+
+    /// For how long the task has tried in vain to get an answer.
+    pub(super) fn unanswered_for(&self, now: Time) -> Duration {
+        self.queue.read(|queue| queue.unanswered_since.map_or(Duration::ZERO, |since| now.since(since)))
+    }
+
+    #[cfg(feature = "raft")]
+    pub(super) fn has_answered(&self) -> bool {
+        self.queue.read(|queue| queue.has_answered)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.queue.read(|queue| queue.is_paused)
     }
 
     #[cfg(feature = "sharding")]
@@ -146,8 +170,9 @@ pub(super) struct Writer<M> {
     pub(super) tasks: Arc<Tasks>,
     pub(super) link: AnyLink,
     pub(super) dialer: Arc<Dialer>,
-    /// Runs before each attempt to connect, and may stop the outbox.
-    pub(super) before_dialing: Box<dyn Fn(Time) + Send + Sync>,
+    /// Runs before each attempt to connect, with the time and with [`Outbox::unanswered_for`]. It may stop the outbox. Returns
+    /// whether to make the attempt.
+    pub(super) before_dialing: Box<dyn Fn(Time, Duration) -> bool + Send + Sync>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
     pub(super) address: Address,
@@ -173,6 +198,7 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         if self.waits_for_message {
             self.outbox.wait().await;
         }
+        self.outbox.queue.change(|queue| queue.unanswered_since = Some(runtime.now()));
         while !self.outbox.is_stopped() {
             let pause =
                 last_attempt.map_or(Duration::ZERO, |last| interval.saturating_sub(runtime.since(last)));
@@ -185,11 +211,15 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 connected_before = true;
                 self.use_connection(duplex).await;
             } else if pause.is_zero() {
-                (self.before_dialing)(runtime.now());
+                let may_dial = self.may_dial();
                 if self.outbox.is_stopped() {
                     return;
                 }
                 last_attempt = Some(runtime.now());
+                if !may_dial {
+                    self.counters.messages_dropped.add(self.outbox.clear_unless_connected());
+                    continue;
+                }
                 let name = format!("{}-dials-{}", self.address.sender, self.address.receiver);
                 if self.tasks.spawn(name, Some("peer"), Arc::clone(&self).attempt(attempts)).is_err() {
                     self.on_attempt_failed();
@@ -197,6 +227,16 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 attempts = attempts.wrapping_add(1);
             }
         }
+    }
+
+    /// Asks anew before each attempt, so a pause ends within one interval of its cause.
+    fn may_dial(&self) -> bool {
+        let now = self.tasks.runtime.now();
+        let may_dial = (self.before_dialing)(now, self.outbox.unanswered_for(now));
+        if self.outbox.is_paused() == may_dial {
+            self.outbox.queue.change(|queue| queue.is_paused = !may_dial);
+        }
+        may_dial
     }
 
     /// Tries to connect once.
@@ -233,6 +273,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         self.outbox.queue.change(|queue| {
             queue.closer = None;
             queue.is_answered = false;
+            // Another program at the peer's address may accept each connection, and close it.
+            queue.unanswered_since.get_or_insert(self.tasks.runtime.now());
         });
     }
 
@@ -260,6 +302,11 @@ impl<M: Serialize + Send + 'static> Writer<M> {
                 queue.capabilities = Some(peer);
             });
         }
+        self.outbox.queue.change(|queue| {
+            queue.unanswered_since = None;
+            queue.has_answered = true;
+            queue.is_paused = false;
+        });
         let mut announced = None;
         loop {
             // Detect a restarted peer before messages are lost on the dead connection.
@@ -406,7 +453,7 @@ mod tests {
             tasks: Arc::clone(&tasks),
             link: AnyLink::new(link),
             dialer: Dialing::new(&options).to(NodeId(2), "n2:1".parse().unwrap()),
-            before_dialing: Box::new(|_| ()),
+            before_dialing: Box::new(|_, _| true),
             waits_for_message: false,
             address: Address { cluster: ClusterId(1), sender: NodeId(1), receiver: NodeId(2) },
             introduction: None,

@@ -5,6 +5,9 @@
 //!
 //! A *guest* is a peer that is known only by its introduction, such as a client. Guests come and go, so a node forgets those that have
 //! no connection to it. A guest that returns introduces itself again.
+//!
+//! A node with a [`DialRule`] may stop dialling a peer that does not answer. It retains the addresses of that peer, and dials them
+//! whenever the peer has a connection to it.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -48,6 +51,9 @@ pub struct PeerHealth {
 /// How long a node dials a guest that has no connection to it. That outlasts a reset, or a quick restart of the guest.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Whether to go on dialling a peer that has no connection to this node, and has not answered for this long.
+pub(in crate::driver) type DialRule = Arc<dyn Fn(NodeId, Duration) -> bool + Send + Sync>;
+
 /// The addresses of a node's peers, whatever their messages are.
 pub(in crate::driver) trait Directory: Send + Sync {
     fn identity(&self) -> Identity;
@@ -62,6 +68,7 @@ pub(in crate::driver) trait Directory: Send + Sync {
     /// Removes `peer` and stops its tasks.
     fn remove(&self, peer: NodeId);
 
+    /// The peers that the node dials.
     fn health(&self) -> Vec<PeerHealth>;
 
     /// Whether the node runs, and has no address of `peer`.
@@ -84,6 +91,14 @@ pub(in crate::driver) trait Directory: Send + Sync {
     /// The address at which `peer` answers.
     #[cfg(feature = "raft")]
     fn answers_at(&self, peer: NodeId) -> Option<Endpoint>;
+
+    /// For how long `peer` has not answered on one of the two connections to it. `None` if it has never answered at its address.
+    #[cfg(feature = "raft")]
+    fn unanswered_for(&self, peer: NodeId) -> Option<Duration>;
+
+    /// Without a rule, the node dials each peer for ever.
+    #[cfg(feature = "raft")]
+    fn set_dial_rule(&self, rule: DialRule);
 }
 
 /// The peers of one node, each with its queues and tasks.
@@ -100,6 +115,7 @@ pub(in crate::driver) struct Peers<M> {
     on_link_error: OnLinkError,
     on_undeliverable: OnUndeliverable,
     outboxes: Arc<RwLock<BTreeMap<NodeId, Routes<M>>>>,
+    dial_rule: Arc<Mutex<Option<DialRule>>>,
     /// `None` once the node has stopped.
     link: Mutex<Option<AnyLink>>,
     tasks: Arc<Tasks>,
@@ -125,6 +141,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             on_link_error: options.on_link_error.clone(),
             on_undeliverable: options.on_undeliverable.clone(),
             outboxes: Arc::default(),
+            dial_rule: Arc::default(),
             link: Mutex::new(Some(link)),
             tasks,
         }
@@ -163,7 +180,7 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             outbox: Arc::clone(&outbox),
             link: link.clone(),
             dialer,
-            before_dialing: Box::new(self.expiry_of(peer)),
+            before_dialing: Box::new(self.before_dialing(peer)),
             tasks: Arc::clone(&self.tasks),
             // Most machines have no urgent messages.
             waits_for_message: is_urgent,
@@ -183,16 +200,21 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         Ok(outbox)
     }
 
-    /// A function that removes `peer` if it is a guest that has left.
-    fn expiry_of(&self, peer: NodeId) -> impl Fn(Time) + Send + Sync + 'static {
+    /// A function that removes `peer` if it is a guest that has left, and returns whether to dial it.
+    fn before_dialing(&self, peer: NodeId) -> impl Fn(Time, Duration) -> bool + Send + Sync + 'static {
         let peers = Arc::downgrade(&self.outboxes);
-        move |now| {
-            let Some(peers) = peers.upgrade() else { return };
+        let dial_rule = Arc::clone(&self.dial_rule);
+        move |now, unanswered_for| {
+            let Some(peers) = peers.upgrade() else { return true };
+            // The rule takes a lock of the adapter, so it runs outside of the locks of the network.
+            let rule = lock(&dial_rule).clone();
+            let is_wanted = rule.is_none_or(|dials| dials(peer, unanswered_for));
             let mut peers = peers.write().unwrap_or_else(PoisonError::into_inner);
             let absence = peers.get_mut(&peer).and_then(|routes| routes.absence(now));
             if absence.is_some_and(|absence| absence >= GUEST_TIMEOUT) {
                 peers.remove(&peer);
             }
+            is_wanted || peers.get(&peer).is_some_and(Routes::is_visiting)
         }
     }
 
@@ -247,7 +269,7 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
     fn health(&self) -> Vec<PeerHealth> {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let describe = |(node, routes): (&NodeId, &Routes<M>)| {
-            let Route { endpoint, others, .. } = routes.preferred()?;
+            let Route { endpoint, others, .. } = routes.preferred().filter(|it| !it.others.is_paused())?;
             Some(PeerHealth { node: *node, endpoint: endpoint.clone(), is_connected: others.is_connected() })
         };
         outboxes.iter().filter_map(describe).collect()
@@ -282,6 +304,20 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         let route = outboxes.get(&peer)?.preferred()?;
         route.others.is_answered().then(|| route.endpoint.clone())
+    }
+
+    #[cfg(feature = "raft")]
+    fn unanswered_for(&self, peer: NodeId) -> Option<Duration> {
+        let now = self.tasks.runtime.now();
+        let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
+        // The urgent connection opens only with its first message, so it may have no answer yet.
+        let Route { urgent, others, .. } = outboxes.get(&peer)?.preferred()?;
+        others.has_answered().then(|| others.unanswered_for(now).max(urgent.unanswered_for(now)))
+    }
+
+    #[cfg(feature = "raft")]
+    fn set_dial_rule(&self, rule: DialRule) {
+        *lock(&self.dial_rule) = Some(rule);
     }
 }
 

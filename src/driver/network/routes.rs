@@ -67,9 +67,14 @@ impl<M> Routes<M> {
         self.configured.is_none() && self.logged.is_none()
     }
 
+    /// Whether the peer has a connection to this node.
+    pub(super) fn is_visiting(&self) -> bool {
+        Arc::strong_count(&self.visits.0) > 1
+    }
+
     /// Whether the peer is a guest without a connection to this node.
     fn is_absent_guest(&self) -> bool {
-        self.is_guest() && Arc::strong_count(&self.visits.0) == 1
+        self.is_guest() && !self.is_visiting()
     }
 
     /// For how long the peer has been an absent guest. The first call in an absence starts its clock.

@@ -17,6 +17,7 @@ use crate::driver::event_loop::error::{NodeError, RequestError};
 use crate::driver::event_loop::inbox::Stop;
 use crate::driver::event_loop::node::{Handle, Shared};
 use crate::driver::network::options::Options;
+use crate::driver::network::peers::Directory;
 use crate::driver::runtime::metrics::Counters;
 use crate::driver::runtime::monitor::{Channel, block_on};
 use crate::driver::runtime::{Callers, Runtime, lock};
@@ -58,6 +59,7 @@ struct Activity {
     is_stopping: bool,
     counters: Arc<Counters>,
     disk: Arc<DiskState>,
+    peers: Arc<dyn Directory>,
 }
 
 /// The state that the event loop shares with the handles.
@@ -76,9 +78,10 @@ impl Cluster {
     /// Whether this node is ready or what it waits for, and what it knows about each member. It never waits for the node.
     #[must_use]
     pub fn health(&self) -> Health {
-        let Activity { is_stopping, counters, disk } = (self.node)();
+        let Activity { is_stopping, counters, disk, peers } = (self.node)();
         let joining = self.joining_store();
         let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
+        let vitals = vitals.with_connections(|leader| peers.unanswered_for(leader));
         #[cfg(feature = "driver-tls")]
         let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::network::tls::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
@@ -252,6 +255,10 @@ pub(in crate::driver) struct Unattached(Arc<State>);
 
 impl Unattached {
     pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> Cluster {
+        let weak = Arc::downgrade(&self.0);
+        handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
+            weak.upgrade().is_none_or(|state| lock(&state.health).1.dials(peer, unanswered_for))
+        }));
         let node = handle.clone();
         let change = move |id, order| {
             let request = match order {
@@ -274,6 +281,7 @@ impl Unattached {
                 is_stopping: node.is_stopping(),
                 counters: Arc::clone(&node.shared.counters),
                 disk: Arc::clone(&node.shared.disk),
+                peers: Arc::clone(&node.shared.peers),
             }),
             change: Arc::new(|_, _| Err(Cause::Refused(Refusal::NotAVoter))),
         }

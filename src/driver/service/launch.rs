@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
 use crate::driver::event_loop::node::launch_gauged;
 use crate::driver::network::options::Options;
-use crate::driver::runtime::Runtime;
+use crate::driver::runtime::{Runtime, lock};
 use crate::driver::store::Store;
 use crate::driver::store::gauge::{Gauge, Reading};
 use crate::durable::{DurableState, RecoverError};
@@ -53,6 +53,11 @@ impl Setup {
         let (hosted, router) = site.recover(config, prototype, &store, Arc::clone(&gauge.reading))?;
         let state = Arc::clone(&router.state);
         let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
+        // The groups of a host share their peers, so only a plain node has this rule.
+        let weak = Arc::downgrade(&state);
+        handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
+            weak.upgrade().is_none_or(|state| lock(&state.health).dials(peer, unanswered_for))
+        }));
         Ok(Node::shared(handle, state, None))
     }
 }

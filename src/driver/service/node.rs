@@ -1,6 +1,7 @@
 //! The node behind a [`Service`](super::Service). Nothing here has a type parameter of the application.
 
 use core::borrow::Borrow;
+use core::time::Duration;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -30,12 +31,13 @@ pub(super) struct Node {
     pub(super) handle: Handle<Hosted>,
     pub(super) state: Arc<State>,
     /// The host of a group runs as long as the group has a handle.
-    _host: Option<Host>,
+    #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only a node of shards has relays"))]
+    host: Option<Host>,
 }
 
 impl Node {
     pub(super) fn shared(handle: Handle<Hosted>, state: Arc<State>, host: Option<Host>) -> SharedNode {
-        Arc::new(Self { handle, state, _host: host })
+        Arc::new(Self { handle, state, host })
     }
 
     pub(super) fn write(&self, command: PreparedCommand, number: Option<CommandNumber>) -> Untyped {
@@ -108,12 +110,20 @@ impl Node {
         let is_stopping = self.handle.is_stopping();
         let joining = lock(&self.state.view).book.joining;
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
+        let vitals = vitals.with_connections(|leader| self.unanswered_for(leader));
         #[cfg(feature = "driver-tls")]
         let certificate_expiry = self.state.tls.as_ref().and_then(crate::driver::network::tls::Tls::expiry);
         #[cfg(not(feature = "driver-tls"))]
         let certificate_expiry = None;
         let health = Health::new(vitals, self.handle.metrics(), certificate_expiry);
         health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())
+    }
+
+    /// For how long the first hop on the way to `peer` has not answered. `None` if it never has.
+    fn unanswered_for(&self, peer: NodeId) -> Option<Duration> {
+        #[cfg(feature = "sharding")]
+        let peer = self.host.as_ref().and_then(|host| host.relay_to(peer)).unwrap_or(peer);
+        self.handle.shared.peers.unanswered_for(peer)
     }
 
     pub(super) fn next_event(&self) -> Option<Event> {

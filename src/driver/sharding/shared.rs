@@ -229,7 +229,10 @@ impl Shared {
     /// Whether this node has a replica of `group` that cannot answer. After a restart it must first apply its whole log.
     pub(super) fn lags(&self, group: GroupId) -> bool {
         let condition = self.replica(group).map(|replica| replica.health().condition);
-        !matches!(condition, None | Some(Condition::Ready | Condition::NoLeader))
+        !matches!(
+            condition,
+            None | Some(Condition::Ready | Condition::NoLeader | Condition::LeaderUnreachable(_))
+        )
     }
 
     /// Submits a call of another node, or of this one.

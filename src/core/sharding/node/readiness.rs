@@ -30,5 +30,6 @@ pub fn node_condition(replicas: &[Condition], is_member: bool, reaches_map: bool
 /// is limited, because a group may have no leader at all.
 pub fn condition_after_start(voters: &[Condition], uptime: Duration, timing: &Timing) -> Condition {
     let is_starting = uptime < timing.stuck_after;
-    if is_starting && voters.contains(&Condition::NoLeader) { Condition::NoLeader } else { Condition::Ready }
+    let lacks_leader = |it: &Condition| matches!(it, Condition::NoLeader | Condition::LeaderUnreachable(_));
+    if is_starting && voters.iter().any(lacks_leader) { Condition::NoLeader } else { Condition::Ready }
 }

@@ -100,6 +100,12 @@ impl Host {
         *lock(&self.0.core.post.detours) = Detours { relays, message_bytes };
     }
 
+    /// The node through which the letters for `peer` travel, if they take a detour.
+    pub(in crate::driver) fn relay_to(&self, peer: NodeId) -> Option<NodeId> {
+        let relay = *lock(&self.0.core.post.detours).relays.get(&peer)?;
+        (!self.reaches(peer)).then_some(relay)
+    }
+
     /// Whether `peer` has answered on a connection that is still open.
     pub(in crate::driver) fn reaches(&self, peer: NodeId) -> bool {
         self.0.core.network.peers.announced(peer).is_some_and(|(_, is_open)| is_open)
