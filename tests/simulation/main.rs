@@ -30,6 +30,7 @@ mod sagas;
 mod service;
 #[cfg(feature = "sharding")]
 mod sharding;
+mod sites;
 #[path = "../support/tier.rs"]
 mod tier;
 #[cfg(feature = "commit")]

@@ -36,6 +36,7 @@ type Node = Leaderless<u64, u64>;
 fn workload() {
     let paths = ["registers: in doubt", "registers: busy", "registers: no quorum"];
     Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+        crate::sites::draw_links(sim);
         let clients = Clients::new(sim, sim.nodes(sim.vary("members", 3, &[2, 3, 5]), start));
         sim.with_fault_mix(all_faults(), sim.concurrently(CLIENTS, async |_| clients.run().await)).await;
         clients.judge().await;

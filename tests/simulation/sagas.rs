@@ -2,6 +2,7 @@
 
 mod archive;
 mod cluster;
+mod distance;
 mod elections;
 mod failures;
 #[path = "../sagas/fixture.rs"]

@@ -3,6 +3,7 @@
 mod clients;
 mod damage;
 mod disks;
+mod distance;
 mod files;
 mod fixture;
 mod groups;
@@ -12,6 +13,7 @@ mod journal;
 mod leadership;
 mod links;
 mod network;
+mod peers;
 mod requests;
 mod restores;
 mod rot;
@@ -28,6 +30,7 @@ use quorate::testing::simulation::{Boot, Daemon, FaultKind, FaultMix, Sim, SimNo
 use clients::{Clients, Replicas};
 use journal::Journal;
 
+use crate::sites::{FAR, FARTHEST, draw_links, draw_links_up_to, set_election_timeout};
 use crate::twins::{TWINS_MEET, count_meetings};
 
 const CLIENTS: usize = 3;
@@ -50,7 +53,15 @@ fn workload_of_three_nodes() {
         "service: snapshot restored",
     ];
     Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
-        let clients = Clients::new(sim, &sim.nodes(3, start_service), 0);
+        let round_trip = draw_links_up_to(sim, FARTHEST);
+        let nodes = sim.nodes(3, move |boot| {
+            let mut setup = setup(boot);
+            if round_trip > FAR {
+                set_election_timeout(&mut setup.config.raft, 2 * FARTHEST);
+            }
+            start_with(boot, setup)
+        });
+        let clients = Clients::new(sim, &nodes, 0);
         sim.with_fault_mix(all_faults(), clients.run(CLIENTS)).await;
         clients.judge().await;
     });
@@ -73,7 +84,10 @@ fn workload_of_one_disk() {
 fn workload_of_hosts() {
     let paths = ["service: command repeated after an unknown outcome", "service: snapshot restored"];
     let simulation = Simulation::new(0..16).time_limit(TIME_LIMIT).must_reach(paths);
-    simulation.run(async |sim| run_groups(sim, &sim.nodes(3, start_host), all_faults()).await);
+    simulation.run(async |sim| {
+        draw_links(sim);
+        run_groups(sim, &sim.nodes(3, start_host), all_faults()).await;
+    });
 }
 
 #[test]
@@ -93,6 +107,7 @@ async fn run_groups(sim: Sim, hosts: &SimNodes<Journals>, faults: FaultMix) {
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_lost_nodes() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach(["service: node replaced"]).run(async |sim| {
+        draw_links(sim);
         let nodes = sim.nodes(3, start_service);
         let clients = Clients::new(sim, &nodes, 0);
         clients.wait_until_ready().await;
@@ -112,6 +127,7 @@ fn workload_with_lost_nodes() {
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_backup_and_restore() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).run(async |sim| {
+        draw_links(sim);
         let nodes = sim.nodes(3, start_service);
         let clients = Clients::new(sim, &nodes, 0);
         let backups = std::cell::RefCell::new(Vec::new());
@@ -144,6 +160,7 @@ fn workload_with_a_twin_cluster() {
     Simulation::new(0..12).time_limit(TIME_LIMIT).must_reach([TWINS_MEET]).run(async |sim| {
         use FaultKind::{Reset, ReusedAddress, Stop};
 
+        draw_links(sim);
         let nodes = sim.nodes(3, start_service);
         let clusters = [Clients::new(sim, &nodes, 0), Clients::new(sim, &nodes.twin(), 0)];
         sim.concurrently(2, async |at| clusters[at].wait_until_ready().await).await;
@@ -184,7 +201,10 @@ fn setup(boot: &Boot) -> Setup {
 }
 
 fn start_service(boot: &Boot) -> Result<Service<Journal>, Box<dyn Error>> {
-    let setup = setup(boot);
+    start_with(boot, setup(boot))
+}
+
+fn start_with(boot: &Boot, setup: Setup) -> Result<Service<Journal>, Box<dyn Error>> {
     if boot.is_first() {
         setup.create(boot.directory())?;
     }

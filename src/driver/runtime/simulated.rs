@@ -29,7 +29,7 @@ pub(in crate::driver) use self::disk::{Directory, File};
 pub use self::fault::{Fault, HostId};
 pub(in crate::driver) use self::host::{Crash, Host};
 pub(in crate::driver) use self::journal::{Cause, Entry, Record, Topic, TurnMark};
-pub(in crate::driver) use self::network::Listener;
+pub(in crate::driver) use self::network::{Links, Listener};
 pub(in crate::driver) use self::process::{Process, wait_until};
 pub(in crate::driver) use self::scheduler::TaskHandle;
 pub(in crate::driver) use self::thread::{block_for, current, lock_in_turns, yield_now};

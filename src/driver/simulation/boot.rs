@@ -10,6 +10,9 @@ use crate::driver::runtime::limits::Limits;
 use crate::id::{ClusterId, NodeId};
 
 const PORT: u16 = 7100;
+/// A seed draws no `request_timeout` that is shorter than this many round trips.
+#[cfg(feature = "raft")]
+const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
 
 pub(super) fn address(node: NodeId) -> String {
     format!("n{}:{PORT}", node.0)
@@ -138,6 +141,8 @@ impl Boot {
         let mut setup = crate::driver::service::Setup::new(self.cluster(), self.me(), self.members());
         self.vary_limits(&mut setup.options.limits);
         let config = &mut setup.config;
+        let needed = self.sim.world().links().round_trip.saturating_mul(ROUND_TRIPS_OF_A_REQUEST);
+        let shortest_timeout = needed.min(config.request_timeout);
         let raft = &mut config.raft;
         self.vary_raft(raft);
         vary!(
@@ -147,6 +152,7 @@ impl Boot {
             config.max_pending_requests: [4, 64],
             config.compact_after_bytes: [512, 4096],
         );
+        config.request_timeout = config.request_timeout.max(shortest_timeout);
         if self.is_joining { setup.joining() } else { setup }
     }
 }

@@ -2,6 +2,7 @@
 
 use core::fmt::{self, Debug, Display};
 use core::future::poll_fn;
+use core::num::NonZeroU64;
 use core::ops::Range;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
@@ -12,7 +13,7 @@ use std::time::SystemTime;
 
 use super::{Down, Fault, HostId};
 use crate::driver::runtime::monitor::block_on;
-use crate::driver::runtime::simulated::{Process, Topic, World, abandon_if_killed, current};
+use crate::driver::runtime::simulated::{Links, Process, Topic, World, abandon_if_killed, current};
 use crate::driver::runtime::{Boxed, as_each_ends};
 
 /// The running simulation. Copy it into your mocks, steps and tasks.
@@ -187,6 +188,24 @@ impl Sim {
     /// It may also report that replicas have diverged, or that a snapshot has failed.
     pub fn tolerate_node_errors(self) {
         self.world().tolerates_node_errors.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The network.
+impl Sim {
+    /// Sets the links between all hosts, as between distant sites. By default a round trip takes up to 2 ms, and the rate is unlimited.
+    ///
+    /// `round_trip` is added to that time. Each connection carries `bytes_per_second` in each direction, whatever the others carry.
+    /// This is no fault, so nothing heals it. Call it before the nodes start: their drawn timeouts then allow for the round trip.
+    ///
+    /// # Panics
+    /// `round_trip` is longer than 10 years, or `bytes_per_second` is 0.
+    #[track_caller]
+    pub fn set_links(self, round_trip: Duration, bytes_per_second: Option<u64>) {
+        assert!(round_trip <= Fault::LONGEST, "round_trip is {round_trip:?}: use 10 years at most");
+        assert!(bytes_per_second != Some(0), "bytes_per_second is 0: for no limit, pass `None`");
+        let bytes_per_second = bytes_per_second.and_then(NonZeroU64::new);
+        self.world().set_links(Links { round_trip, bytes_per_second });
     }
 }
 

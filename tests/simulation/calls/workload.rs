@@ -48,6 +48,7 @@ fn a_call_runs_at_most_once() {
         "may have run: timed out",
     ];
     Simulation::new(0..24).must_reach(paths).run(async |sim| {
+        crate::sites::draw_links(sim);
         let ledger = Ledger { sim, jobs: Arc::default() };
         let served = ledger.clone();
         let nodes = sim.nodes(NODES, move |boot| Ok(setup(boot, &served).start()?));

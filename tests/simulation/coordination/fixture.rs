@@ -5,6 +5,8 @@ use std::time::Duration;
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes};
 
+use crate::sites::{assert_ready_nodes_serve, draw_links};
+
 pub type Cluster = SimNodes<KeyspaceNode>;
 pub type Node = SimNode<KeyspaceNode>;
 
@@ -15,8 +17,9 @@ pub const MOMENT: Duration = Duration::from_millis(200);
 /// The deadline of each wait. It covers the period of the faults.
 pub const PATIENCE: Duration = Duration::from_secs(150);
 
-/// Three nodes. In some seeds their sessions are short and narrow, and their history has only a few events.
+/// Three nodes. In some seeds they are far apart, their sessions are short and narrow, and their history has only a few events.
 pub async fn cluster(sim: Sim) -> Cluster {
+    draw_links(sim);
     let nodes = sim.nodes(NODES, move |boot| {
         let mut setup = boot.service_setup();
         let sessions = &mut setup.config.sessions;
@@ -62,6 +65,8 @@ pub async fn assert_recovered(sim: Sim, nodes: &Cluster) {
             async |node: &KeyspaceNode| node.put("probe", "").await.is_ok() && node.health().is_ready();
         eventually(sim, "each node writes and is ready", async || node.call(works).await == Ok(true)).await;
     }
+    let read = async |node: &KeyspaceNode| node.get("probe").await.map(drop);
+    assert_ready_nodes_serve(sim, nodes, KeyspaceNode::health, read).await;
 }
 
 /// After the faults and the end of all clients: no lease is left, the replicas agree, and the cluster can again lose its leader.

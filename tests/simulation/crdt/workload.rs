@@ -30,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 fn acknowledged_changes_count_once_on_all_replicas() {
     let paths = ["added", "removed", "busy", "interrupted", "changed keys", "missed keys", "replaced state"];
     Simulation::new(0..24).must_reach(paths).run(async |sim| {
+        crate::sites::draw_links(sim);
         let nodes = sim.nodes(sim.vary("nodes", 3, &[2, 4]), start);
         let all = nodes.all();
         let workload = Workload { sim, nodes, ledger: RefCell::default(), is_over: Cell::new(false) };

@@ -11,6 +11,8 @@ use quorate::events::EventLimits;
 use quorate::replicated::Error;
 use quorate::testing::simulation::{Fault, Sim, SimNodes, Simulation};
 
+use crate::sites::{assert_ready_nodes_serve, draw_links};
+
 pub type Cluster = SimNodes<EventNode>;
 
 pub const NODES: usize = 3;
@@ -60,6 +62,7 @@ pub fn limits(sim: Sim) -> EventLimits {
 }
 
 pub async fn cluster(sim: Sim) -> Cluster {
+    draw_links(sim);
     let nodes = sim.events(NODES);
     nodes.retry(async |node| node.set_limits(limits(sim)).await).await;
     nodes
@@ -161,4 +164,6 @@ pub async fn assert_recovered(sim: Sim, nodes: &Cluster) {
     for node in nodes.all() {
         eventually(sim, "each node writes and is ready", async || node.call(&works).await == Ok(true)).await;
     }
+    let write = async |node: &EventNode| node.set_limits(limits(sim)).await.map(drop);
+    assert_ready_nodes_serve(sim, nodes, EventNode::health, write).await;
 }

@@ -13,6 +13,7 @@ use quorate::saga::{Cause, Resolution};
 use quorate::testing::simulation::{Boot, Down, Fault, Sim, SimNodes, Simulation};
 
 use super::shop::{APPROVAL, LONGEST_LATENCY, Shop, Token};
+use crate::sites::{assert_ready_nodes_serve, draw_links};
 
 const CUSTOMERS: usize = 5;
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
@@ -48,6 +49,7 @@ fn orders_on_three_replicas() {
 }
 
 async fn place_orders(sim: Sim, replicas: usize) {
+    draw_links(sim);
     let shop = Shop::new(sim);
     let saga = shop.saga();
     let defined = saga.clone();
@@ -267,6 +269,8 @@ impl Customers {
             let health = node.call(async |sagas| sagas.health()).await.unwrap();
             assert!(health.is_running() && health.peers.iter().all(|peer| peer.is_connected), "{health}");
         }
+        let list = async |sagas: &Sagas| sagas.list(Filter::All, None, 1).await.map(drop);
+        assert_ready_nodes_serve(self.sim, &self.nodes, |sagas| sagas.cluster().health(), list).await;
         let listed = self.nodes.retry(async |sagas| sagas.list(Filter::All, None, usize::MAX).await).await;
         let mut ended = self.ended.take();
         ended.sort_by_key(Report::id);

@@ -11,6 +11,7 @@ use quorate::testing::simulation::{Daemon, HostId, Sim, SimNodes};
 
 use super::journal::{Entry, Journal};
 use crate::history::{History, OpenCall};
+use crate::sites::assert_ready_nodes_serve;
 
 /// In the history, the journal is one register that holds its last value.
 const KEY: u64 = 0;
@@ -326,6 +327,9 @@ impl<H: Replicas> Clients<H> {
                 self.sim.sleep(POLL).await;
             }
         }
+        let health = |node: &H| node.replica(self.group).health();
+        let read = async |node: &H| self.read(node.replica(self.group)).await.map(drop);
+        assert_ready_nodes_serve(self.sim, &self.nodes, health, read).await;
         let entries = self.longest.take();
         self.judge_writes(&entries);
         self.history.assert_linearizable();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::driver::service::{Condition, Obstacle, Service};
 use quorate::replicated::{Cause, Error};
+use quorate::retryable::Retryable;
 use quorate::testing::simulation::{Fault, HostId, SimNode, Simulation};
 
 use super::clients::Clients;
@@ -128,6 +129,20 @@ fn a_leader_names_the_follower_whose_disk_hangs() {
         assert_eq!(obstacle(&leader, &hung).await, Some(Obstacle::Stuck));
         assert_eq!(obstacle(&leader, &sound).await, None);
         sim.heal_all();
+    });
+}
+
+/// The caller cannot know whether the other disks have room, so a loop must not repeat the write until an operator has acted.
+#[test]
+fn a_full_disk_is_not_transient_although_another_node_writes() {
+    scripted(async |sim| {
+        let [leader, full, other] = elected(sim, &sim.service::<Counter>(3)).await;
+        sim.inject(Fault::FullDisk(full.host()));
+        sim.sleep(DETECTION).await;
+        assert_eq!(add_one(&leader).await, Ok(1));
+        let error = add_one(&full).await.unwrap_err();
+        assert!(!error.may_have_run() && !error.may_retry(true), "{error:?}");
+        assert_eq!(add_one(&other).await, Ok(2));
     });
 }
 

@@ -134,6 +134,22 @@ fn a_group_with_a_dead_member_and_a_broken_link_is_repaired() {
 }
 
 #[test]
+fn a_follower_that_a_relay_carries_is_ready() {
+    scenario(|sim| {
+        let fixture = Fixture::new(3, |_| {});
+        let node = fixture.node(1);
+        assert_eq!(node.append(0), Ok(1));
+        let group = node.owner(0);
+        let leader = node.with(|node| node.leader_of(group)).unwrap();
+        let follower = fixture.node(leader.0 % 3 + 1);
+        sim.inject(Fault::Cut(follower.0.host(), leader.into()));
+        sleep(10 * SECOND);
+        let (_, report) = follower.with(Node::health).into_iter().find(|(id, _)| *id == group).unwrap();
+        assert!(report.is_ready() && report.status.leader == Some(leader), "{report}");
+    });
+}
+
+#[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
 fn a_relay_that_works_is_retained() {
     scenario(|sim| {

@@ -47,6 +47,7 @@ fn each_key_is_linearizable() {
         "sharding: a replica is deleted",
     ];
     Simulation::new(0..12).must_reach(paths).run(async |sim| {
+        crate::sites::draw_links(sim);
         let workload = Workload::found(sim).await;
         let work = sim.concurrently(CLIENTS + 2, async |role| match role {
             0 => workload.change_nodes().await,

@@ -2,6 +2,7 @@
 //! the memory of the process.
 
 use core::fmt;
+use core::num::NonZeroU64;
 use core::ops::RangeInclusive;
 use core::panic::AssertUnwindSafe;
 use core::time::Duration;
@@ -27,8 +28,17 @@ const BACKLOG_MAX: usize = 128;
 
 pub(super) struct Network {
     pub(super) dice: Dice,
+    links: Mutex<Links>,
     listeners: Mutex<BTreeMap<(HostId, u16), Weak<Backlog>>>,
     connections: Mutex<Vec<Weak<Connection>>>,
+}
+
+/// The links between two hosts, without a fault.
+#[derive(Clone, Copy, Default)]
+pub(in crate::driver) struct Links {
+    pub(in crate::driver) round_trip: Duration,
+    /// The rate of each connection in each direction. `None` is unlimited.
+    pub(in crate::driver) bytes_per_second: Option<NonZeroU64>,
 }
 
 struct Backlog {
@@ -57,7 +67,12 @@ impl fmt::Debug for Listener {
 
 impl Network {
     pub(super) fn new(seed: u64) -> Self {
-        Self { dice: Dice::new(seed, "network"), listeners: Mutex::default(), connections: Mutex::default() }
+        Self {
+            dice: Dice::new(seed, "network"),
+            links: Mutex::default(),
+            listeners: Mutex::default(),
+            connections: Mutex::default(),
+        }
     }
 
     fn connections(&self) -> Vec<Arc<Connection>> {
@@ -85,9 +100,22 @@ impl Network {
 }
 
 impl World {
+    pub(in crate::driver) fn links(&self) -> Links {
+        *lock(&self.network.links)
+    }
+
+    pub(in crate::driver) fn set_links(&self, links: Links) {
+        *lock(&self.network.links) = links;
+    }
+
+    /// A host reaches itself without a link.
+    pub(super) fn link(&self, from: HostId, to: HostId) -> Links {
+        if from == to { Links::default() } else { self.links() }
+    }
+
     /// When a packet that leaves now arrives, unless a partition holds it up.
     pub(super) fn arrival(&self, from: HostId, to: HostId) -> Duration {
-        let mut arrival = self.now() + self.network.dice.spread(LATENCY);
+        let mut arrival = self.now() + self.network.dice.spread(LATENCY) + self.link(from, to).round_trip / 2;
         let is_on_path = |host| from != to && (host == from || host == to);
         for active in self.active.read(Vec::clone) {
             match active.fault {

@@ -10,9 +10,12 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::{Crash, HostId, World, lock};
 use crate::driver::runtime::duplex::{Duplex, Wire};
+use crate::internal::nanos;
 
 /// One in this many writes takes only a part of its bytes.
 const SHORT_WRITE_RARITY: u64 = 16;
+/// A link with a limited rate carries this many full packets a second. So a long write arrives bit by bit, and not after a silence.
+const PACKETS_PER_SECOND: u64 = 100;
 
 /// Each array has the side that has connected first.
 pub(super) struct Connection {
@@ -27,6 +30,8 @@ struct End {
     /// What the other end has sent, and this one has not read.
     incoming: VecDeque<Packet>,
     incoming_bytes: usize,
+    /// When the link has taken the last of those bytes.
+    busy_until: Duration,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -119,7 +124,13 @@ impl Connection {
 
     fn send(&self, world: &World, side: usize, to: &mut End, bytes: &[u8]) {
         let earliest = to.incoming.back().map_or(Duration::ZERO, |last| last.arrival);
-        let arrival = world.arrival(self.hosts[side], self.hosts[1 - side]).max(earliest);
+        let mut arrival = world.arrival(self.hosts[side], self.hosts[1 - side]);
+        if let Some(rate) = world.link(self.hosts[side], self.hosts[1 - side]).bytes_per_second {
+            let sending = Duration::from_nanos(nanos(Duration::from_secs(bytes.len() as u64)) / rate);
+            to.busy_until = to.busy_until.max(world.now()) + sending;
+            arrival += to.busy_until - world.now();
+        }
+        let arrival = arrival.max(earliest);
         to.incoming.push_back(Packet { arrival, bytes: bytes.to_vec().into() });
         to.incoming_bytes += bytes.len();
         if let Some(reader) = to.reader.take() {
@@ -204,6 +215,9 @@ impl Wire for Arc<Socket> {
         if length == 0 {
             ends[*side].writer = Some(cx.waker().clone());
             return Poll::Pending;
+        }
+        if let Some(rate) = world.link(one, other).bytes_per_second {
+            length = length.min(usize::try_from(rate.get().div_ceil(PACKETS_PER_SECOND)).unwrap_or(length));
         }
         if world.network.dice.one_in(SHORT_WRITE_RARITY) {
             length = 1 + world.network.dice.index(length);

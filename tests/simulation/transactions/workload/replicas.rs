@@ -10,9 +10,10 @@ use quorate::id::NodeId;
 use quorate::testing::simulation::{Boot, Fault, Sim, SimNodes, Simulation};
 
 use super::{
-    Bank, CLIENTS, Databases, LOCAL, LONGEST_LATENCY, LONGEST_PAUSE, REPLICATED, Transfer, address, setup,
-    varied,
+    ALL, Bank, CLIENTS, Databases, LOCAL, LONGEST_LATENCY, LONGEST_PAUSE, REPLICATED, Transfer, address,
+    setup, varied,
 };
+use crate::sites::{assert_ready_nodes_serve, draw_links};
 
 const REPLICAS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(4)), ("d", NodeId(5))];
@@ -31,6 +32,7 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         "two leaders call for one branch",
     ];
     Simulation::new(0..4).must_reach(paths).run(async |sim| {
+        draw_links(sim);
         let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
         let databases = bank.databases.clone();
         let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases)?));
@@ -52,6 +54,10 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         sim.sleep(2 * LONGEST_LATENCY).await;
         bank.settle().await;
         replicas.any().call(async |transactions| bank.check_recovery(transactions).await).await.unwrap();
+        let health = |replica: &Transactions<Transfer>| replica.cluster().unwrap().health();
+        let transfer = async |replica: &Transactions<Transfer>| bank.transfer(replica, &ALL).await.map(drop);
+        assert_ready_nodes_serve(sim, &replicas, health, transfer).await;
+        bank.settle().await;
         bank.judge();
     });
 }
