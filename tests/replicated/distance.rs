@@ -119,7 +119,8 @@ impl Sites {
 
     /// Each node gets ten writes and ten reads a second.
     fn assert_all_serve(&mut self) {
-        const ROUNDS: usize = 40;
+        // The load outlasts `request_timeout`, so no request is saved by the calm after it.
+        const ROUNDS: usize = 100;
         for _ in 0..ROUNDS {
             for site in &mut self.sites {
                 site.requests.push(Request::Write { id: ID, command: item(), number: None });
