@@ -10,6 +10,7 @@ mod client;
 mod damage;
 mod disk;
 mod disputes;
+mod distance;
 mod ids;
 mod leadership;
 mod levels;

@@ -82,6 +82,7 @@ impl Cluster {
         let Activity { is_stopping, counters, disk, peers } = (self.node)();
         let joining = self.joining_store();
         let vitals = lock(&self.state.health).1.read(self.state.runtime.now(), is_stopping, joining);
+        let vitals = vitals.with_connections(|leader| peers.unanswered_for(leader));
         let mut health = Health::new(vitals, counters.snapshot());
         health.peers = if self.state.view.is_some() { answered_connections(&*peers) } else { peers.health() };
         #[cfg(feature = "driver-tls")]
@@ -255,6 +256,10 @@ pub(in crate::driver) struct Unattached(Arc<State>);
 
 impl Unattached {
     pub(in crate::driver) fn attach<N: Clustered>(self, handle: &Handle<Watched<N>>) -> Cluster {
+        let weak = Arc::downgrade(&self.0);
+        handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
+            weak.upgrade().is_none_or(|state| lock(&state.health).1.dials(peer, unanswered_for))
+        }));
         let node = handle.clone();
         let change = move |id, order| {
             let request = match order {
