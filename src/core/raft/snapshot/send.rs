@@ -74,15 +74,20 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Asks the peer at `slot` whether the last chunk has arrived. If another snapshot has replaced the one that was sent,
+    /// Asks the peer at `slot` whether the last chunk has arrived, if a probe is due. If another snapshot has replaced the one that was sent,
     /// its transfer begins instead.
     pub(in crate::raft) fn ask_for_chunk(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let (term, Some(snapshot)) = (self.term, self.snapshot().copied()) else { return };
         let members = self.log.memberships().in_snapshot();
+        let config = Arc::clone(&self.config.0);
         let Some((to, progress)) = self.peer_mut(slot) else { return };
-        match progress.mode {
+        match &mut progress.mode {
             Mode::Snapshot(transfer) if transfer.last == snapshot.last.index => {
-                let (session, number) = (progress.session | self.address_of(slot), transfer.last_sent());
+                if !transfer.take_probe(&config) {
+                    return;
+                }
+                let number = transfer.last_sent();
+                let session = progress.session | self.address_of(slot);
                 let chunk = Box::new(SentChunk { snapshot, number, data: None, members });
                 cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
             }
