@@ -133,6 +133,7 @@ use election::FailedCampaigns;
 use identity::{Lineage, STORE_BITS};
 use lease::Promise;
 use log::Log;
+use membership::Barrier;
 use propose::Gathered;
 use read::Reads;
 use snapshot::{LogRepair, SavedChunk, Snapshots};
@@ -184,6 +185,8 @@ pub struct Raft<C> {
     /// The first index of the disk read in progress for the application, if there is one.
     pending_apply_read: Option<Index>,
     gathered: Gathered<C>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    barrier: Barrier,
     reads: Reads,
     promise: Promise,
     handover: Handover,
@@ -256,6 +259,7 @@ impl<C: Payload> Raft<C> {
             applying: Index(0),
             pending_apply_read: None,
             gathered: Gathered::NONE,
+            barrier: Barrier::default(),
             reads: Reads::default(),
             promise: Promise::default(),
             handover: Handover::Idle,
@@ -355,7 +359,7 @@ impl<C: Payload> Raft<C> {
                 self.save_snapshot(id, SavedChunk { index, chunk, data, is_last }, cx);
             }
             Request::ReadSnapshot { id, index, chunk } => self.read_snapshot(id, index, chunk, cx),
-            Request::ChangeMembers { id, changes } => self.change_members(id, &changes, cx),
+            Request::ChangeMembers { id, changes } => self.change_members(id, changes, cx),
             Request::Restored { index } => self.on_restored(index, cx),
             Request::Read { id } => self.read(id, cx),
             Request::TransferLeadership { id, to } => self.transfer_leadership(id, to, cx),

@@ -274,3 +274,26 @@ fn transactions_stay_atomic_while_members_change_under_faults() {
         assert!(fixture.0.application.0.values().all(is_whole) && fixture.committed() > 0, "{seed}");
     }
 }
+
+#[test]
+fn a_removal_waits_for_the_disks_of_the_new_majority() {
+    let mut fixture = Fixture::new(1);
+    let leader = fixture.leader().unwrap();
+    let followers: Vec<_> = FIRST.into_iter().filter(|node| *node != leader).collect();
+    let removal = [MemberChange::Remove { node: followers[0] }];
+    fixture.0.node_mut(followers[1]).disk_works = false;
+    fixture.change(leader, &removal);
+    fixture.wait(4);
+    let reason = Refusal::MemberChange(ChangeError::NoLiveMajority(followers[1]));
+    assert!(fixture.notices(leader).contains(&Notice::Refused { id: ID, reason }));
+
+    fixture.0.node_mut(followers[1]).disk_works = true;
+    fixture.0.carry_out(followers[1]);
+    fixture.wait(1);
+    // The empty entry does not displace the records of this step.
+    fixture.begin(leader, Mode::PresumedCommit);
+    fixture.change(leader, &removal);
+    fixture.wait(2);
+    assert!(fixture.notices(leader).contains(&Notice::Done { id: ID }));
+    assert_eq!((fixture.status(followers[0]), fixture.committed()), (Some(Status::Removed), 1));
+}

@@ -36,7 +36,8 @@ pub enum Request<R> {
     /// A request to the machine.
     Inner(R),
     /// As [`raft::Request::ChangeMembers`], at the leader. Answered by [`Notice::Done`] once its first entry is committed, or by
-    /// [`Notice::Refused`] or [`Notice::Interrupted`].
+    /// [`Notice::Refused`] or [`Notice::Interrupted`]. A change of the voters first waits up to `disk_timeout` for their new majority:
+    /// see [`ChangeError::NoLiveMajority`].
     ChangeMembers {
         /// Correlates the answer.
         id: RequestId,

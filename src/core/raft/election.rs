@@ -328,6 +328,7 @@ impl<C: Payload> Raft<C> {
             self.on_leader_changed(cx);
         }
         self.refuse_gathered(cx);
+        self.refuse_waiting_change(super::Refusal::NotLeader { leader }, cx);
     }
 
     /// Notifies the application of a new term or leader, and answers the requests that depend on the leader.

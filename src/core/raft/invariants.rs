@@ -31,6 +31,9 @@ impl<C: Payload> Raft<C> {
         if !self.is_leader() && self.gathered != Gathered::NONE {
             return Err("a node that does not lead has gathered proposals");
         }
+        if !self.is_leader() && self.barrier.waiting.is_some() {
+            return Err("a change of the members waits at a node that does not lead");
+        }
         if self.leader().is_none() && !self.reads.is_empty() {
             return Err("a node without a leader has pending reads");
         }
@@ -114,7 +117,7 @@ crate::serial::deserialize_checked!(
     Raft<C: Payload> {
         me, config, first_members, identity_persisted, stores, term, vote, role, disk_hangs, log, commit, applying, pending_apply_read, gathered,
         reads, promise, handover, snapshots, log_repair, #[serde(default)] blocks_election, #[serde(default)] lineage;
-        failed_campaigns, failed_transfers
+        failed_campaigns, failed_transfers, barrier
     }
     |node| node.config.validate(node.me), node.check()
 );

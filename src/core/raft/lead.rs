@@ -301,6 +301,7 @@ impl<C: Payload> Raft<C> {
             return;
         }
         cx.set_timer(Timer::Probe, Delay::exactly(self.config.heartbeat_interval));
+        self.continue_barrier(cx);
         if self.propose_identity(cx) || self.promote_learners(cx) {
             return;
         }
@@ -510,6 +511,7 @@ impl<C: Payload> Raft<C> {
             Outcome::Stale => {}
         }
         self.observe_outcome(slot, known, outcome, cx);
+        self.continue_barrier(cx);
     }
 
     #[inline]

@@ -12,9 +12,11 @@
 // |---|---|
 // | `membership/change.rs` | changes that an operator asks for, and the steps in which they happen |
 // | `membership/lead.rs` | a leader appends these steps |
+// | `membership/barrier.rs` | the new majority stores an empty entry before the voters change |
 // | `membership/leave.rs` | a removed leader hands over; replication to a removed member ends |
 // | `membership/log.rs` | the memberships in the log |
 
+mod barrier;
 mod change;
 mod lead;
 mod leave;
@@ -31,6 +33,7 @@ use crate::Run;
 use crate::id::NodeId;
 use crate::quorum::{MAX_NODES, SlotSet, majority};
 
+pub(super) use barrier::Barrier;
 pub use change::{ChangeError, MemberChange};
 pub(super) use log::Memberships;
 

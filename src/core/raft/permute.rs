@@ -39,6 +39,9 @@ impl<C: Payload + Permute> Permute for Raft<C> {
             *set = to;
         };
         self.gathered.commands.permute(by);
+        if let Some(waiting) = &mut self.barrier.waiting {
+            waiting.changes.permute(by);
+        }
         self.reads.permute(by);
         if let Handover::Active { to, .. } = &mut self.handover {
             to.permute(by);

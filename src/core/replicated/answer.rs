@@ -159,6 +159,7 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn fail(&mut self, key: Key, cause: Cause, cx: &mut impl Context<Self>) {
+        self.applier.raft.abandon_change(key);
         if let Some(request) = self.finish(key, cx) {
             cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });
         }

@@ -149,7 +149,8 @@ where
     C: Payload,
 {
     /// `raft` must have been recovered with nothing applied.
-    pub(crate) fn new(raft: Raft<C>, state: T, compact_after_bytes: u64) -> Self {
+    pub(crate) fn new(mut raft: Raft<C>, state: T, compact_after_bytes: u64) -> Self {
+        raft.require_barrier();
         Self {
             raft,
             state,

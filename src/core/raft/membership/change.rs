@@ -85,7 +85,10 @@ pub enum ChangeError {
     ///
     /// The node is a voter that does not count. It has not replied within the longest election timeout, or has stored none of the
     /// entries that it lacks for [`disk_timeout`](crate::raft::Config::disk_timeout), or its disk is full while a majority has room.
-    /// Just after an election, a voter counts only once its vote or its first acknowledgement has arrived.
+    ///
+    /// Or it has not caught up. Bare Raft answers at once, and counts a voter to which it has sent all committed entries: under load
+    /// or just after an election, try again. A `Replica` and a `Managed` replica first append an empty entry, and count a voter that
+    /// stores it within `disk_timeout`. So only they notice a disk that has hung since the last write.
     NoLiveMajority(NodeId),
     /// This learner has not caught up, and the request demotes a voter, or removes more voters than it promotes learners.
     NotCaughtUp(NodeId),
@@ -117,7 +120,7 @@ impl fmt::Display for ChangeError {
             Self::Invalid(reason) => reason.fmt(f),
             Self::NoLiveMajority(node) => write!(
                 f,
-                "{node} does not reply, stores no entries or is full, so the new voters would have no majority: start, repair, remove or replace it first, or force the change"
+                "{node} does not reply, stores no entries, is behind or is full, so the new voters would have no majority: start, repair, remove or replace it first, or force the change"
             ),
             Self::NotCaughtUp(node) => {
                 write!(f, "{node} has not caught up: add and promote it first, then remove or demote voters")

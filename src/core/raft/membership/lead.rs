@@ -12,31 +12,64 @@
 //! and elects no leader without it.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::{ChangeError, MemberChange, Membership, has_majority};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
-use crate::raft::{EntryPayload, Index, Notice, Payload, Progress, Raft, Refusal, Role};
+use crate::raft::{EntryPayload, Index, Mode, Notice, Payload, Progress, Raft, Refusal, Role};
 use crate::time::Time;
+
+/// What shows that a new voter has caught up.
+#[derive(Clone, Copy)]
+pub(super) enum Evidence {
+    /// All committed entries were sent to it. A leader that answers at once knows no more.
+    Sent,
+    /// It needs no snapshot, so the [barrier](super::barrier) is worth its wait.
+    UsesLog,
+    /// It has stored the entry at this index.
+    Stored(Index),
+}
+
+const IN_PROGRESS: Refusal = Refusal::MemberChange(ChangeError::InProgress);
 
 impl<C: Payload> Raft<C> {
     pub(in crate::raft) fn change_members(
         &mut self,
         id: RequestId,
-        changes: &[MemberChange],
+        changes: Vec<MemberChange>,
         cx: &mut impl Context<Self>,
     ) {
-        let members = match self.check_change(changes, cx.now()) {
-            Ok(members) => members,
-            Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
-        };
+        let is_forced = changes.contains(&MemberChange::Force);
+        if self.barrier.waiting.is_some() && !is_forced {
+            return cx.notify_immediate(Notice::Refused { id, reason: IN_PROGRESS });
+        }
+        let has_barrier = self.barrier.is_required && !is_forced;
+        let evidence = if has_barrier { Evidence::UsesLog } else { Evidence::Sent };
+        match self.check_change(&changes, evidence, cx.now()) {
+            Ok(members) if has_barrier && members.is_joint() => self.begin_barrier(id, changes, cx),
+            Ok(members) => {
+                // A forced change replaces one that waits.
+                self.refuse_waiting_change(IN_PROGRESS, cx);
+                self.accept_change(id, members, cx);
+            }
+            Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
+        }
+    }
+
+    pub(super) fn accept_change(&mut self, id: RequestId, members: Membership, cx: &mut impl Context<Self>) {
         self.append_members(members, cx);
         cx.notify(Notice::Accepted { id, index: self.last().index, term: self.term });
     }
 
     /// The members after `changes`, if this node may append them.
-    fn check_change(&self, changes: &[MemberChange], now: Time) -> Result<Membership, Refusal> {
+    pub(super) fn check_change(
+        &self,
+        changes: &[MemberChange],
+        evidence: Evidence,
+        now: Time,
+    ) -> Result<Membership, Refusal> {
         self.check_change_allowed()?;
         let is_forced = changes.contains(&MemberChange::Force);
         let is_live = |peer: &Progress| is_forced || self.stores_entries(peer, now);
@@ -45,17 +78,29 @@ impl<C: Payload> Raft<C> {
         let members =
             self.members_with_stores().changed(changes, caught_up).map_err(Refusal::MemberChange)?;
         self.check_length(&members).map_err(Refusal::MemberChange)?;
+        if is_forced || !members.is_joint() {
+            return Ok(members);
+        }
         // A cluster that depends on a full member already must still be able to remove a dead one.
-        let needs_room =
-            !is_forced && self.membership().is_quorum(self.live_with_room(self.membership(), now));
+        let needs_room = self.membership().is_quorum(self.live_with_room(self.membership(), now));
         let live =
             if needs_room { self.live_with_room(&members, now) } else { self.slots_where(&members, is_live) };
+        let live = live.intersection(self.caught_up_slots(&members, evidence));
         let silent = members.new_voters.iter().find(|slot| !live.contains(*slot));
         match silent.and_then(|slot| members.members.get(slot)) {
-            Some(silent) if members.is_joint() && !has_majority(live, members.new_voters) => {
+            Some(silent) if !has_majority(live, members.new_voters) => {
                 Err(Refusal::MemberChange(ChangeError::NoLiveMajority(silent.node)))
             }
             _ => Ok(members),
+        }
+    }
+
+    /// The slots in `members` of the nodes that have caught up, by this `evidence`.
+    fn caught_up_slots(&self, members: &Membership, evidence: Evidence) -> SlotSet {
+        match evidence {
+            Evidence::Sent => self.slots_where(members, |peer| peer.keeps_up(self.commit)),
+            Evidence::UsesLog => self.slots_where(members, |peer| !matches!(peer.mode, Mode::Snapshot(_))),
+            Evidence::Stored(index) => self.slots_of(members, |_, peer| peer.matched >= index),
         }
     }
 
@@ -67,14 +112,9 @@ impl<C: Payload> Raft<C> {
 
     /// The slots in `members` of the nodes that store entries, and have room for more.
     fn live_with_room(&self, members: &Membership, now: Time) -> SlotSet {
-        let slots = self.slots_where(members, |peer| self.stores_entries(peer, now) && !peer.contact.is_full);
-        let is_full = self.own_progress().is_some_and(|own| own.contact.is_full);
-        let excluded = members.slot_of(self.me).filter(|_| is_full);
-        slots
-            .iter()
-            .filter(|slot| Some(*slot) != excluded)
-            .map(SlotSet::of)
-            .fold(SlotSet::EMPTY, SlotSet::union)
+        self.slots_of(members, |is_own, peer| {
+            (is_own || self.stores_entries(peer, now)) && !peer.contact.is_full
+        })
     }
 
     /// Refuses a list that outgrows the messages. The later steps of a change never lengthen it.
@@ -93,9 +133,13 @@ impl<C: Payload> Raft<C> {
 
     /// The slots in `members` of this leader, and of the peers whose progress is `wanted`.
     fn slots_where(&self, members: &Membership, wanted: impl Fn(&Progress) -> bool) -> SlotSet {
-        let Role::Leader(leader) = &self.role else { return SlotSet::EMPTY };
-        let peers = self.membership().members.iter().zip(&leader.progress);
-        let peers = peers.filter(|(member, peer)| member.node == self.me || wanted(peer));
+        self.slots_of(members, |is_own, peer| is_own || wanted(peer))
+    }
+
+    /// The slots in `members` of the nodes whose progress is `wanted`. Its first argument tells this leader from its peers.
+    fn slots_of(&self, members: &Membership, wanted: impl Fn(bool, &Progress) -> bool) -> SlotSet {
+        let peers = self.membership().members.iter().zip(self.peers());
+        let peers = peers.filter(|(member, peer)| wanted(member.node == self.me, peer));
         peers
             .filter_map(|(member, _)| members.slot_of(member.node))
             .map(SlotSet::of)
