@@ -59,7 +59,10 @@ pub(super) struct Quota {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Disk {
     capacity: u64,
+    used: u64,
     free: u64,
+    /// What a follower has accepted, and no measurement has shown yet.
+    unmeasured: u64,
     /// What was written of an abandoned snapshot, until another one is complete.
     abandoned: u64,
     /// The room that the peers know.
@@ -79,7 +82,9 @@ impl Disk {
     const fn new(capacity: u64) -> Self {
         Self {
             capacity,
+            used: 0,
             free: u64::MAX,
+            unmeasured: 0,
             abandoned: 0,
             reported: AMPLE_BYTES,
             is_report_due: false,
@@ -207,7 +212,8 @@ impl<S: Application> Replica<S> {
     pub(super) fn on_disk_space(&mut self, used: u64, free: u64) {
         let capacity = used.saturating_add(free).min(self.config.max_disk_bytes);
         let disk = self.quota.disk.get_or_insert(Disk::new(capacity));
-        (disk.capacity, disk.free) = (capacity, free);
+        disk.unmeasured = disk.unmeasured.saturating_sub(used.saturating_sub(disk.used));
+        (disk.capacity, disk.used, disk.free) = (capacity, used, free);
         let chunk = self.config.raft.max_chunk_bytes as u64;
         self.applier.is_disk_full = free < chunk.saturating_add(disk.reserve() / 8);
     }
@@ -225,6 +231,8 @@ impl<S: Application> Replica<S> {
         if let Some(disk) = &mut self.quota.disk {
             disk.is_report_due = disk.reported < AMPLE_BYTES;
             disk.intervals = disk.intervals.saturating_add(1);
+            // Duplicates never show as growth, and a compaction hides some.
+            disk.unmeasured /= 2;
         }
     }
 

@@ -82,18 +82,20 @@ impl<S: Application> Replica<S> {
     /// Whether this node drops `message` for lack of room.
     pub(in crate::replicated) fn declines(&mut self, message: &raft::Message<Operation>) -> bool {
         let Some(disk) = self.quota.disk.filter(|_| self.config.enforce_quota) else { return false };
-        let (bytes, is_too_much) = match message {
+        // The bytes that the message carries, and those that must fit for it to be of use.
+        let (carried, needed, is_too_much) = match message {
             _ if self.raft().is_leader() => return false,
             raft::Message::AppendEntries { entries, .. } => {
                 let sizes = entries.iter().filter_map(Entry::command).map(|it| it.size_bytes() as u64);
-                (sizes.fold(0, u64::saturating_add), !entries.is_empty() && self.is_overdrawn(&disk))
+                let bytes = sizes.fold(0, u64::saturating_add);
+                (bytes, bytes, !entries.is_empty() && self.is_overdrawn(&disk))
             }
             raft::Message::InstallSnapshot { chunk, .. } => {
                 // A part of a snapshot is useless, so all remaining chunks count. None of them is longer than this one.
                 let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
                 let whole = chunk.snapshot.chunks.saturating_mul(bytes);
                 let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
-                (rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
+                (bytes, rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
         };
@@ -101,11 +103,16 @@ impl<S: Application> Replica<S> {
         if self.quota.minority.declining > 1 {
             return true;
         }
-        // A node that the cluster needs uses up its reserve: the next entry may be a deletion.
-        let declines = bytes > disk.free.max(SMALL_BYTES)
-            || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
+        // A node that the cluster needs uses up its reserve: the next entry may be a deletion. A backlog arrives faster than the disk
+        // is measured, and the margin is for the overhead of the store.
+        let usable = disk.free.saturating_sub(disk.reserve() / 32).max(SMALL_BYTES);
+        let overflows = needed > 0 && needed.saturating_add(disk.unmeasured) > usable;
+        let declines =
+            overflows || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
         if declines {
             self.quota.minority.declining = DECLINE_INTERVALS;
+        } else if disk.free < AMPLE_BYTES {
+            self.quota.disk = Some(Disk { unmeasured: disk.unmeasured.saturating_add(carried), ..disk });
         }
         declines
     }
