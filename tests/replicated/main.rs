@@ -16,6 +16,7 @@ mod quota;
 mod responses;
 mod sessions;
 mod snapshots;
+mod sources;
 #[path = "../support/tier.rs"]
 mod tier;
 mod time;

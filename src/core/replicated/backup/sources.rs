@@ -85,10 +85,13 @@ impl RecoveryPlan {
     /// Checks that the chosen sources are the newest ones.
     ///
     /// # Errors
-    /// Another source is [newer](SourceVerdict::Newer), or [may be](SourceVerdict::Uncertain).
+    /// Another source is [newer](SourceVerdict::Newer), or [may be](SourceVerdict::Uncertain). Of several newer ones that can be
+    /// compared, the error has the newest.
     pub fn check(&self) -> Result<(), NewerSource> {
-        let with = |verdict| self.sources.iter().find(|source| source.verdict == verdict);
-        let newer = with(SourceVerdict::Newer).or_else(|| with(SourceVerdict::Uncertain));
+        let with = |verdict| self.sources.iter().filter(move |source| source.verdict == verdict);
+        let newest = with(SourceVerdict::Newer)
+            .reduce(|best, other| if other.supersedes(best) { other } else { best });
+        let newer = newest.or_else(|| with(SourceVerdict::Uncertain).next());
         newer.map_or(Ok(()), |source| Err(NewerSource { source: Box::new(source.clone()) }))
     }
 }
@@ -117,6 +120,15 @@ impl RecoverySource {
     /// The order of two sources of one Raft group.
     pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {
         self.last > other.last
+    }
+
+    /// Whether this source is certainly newer than `other`. Across clusters, only a backup has a certain age.
+    fn supersedes(&self, other: &Self) -> bool {
+        if self.cluster == other.cluster {
+            self.group == other.group && self.is_ahead_of(other)
+        } else {
+            self.is_backup && self.age.zip(other.age).is_some_and(|(own, other)| own < other)
+        }
     }
 
     /// A store is at least as old as a backup that has all its entries.
