@@ -322,3 +322,20 @@ fn fragments_carry_no_packet_of_another_sender() {
     assert_eq!(two.receive(Some(ONE), &fragment_of(1, 0, 1, &other), Time::ZERO), Err(refusal));
     assert_eq!(drain(&mut two).1.len(), 0);
 }
+
+#[test]
+fn a_message_expires_only_after_a_pause_between_its_fragments() {
+    for (pause_seconds, messages) in [(19, 1), (20, 0)] {
+        let mut node = courier::<true>(options(TWO));
+        let mut now = Time::ZERO;
+        let mut arrived = 0;
+        for packet in packets_of(options(ONE), &[1; 5000]) {
+            node.receive(None, &packet, now).unwrap();
+            now = now.after(std::time::Duration::from_secs(pause_seconds));
+            while node.deadline().is_some_and(|deadline| deadline <= now) {
+                arrived += usize::from(matches!(node.poll(now), Some(WireAction::Notify(_))));
+            }
+        }
+        assert_eq!((arrived, node.deadline()), (messages, None));
+    }
+}

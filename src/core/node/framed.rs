@@ -72,6 +72,8 @@ pub struct WireNode<Mc: Machine> {
     outgoing: VecDeque<(NodeId, Vec<u8>, bool)>,
     /// Numbers for fragmented packets. They are random, because a peer may still hold fragments from before a restart.
     packet_numbers: Draws,
+    /// No fragment expires earlier. `None` if no peer has any.
+    pub(super) next_expiry: Option<Time>,
 }
 
 /// What a node knows about a peer.
@@ -121,7 +123,14 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         draws.mix(options.identity.cluster.0);
         let typed =
             TypedNode::new(options.identity.node, machine, draws.next_u64()).with_wire_encoding(max_bytes);
-        Ok(Self { typed, options, peers: BTreeMap::new(), outgoing: VecDeque::new(), packet_numbers: draws })
+        Ok(Self {
+            typed,
+            options,
+            peers: BTreeMap::new(),
+            outgoing: VecDeque::new(),
+            packet_numbers: draws,
+            next_expiry: None,
+        })
     }
 
     /// As [`TypedNode::poll`].
@@ -129,6 +138,9 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
     where
         RecordOf<Mc>: Clone,
     {
+        if self.next_expiry.is_some_and(|at| at <= now) {
+            self.next_expiry = self.peers.values_mut().filter_map(|peer| peer.reassembly.expire(now)).min();
+        }
         loop {
             if let Some((to, packet, is_urgent)) = self.outgoing.pop_front() {
                 return Some(WireAction::Send { to, packet, is_urgent });
@@ -218,7 +230,10 @@ impl<Mc: Machine> WireNode<Mc> {
     /// When to [`poll`](Self::poll) again, unless an input arrives first. It is [`Time::ZERO`] while an action is ready.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        if self.outgoing.is_empty() { self.typed.deadline() } else { Some(Time::ZERO) }
+        if !self.outgoing.is_empty() {
+            return Some(Time::ZERO);
+        }
+        self.typed.deadline().into_iter().chain(self.next_expiry).min()
     }
 
     /// Queues a packet that only announces this node's capabilities.

@@ -25,7 +25,7 @@ pub struct WireOptions {
     /// The default is 256.
     pub max_peers: usize,
     /// The most messages of one peer that wait for fragments. A further one replaces the oldest, so this must cover a burst whose
-    /// datagrams are reordered. The default is 256.
+    /// datagrams are reordered. The default is 256. A message is dropped after 20 s without a new fragment.
     pub max_incomplete: usize,
 }
 

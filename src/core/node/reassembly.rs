@@ -2,9 +2,14 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::PacketError;
+use crate::time::Time;
 use crate::wire::frame::packet::Fragment;
+
+/// A packet counts as lost after so long without a new fragment. On a slow link, all of its fragments may take longer.
+pub(super) const EXPIRY: Duration = Duration::from_secs(20);
 
 /// The incomplete packets, oldest first.
 #[derive(Default)]
@@ -14,6 +19,7 @@ struct Incomplete {
     packet: u64,
     count: u8,
     pieces: BTreeMap<u8, Vec<u8>>,
+    expires_at: Time,
 }
 
 impl Reassembly {
@@ -25,6 +31,7 @@ impl Reassembly {
         fragment: Fragment<'_>,
         max_bytes: usize,
         max_incomplete: usize,
+        now: Time,
     ) -> Result<Option<Vec<u8>>, PacketError> {
         let Fragment { packet, index, count, piece } = fragment;
         if index >= count {
@@ -35,8 +42,11 @@ impl Reassembly {
             packet,
             count,
             pieces: BTreeMap::new(),
+            expires_at: now,
         });
-        incomplete.pieces.insert(index, piece.into());
+        if incomplete.pieces.insert(index, piece.into()).is_none() {
+            incomplete.expires_at = now.after(EXPIRY);
+        }
         if incomplete.pieces.values().map(Vec::len).sum::<usize>() > max_bytes {
             return Err(PacketError::TooLong { limit: max_bytes });
         }
@@ -48,5 +58,12 @@ impl Reassembly {
         }
         self.0.push_back(incomplete);
         Ok(None)
+    }
+
+    /// Frees the packets that have expired. Returns when the next one does.
+    pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
+        self.0.retain(|incomplete| incomplete.expires_at > now);
+        self.0.shrink_to_fit();
+        self.0.iter().map(|incomplete| incomplete.expires_at).min()
     }
 }

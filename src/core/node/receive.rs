@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use super::WireNode;
 use super::framed::Peer;
 use super::provenance::Provenance;
+use super::reassembly::EXPIRY;
 use crate::id::NodeId;
 use crate::machine::Machine;
 use crate::time::Time;
@@ -180,7 +181,9 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         let peer = self.hear(from, now);
         if frame.is_fragment() {
             let fragment = frame.fragment().ok_or(PacketError::Fragment)?;
-            if let Some(packet) = peer.reassembly.add(fragment, max_bytes, max_incomplete)? {
+            let complete = peer.reassembly.add(fragment, max_bytes, max_incomplete, now)?;
+            self.next_expiry.get_or_insert(now.after(EXPIRY));
+            if let Some(packet) = complete {
                 let is_reassembled = true;
                 self.receive_packet(Provenance::new(Some(from)), &packet, is_reassembled, now)?;
             }
