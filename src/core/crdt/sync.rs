@@ -49,6 +49,9 @@
 //! begins again after a restart. Both sides hold the whole message in memory. A peer that lacks this
 //! [capability](Machine::CAPABILITIES) receives one message, within the limit of the driver. On disk, the state is one record.
 //!
+//! With shorter messages, a chunk is half a message, and a transfer moves up to 32 KiB in a round trip. Pushes pause meanwhile. So if
+//! more than a chunk is written in two round trips, one loss makes changes travel in transfers, a few round trips late, until the load falls.
+//!
 //! # Promises
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long
 //!   enough, all have the same events.
@@ -128,7 +131,7 @@
 // | `short.rs` | long digests as hashes |
 // | `copies.rs` | two processes with one id |
 // | `relay.rs` | bounded fan-out in large groups |
-// | `flight.rs`, `transfer.rs` | flow control, and long messages in chunks |
+// | `flight.rs`, `transfer.rs`, `window.rs` | flow control, and long messages in chunks |
 // | `members.rs` | admitting and retiring replicas |
 // | `stability.rs`, `prune.rs` | garbage collection: when it is safe, and how epochs are pruned |
 // | `summing.rs` | when counters cause an early pruning |
@@ -156,12 +159,13 @@ mod short;
 mod stability;
 mod summing;
 mod transfer;
+mod window;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::replica::OwnReplica;
 use super::{Crdt, Delta, DotStore, Refusal};
-use crate::clock::{Actor, Epoch};
+use crate::clock::{Actor, CausalContext, Epoch};
 use crate::durable::Identity;
 use crate::id::{NodeId, RequestId};
 use crate::machine::{Capabilities, Context, Input, InputOf, Machine, Origin};
@@ -220,7 +224,11 @@ pub struct AntiEntropy<S> {
     runs: BTreeMap<NodeId, copies::Runs>,
     /// What to send once the disk has written.
     owed: BTreeMap<NodeId, Purpose>,
+    /// The same for replies that have only the digest.
+    owed_announcements: BTreeMap<NodeId, Purpose>,
     flights: BTreeMap<NodeId, flight::Flight>,
+    /// For each peer whose last request got only a digest, the events of that digest.
+    announced: BTreeMap<NodeId, CausalContext>,
     incoming: BTreeMap<NodeId, transfer::Incoming>,
     /// The number of transfers that this run has begun.
     transfers: u64,

@@ -30,6 +30,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let mine = self.digest();
         let (lacks_here, lacks_there) = (mine.lacks(&digest), digest.lacks(&mine));
+        // No changes were pushed behind a transfer, so none are on their way.
+        let follows_transfer = self.awaits_transfer(from);
         self.confirm_flight(from, &digest);
         // Not the union with what was known: a node that was restored from a backup has less than before.
         self.known.insert(from, digest);
@@ -42,7 +44,9 @@ impl<S: DotStore> AntiEntropy<S> {
             Purpose::Push | Purpose::Answer => None,
         };
         if let Some(reply) = reply.filter(|_| !self.is_in_flight(from)) {
-            let owed = self.owed.entry(from).or_insert(reply);
+            let is_announced = !follows_transfer && self.announces(from, purpose, cx);
+            let replies = if is_announced { &mut self.owed_announcements } else { &mut self.owed };
+            let owed = replies.entry(from).or_insert(reply);
             *owed = reply.max(*owed);
         }
         self.collect_garbage(cx);
@@ -146,6 +150,11 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn send_owed(&mut self, cx: &mut impl Context<Self>) {
+        for (peer, reply) in take(&mut self.owed_announcements) {
+            // Unlike an answer, a push makes the peer ask for what it lacks.
+            let purpose = if reply == Purpose::Answer { Purpose::Push } else { reply };
+            self.send(peer, purpose, Changes::None, cx);
+        }
         for (peer, purpose) in take(&mut self.owed) {
             let changes = self.known.get(&peer).map_or(Changes::None, |known| self.lacking(known));
             let has_changes = !matches!(changes, Changes::None);

@@ -2,11 +2,16 @@
 //!
 //! Such a replica replies to each push with a request. The first request is answered. Later ones are ignored until the replica has
 //! the answer, or the answer counts as lost. An ignored request is the same as a lost message, so safety does not depend on time.
+//!
+//! **A digest is half a round trip old.** So a replica that keeps up seems to lack the pushes on their way. To repeat a few costs
+//! little, but a transfer would suspend the pushes. Therefore a long answer is first *announced*, by a digest that travels behind the
+//! pushes. It is sent only if the next request still lacks the announced events.
 
 use super::transfer::Outgoing;
-use super::{AntiEntropy, Digest};
+use super::{AntiEntropy, Digest, Purpose};
 use crate::crdt::DotStore;
 use crate::id::NodeId;
+use crate::machine::Context;
 
 /// The wait doubles with each loss, up to this multiple of the first.
 const MAX_BACKOFF: u32 = 4;
@@ -40,6 +45,24 @@ impl<S: DotStore> AntiEntropy<S> {
     /// under load the requests of a replica that is behind would be ignored for ever.
     pub(super) fn awaits_transfer(&self, peer: NodeId) -> bool {
         self.flights.get(&peer).is_some_and(|flight| flight.is_long)
+    }
+
+    /// Whether `peer`, whose exchange had this `purpose`, gets only an announcement of what it lacks.
+    pub(super) fn announces(&mut self, peer: NodeId, purpose: Purpose, cx: &impl Context<Self>) -> bool {
+        let Some(digest) = self.known.get(&peer) else { return false };
+        // An answer may cross the announcement, and a replica that misses events sends a request.
+        let is_request = purpose == Purpose::Ask;
+        let announced = if is_request { self.announced.remove(&peer) } else { None };
+        let is_lost = announced.is_some_and(|events| !digest.seen.is_superset(&events));
+        if is_lost || self.config.resend_after_intervals == 0 || !self.has_generations(digest) {
+            return false;
+        }
+        // The other half of a chunk is for the digest.
+        let is_long = self.recent.bytes_beyond(&digest.seen) > Self::chunk_bytes(cx) as u64 / 2;
+        if is_long && is_request {
+            self.announced.insert(peer, self.state().seen().clone());
+        }
+        is_long
     }
 
     pub(super) fn begin_flight(&mut self, peer: NodeId, transfer: Option<Outgoing>) {

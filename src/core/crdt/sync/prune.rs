@@ -263,6 +263,7 @@ impl<S: DotStore> AntiEntropy<S> {
         self.unsent = Delta::default();
         self.relay.news.clear();
         self.flights.clear();
+        self.announced.clear();
         self.round = None;
         self.summing = Summing::default();
         self.collected_at = 0;

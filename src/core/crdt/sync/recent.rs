@@ -3,6 +3,7 @@
 use alloc::collections::VecDeque;
 
 use super::Changes;
+use crate::clock::CausalContext;
 use crate::crdt::{Delta, DotStore};
 
 /// The most bytes of all retained deltas.
@@ -26,6 +27,12 @@ impl<S: DotStore> Recent<S> {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Delta<S>> {
         self.deltas.iter().map(|(delta, _)| delta)
+    }
+
+    /// The bytes of the deltas that a node with the events `known` lacks.
+    pub(super) fn bytes_beyond(&self, known: &CausalContext) -> u64 {
+        let lacking = self.deltas.iter().filter(|(delta, _)| !known.is_superset(delta.events()));
+        lacking.map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
     }
 
     pub(super) fn into_deltas(self) -> impl ExactSizeIterator<Item = Delta<S>> {

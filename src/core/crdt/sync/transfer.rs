@@ -1,10 +1,10 @@
 //! State transfer: a long message travels in chunks, and resumes after lost messages and connections.
 //!
-//! The sender encodes the message with the [codec](Context::codec) of its driver, and offers it. The receiver fetches one chunk after
-//! another, and then handles the message like any late one. So a single value may be longer than a frame.
+//! The sender encodes the message with the [codec](Context::codec) of its driver, and offers it. The receiver fetches its chunks in
+//! order, and then handles the message like any late one. So a single value may be longer than a frame.
 //!
-//! The sender repeats only the offer, once per sync interval. Each chunk flips a bit that the receiver echoes, and a request with
-//! the old bit is ignored (alternating bit). So a slow connection carries no chunk twice. Correctness rests on ids and offsets alone.
+//! The sender repeats the offer at most once per sync interval, and chunks only when a reply shows their loss: see `window.rs`.
+//! Correctness rests on ids and offsets alone.
 //!
 //! Only the driver knows whether a peer reads [packed](super::packing) changes, or the [ends](super::ends) of epochs. So the sender
 //! encodes each form, under an id of its own.
@@ -14,6 +14,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
 
+use super::window::Window;
 use super::{AntiEntropy, Changes, Digest, Message, Notice, Purpose, short};
 use crate::clock::Epoch;
 use crate::crdt::DotStore;
@@ -155,7 +156,8 @@ impl<'a, S> arbitrary::Arbitrary<'a> for TransferMessage<S> {
 /// An encoded message that a peer fetches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Outgoing {
-    header: Header,
+    id: (Epoch, u64),
+    window: Window,
     bytes: Vec<u8>,
     /// The same message in the forms that are newer than the one which the peer has asked for.
     newer: Vec<(Form, Header, Vec<u8>)>,
@@ -168,12 +170,17 @@ impl Outgoing {
     /// The sync intervals for which the sender waits for the first reply.
     pub(super) const UNANSWERED_INTERVALS: u32 = 8;
 
+    const fn header(&self) -> Header {
+        Header { id: self.id, bit: self.window.bit }
+    }
+
     /// Changes to a newer form, if a reply names it.
     fn select_form(&mut self, replied: Header) {
         if let Some(at) = self.newer.iter().position(|(_, header, _)| *header == replied)
             && let Some((_, header, bytes)) = self.newer.drain(..=at).next_back()
         {
-            self.header = header;
+            self.id = header.id;
+            self.window = Window::default();
             self.bytes = bytes;
         }
     }
@@ -235,14 +242,15 @@ impl<S: DotStore> AntiEntropy<S> {
             with_ends = with_ends.and_then(|_| encode(&message));
             packed = encode(&message.split_ends().0);
         }
-        let header = self.next_header();
+        let id = self.next_header().id;
         // A newer form has a greater id, so a receiver that gets several offers ends with the newest.
         let newer = [(Form::Packed, packed), (Form::WithEnds, with_ends)]
             .into_iter()
             .filter_map(|(form, bytes)| bytes.map(|bytes| (form, self.next_header(), bytes)))
             .collect();
         let has_changes = !matches!(changes, Changes::None);
-        let outgoing = Outgoing { header, bytes, newer, is_answered: false, has_changes };
+        let outgoing =
+            Outgoing { id, window: Window::default(), bytes, newer, is_answered: false, has_changes };
         let offer = self.offer(&outgoing, digest, Some(Box::new(changes)), cx);
         self.begin_flight(to, Some(outgoing));
         offer
@@ -257,11 +265,11 @@ impl<S: DotStore> AntiEntropy<S> {
     ) -> Message<S> {
         let length = outgoing.bytes.len() as u64;
         if !outgoing.has_changes {
-            return outgoing.header.with(Body::DigestOffer { length });
+            return outgoing.header().with(Body::DigestOffer { length });
         }
         let body = Body::Offer { length, digest: Digest::default() };
         let newer = outgoing.newer.iter().map(|(form, header, bytes)| (*form, *header, bytes.len() as u64));
-        let offer = TransferMessage { header: outgoing.header, body, whole, newer: newer.collect() };
+        let offer = TransferMessage { header: outgoing.header(), body, whole, newer: newer.collect() };
         self.shortened(short::Body::Offer(offer), digest, cx)
     }
 
@@ -335,8 +343,13 @@ impl<S: DotStore> AntiEntropy<S> {
         // While the disk hangs, the complete message would be dropped.
         let is_full = self.is_full();
         let Some(incoming) = self.incoming.get_mut(&from) else { return };
-        if is_full || incoming.id != header.id || incoming.reply != (Reply::Fetch { offset }) {
+        let Reply::Fetch { offset: wanted } = incoming.reply else { return };
+        if is_full || incoming.id != header.id || offset < wanted {
             return;
+        }
+        if offset > wanted {
+            // A chunk before this one is lost, so the sender need not wait for its next offer.
+            return self.reply(from, header, cx);
         }
         incoming.bytes.extend_from_slice(bytes);
         let is_long = incoming.is_long;
@@ -382,18 +395,22 @@ impl<S: DotStore> AntiEntropy<S> {
     fn on_reply(&mut self, from: NodeId, header: Header, reply: Reply, cx: &mut impl Context<Self>) {
         let Some(flight) = self.flights.get_mut(&from) else { return };
         flight.transfer.iter_mut().for_each(|outgoing| outgoing.select_form(header));
-        let Some(outgoing) = flight.transfer.as_mut().filter(|outgoing| outgoing.header == header) else {
+        let Some(outgoing) = flight.transfer.as_mut().filter(|outgoing| outgoing.id == header.id) else {
             return;
         };
         (outgoing.is_answered, flight.left) = (true, ABANDONED_INTERVALS);
         match reply {
             Reply::Fetch { offset } => {
-                let rest = usize::try_from(offset).ok().and_then(|offset| outgoing.bytes.get(offset..));
-                let Some(bytes) = rest.and_then(|rest| rest.chunks(Self::chunk_bytes(cx)).next()) else {
+                let (length, chunk_bytes) = (outgoing.bytes.len(), Self::chunk_bytes(cx));
+                let Some(offset) = usize::try_from(offset).ok().filter(|offset| *offset < length) else {
                     return;
                 };
-                outgoing.header.bit = !header.bit;
-                cx.send_immediate(from, outgoing.header.with(Body::Chunk { offset, bytes: bytes.into() }));
+                outgoing.window.on_fetch(offset, header.bit, chunk_bytes);
+                while let Some(chunk) = outgoing.window.take_chunk(length, chunk_bytes) {
+                    let offset = chunk.start as u64;
+                    let bytes = outgoing.bytes.get(chunk).unwrap_or_default().into();
+                    cx.send_immediate(from, outgoing.header().with(Body::Chunk { offset, bytes }));
+                }
             }
             Reply::Wait => {}
             // The request that follows a digest is no repetition.
@@ -406,10 +423,11 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Counts one sync interval: repeats the offers, and drops abandoned transfers.
     pub(super) fn age_transfers(&mut self, cx: &mut impl Context<Self>) {
         // An offer changes the cache of hashes, and reads no flight.
-        let flights = take(&mut self.flights);
-        for (peer, flight) in &flights {
-            if let Some(outgoing) = &flight.transfer
+        let mut flights = take(&mut self.flights);
+        for (peer, flight) in &mut flights {
+            if let Some(outgoing) = &mut flight.transfer
                 && (outgoing.is_answered || self.unwritten == 0)
+                && outgoing.window.take_offer(Self::chunk_bytes(cx))
             {
                 let offer = self.offer(outgoing, flight.digest.clone(), None, cx);
                 cx.send_immediate(*peer, offer);
