@@ -17,6 +17,7 @@
 // | `member_properties.rs` | snapshots, notices and quorums agree with the members in the log |
 // | `read_quorums.rs` | the quorum behind each read, and the promises behind each lease |
 // | `outages.rs` | states from which no leader would be elected, or no learner promoted |
+// | `lagging.rs` | a follower that needs a snapshot holds up neither compaction nor commits |
 // | `foreign.rs` | messages of another cluster with the same ids |
 // | `trial.rs` | inputs that a property tries on a copy of a node |
 // | `pair_worlds.rs`, `features.rs` | two features at once: small worlds, and what simulations report |
@@ -39,6 +40,7 @@ mod features;
 mod foreign;
 pub mod fuzz;
 mod history;
+mod lagging;
 pub mod liveness;
 mod member_properties;
 mod members;

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::application::has_state;
 use super::history::CommittedEntry;
 use super::{
-    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, member_properties, members, mistakes,
-    outages, properties, reads, snapshots,
+    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, lagging, member_properties, members,
+    mistakes, outages, properties, reads, snapshots,
 };
 use crate::waivers;
 use quorate_check::check::Bounds;
@@ -253,6 +253,7 @@ impl<A: Application> Spec for RaftSpec<A> {
         if self.checks_reads {
             foreign::observe(seen)?;
         }
+        lagging::observe(self, seen)?;
         outages::observe(self, seen)
     }
 
@@ -265,6 +266,7 @@ impl<A: Application> Spec for RaftSpec<A> {
             all.extend(member_properties::properties());
         }
         all.extend(self.checks_reads.then(foreign::property));
+        all.extend(lagging::properties(self));
         all.extend(outages::properties(self));
         all
     }
