@@ -1,12 +1,19 @@
 //! The pollable node, in virtual time on a network and disks in memory.
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
+#[cfg(feature = "crdt")]
+mod distant_crdts;
 mod families;
 mod fixture;
 mod lagging;
+mod links;
+mod memory;
 mod packets;
 mod polling;
+mod removals;
 mod replicas;
+mod service;
+mod slow_followers;
 #[cfg(feature = "std")]
 mod with_driver;
 #[cfg(feature = "std")]

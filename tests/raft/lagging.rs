@@ -82,6 +82,97 @@ fn a_lost_chunk_costs_at_most_one_window() {
     }
 }
 
+fn deliver_up_to_chunk(cluster: &mut Cluster, chunks: u64) {
+    while cluster.machine(LAGGING).received_chunks().is_none_or(|(received, _)| received < chunks) {
+        assert!(cluster.deliver_one());
+    }
+}
+
+fn copies_of_chunk(cluster: &Cluster, number: u64) -> usize {
+    cluster.delivered.iter().filter(|(.., it)| chunk_in(it) == Some(number)).count()
+}
+
+#[test]
+fn a_chunk_is_repeated_once_however_many_probes_report_it() {
+    for (lost, probes) in [(0, 20), (5, 20), (5, 100), (19, 20)] {
+        let mut cluster = needing_snapshot(|_| {});
+        while cluster.network.intercept(|_, _, it| chunk_in(it) == Some(lost)).is_empty() {
+            assert!(cluster.deliver_one());
+        }
+        // The link is slow, so the probes wait behind the chunks.
+        (0..probes).for_each(|_| cluster.fire(LEADER, Timer::Probe));
+        pass_time(&mut cluster);
+        assert_eq!((restored(&cluster), copies_of_chunk(&cluster, lost)), (1, 1), "chunk {lost}");
+    }
+}
+
+#[test]
+fn a_chunk_that_is_lost_again_after_a_partition_is_repeated() {
+    let mut cluster = needing_snapshot(|_| {});
+    deliver_up_to_chunk(&mut cluster, 5);
+    cluster.network.clear();
+    cluster.network.cut_off = vec![LAGGING];
+    cluster.advance(Duration::from_secs(30));
+    cluster.network.heal();
+    lose_long_messages(&mut cluster, 3);
+    cluster.advance(Duration::from_secs(2));
+    assert_eq!(restored(&cluster), 1);
+}
+
+#[test]
+fn a_transfer_delays_a_snapshot_by_one_budget() {
+    let mut cluster = needing_snapshot(|config| config.trailing_bytes = 500);
+    deliver_up_to_chunk(&mut cluster, 5);
+    cluster.node_mut(LAGGING).disk_works = false;
+    assert!(!compacts(&mut cluster, 29));
+    assert!(compacts(&mut cluster, 1));
+}
+
+#[test]
+fn a_short_silence_costs_a_follower_no_stored_chunk() {
+    for (chunks, is_delayed) in [(0, false), (5, true)] {
+        let mut cluster = needing_snapshot(|_| {});
+        while !cluster.network.iter().any(|(.., it)| chunk_in(it) == Some(chunks)) {
+            assert!(cluster.deliver_one());
+        }
+        cluster.network.clear();
+        cluster.network.cut_off = vec![LAGGING];
+        cluster.advance(Duration::from_secs(1));
+        assert_eq!(compacts(&mut cluster, 10), !is_delayed);
+    }
+}
+
+#[test]
+fn a_returning_follower_is_not_outrun_at_its_first_chunk() {
+    let mut cluster = started(|_| {});
+    cluster.network.cut_off = vec![LAGGING];
+    write(&mut cluster, 20);
+    pass_time(&mut cluster);
+    cluster.network.heal();
+    // A snapshot is due in each round trip of the lagging node.
+    for _ in 0..20 {
+        cluster.fire(LEADER, Timer::Probe);
+        cluster.deliver_round();
+        let late = cluster.network.intercept(|from, to, _| from == LAGGING || to == LAGGING);
+        cluster.network.cut_off = vec![LAGGING];
+        write(&mut cluster, 20);
+        cluster.network.heal();
+        cluster.network.extend(late);
+        cluster.deliver_round();
+    }
+    assert_eq!(restored(&cluster), 1);
+}
+
+#[test]
+fn a_removal_that_needs_a_receiver_of_a_snapshot_is_refused() {
+    let mut cluster = needing_snapshot(|_| {});
+    deliver_up_to_chunk(&mut cluster, 5);
+    cluster.node_mut(LAGGING).disk_works = false;
+    assert_eq!(change(&mut cluster, [remove(2)]), NO_MAJORITY);
+    resume_disk(&mut cluster);
+    change(&mut cluster, [remove(2)]).unwrap();
+}
+
 /// The lagging node has just restored the snapshot. Then its disk pauses.
 fn catching_up(trailing_bytes: usize) -> Cluster {
     let mut cluster = needing_snapshot(|config| {
