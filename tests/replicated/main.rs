@@ -18,6 +18,7 @@ mod quota;
 mod responses;
 mod sessions;
 mod snapshots;
+mod sources;
 #[path = "../support/tier.rs"]
 mod tier;
 mod time;
