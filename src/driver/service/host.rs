@@ -2,7 +2,7 @@
 
 // | file | job |
 // |---|---|
-// | `post.rs` | what groups send: to peers in parcels, and to the disk thread |
+// | `send_queue.rs` | what groups send: to peers in parcels, and to the disk thread |
 // | `groups.rs` | the running groups, and the delivery of parcels to them |
 // | `disk_thread.rs` | the disk thread: one frame for the batches of all groups |
 // | `budget.rs` | the space of the disk, for all groups together |
@@ -13,7 +13,7 @@ mod budget;
 mod disk_thread;
 mod error;
 mod groups;
-mod post;
+mod send_queue;
 #[cfg(feature = "sharding")]
 mod sharded;
 
@@ -60,12 +60,12 @@ use crate::replicated::{Config, Operation};
 use budget::Budget;
 use disk_thread::{Caller, DiskThread, Order};
 use groups::{Groups, Running};
-use post::{GroupOutlet, Guarded, Post, Yard};
+use send_queue::{GroupOutlet, Guarded, SendQueue, Yard};
 
 pub(in crate::driver) use budget::BudgetRules;
 pub use error::GroupError;
 pub(in crate::driver) use groups::Notes;
-pub(in crate::driver) use post::{Admitted, Guard};
+pub(in crate::driver) use send_queue::{Admitted, Guard};
 #[cfg(feature = "sharding")]
 pub(in crate::driver) use sharded::BackupBytes;
 
@@ -146,7 +146,7 @@ struct Core {
     loop_handle: Arc<LoopHandle>,
     disk: Arc<DiskState>,
     groups: Arc<Groups>,
-    post: Arc<Post>,
+    send_queue: Arc<SendQueue>,
     turns: Arc<Mutex<SnapshotTurns>>,
     is_store_closed: Monitor<bool>,
     /// Whether a clean stop has begun.
@@ -202,7 +202,7 @@ impl Setup {
         let mut config = self.config.clone();
         config.raft.voters.clear();
         self.validate_with(&config)?;
-        let (limit, needed) = (self.options.limits.message_bytes as usize, post::MIN_MESSAGE_BYTES);
+        let (limit, needed) = (self.options.limits.message_bytes as usize, send_queue::MIN_MESSAGE_BYTES);
         require!(limit >= needed, "limits.message_bytes", "is {limit}, but a host needs at least {needed}");
         Ok(())
     }
@@ -214,15 +214,19 @@ impl Host {
         let (config, mut options, nodes) = setup.listen()?;
         let me = options.identity.node;
         let loop_handle = LoopHandle::new(&options.runtime);
-        let network =
-            Network::new(&mut options, post::DIALECT, loop_handle.on_panic()).map_err(StartError::Options)?;
+        let network = Network::new(&mut options, send_queue::DIALECT, loop_handle.on_panic())
+            .map_err(StartError::Options)?;
         let guarded = Guarded::default();
         let core = Arc::new(Core {
             site: Site::new(&options, nodes, true),
             limits: options.limits.clone(),
             budget: Budget::new(rules, config.raft.max_command_bytes),
             groups: Arc::new(Groups::new(&network, &loop_handle, store.groups(), guarded.clone())),
-            post: Arc::new(Post::new(Arc::clone(&network.peers), options.runtime.clone(), guarded)),
+            send_queue: Arc::new(SendQueue::new(
+                Arc::clone(&network.peers),
+                options.runtime.clone(),
+                guarded,
+            )),
             network: Arc::clone(&network),
             loop_handle: Arc::clone(&loop_handle),
             disk: Arc::default(),
@@ -231,7 +235,7 @@ impl Host {
             is_stopping: AtomicBool::new(false),
             outcome: Monitor::default(),
         });
-        let yard = Yard::start(Arc::clone(&core.post), me)?;
+        let yard = Yard::start(Arc::clone(&core.send_queue), me)?;
         let disk_thread = DiskThread::new(store, Arc::clone(&core));
         spawn_thread(format!("{me}-disk"), move || disk_thread.run())?;
         let grid = (config.raft.heartbeat_interval / GRID_STEPS).min(MAX_GRID);
@@ -341,7 +345,7 @@ impl Host {
     /// Sends an order to the disk thread, and waits for its reply.
     fn ask<T>(&self, order: impl FnOnce(Caller<T>) -> Order) -> Result<T, GroupError> {
         let (promise, reply) = Reply::new();
-        self.0.core.post.order(order(Caller(Some(promise))));
+        self.0.core.send_queue.order(order(Caller(Some(promise))));
         reply.wait()
     }
 
@@ -478,7 +482,7 @@ impl Core {
         running.measure(store, group, store.free_bytes());
         self.budget.grant(group, &running, 1);
         self.groups.insert(group, running);
-        let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.post)));
+        let outlet = Box::new(GroupOutlet::new(group, Arc::clone(&self.send_queue)));
         Stepper::start(hosted, Arc::clone(&shared), Box::new(router), outlet, &self.limits);
         Ok((Handle { shared }, state))
     }

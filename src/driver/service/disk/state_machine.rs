@@ -46,7 +46,7 @@ impl<C> Batch<C> {
 ///   different entries.
 /// - **Deletions must shrink the files.** The [quota](crate::replicated#the-quota) counts their size.
 ///
-/// `docs/disk.md` replicates SQLite. `testing::check_disk_state` tests an implementation.
+/// `docs/guides/disk.md` replicates SQLite. `testing::check_disk_state` tests an implementation.
 pub trait DiskStateMachine: Sized + Send + 'static {
     /// A change of the data.
     type Command: Data;

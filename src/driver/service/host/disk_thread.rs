@@ -116,9 +116,9 @@ impl DiskThread {
         core.is_store_closed.change(|is_closed| *is_closed = true);
         // After a failure, orders are dropped until the lanes have ended.
         while !queue.drain(..).any(|order| matches!(order, Order::End)) {
-            core.post.receive(Duration::MAX, &mut queue);
+            core.send_queue.receive(Duration::MAX, &mut queue);
         }
-        core.post.close();
+        core.send_queue.close();
         core.groups.close_notes();
         core.network.close();
         let stop = loop_handle.stopped().unwrap_or(Stop::Requested);
@@ -142,7 +142,7 @@ impl DiskThread {
         let disk = Arc::clone(&self.core.disk);
         loop {
             let wait = if queue.is_empty() { patience.min(until_scrub) } else { Duration::ZERO };
-            let has_received = self.core.post.receive(wait, queue);
+            let has_received = self.core.send_queue.receive(wait, queue);
             let _busy = disk.busy();
             if !has_received && queue.is_empty() {
                 patience = if self.store.tidy()? { Duration::ZERO } else { gauge::INTERVAL };

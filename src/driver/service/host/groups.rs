@@ -4,7 +4,7 @@ use core::pin::Pin;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use super::post::{Admitted, Guarded};
+use super::send_queue::{Admitted, Guarded};
 use crate::driver::event_loop::LoopHandle;
 use crate::driver::event_loop::inbox::Calls;
 use crate::driver::event_loop::node::Shared;

@@ -106,12 +106,12 @@ impl Host {
     /// Sends the letters for each of these peers to its relay, while the link to the peer is closed.
     pub(in crate::driver) fn set_detours(&self, relays: BTreeMap<NodeId, NodeId>) {
         let message_bytes = self.0.core.limits.message_bytes;
-        *lock(&self.0.core.post.detours) = Detours { relays, message_bytes };
+        *lock(&self.0.core.send_queue.detours) = Detours { relays, message_bytes };
     }
 
     /// The node through which the letters for `peer` travel, if they take a detour.
     pub(in crate::driver) fn relay_to(&self, peer: NodeId) -> Option<NodeId> {
-        let relay = *lock(&self.0.core.post.detours).relays.get(&peer)?;
+        let relay = *lock(&self.0.core.send_queue.detours).relays.get(&peer)?;
         (!self.reaches(peer)).then_some(relay)
     }
 
@@ -132,7 +132,7 @@ impl Host {
     ) -> reply::Reply<Result<T, Box<dyn Any + Send>>, GroupError> {
         let (promise, reply) = reply::Reply::new();
         let mut caller = Caller(Some(promise));
-        self.0.core.post.order(Order::Start(Box::new(move |store| {
+        self.0.core.send_queue.order(Order::Start(Box::new(move |store| {
             caller.answer(Ok(catch_unwind(AssertUnwindSafe(|| read(store)))));
         })));
         reply

@@ -69,7 +69,7 @@ impl Guarded {
     }
 }
 
-pub(super) struct Post {
+pub(super) struct SendQueue {
     guarded: Guarded,
     peers: Arc<Peers<Parcel>>,
     runtime: Runtime,
@@ -86,7 +86,7 @@ struct Gathered {
     orders: Vec<Order>,
 }
 
-impl Post {
+impl SendQueue {
     pub(super) fn new(peers: Arc<Peers<Parcel>>, runtime: Runtime, guarded: Guarded) -> Self {
         Self {
             guarded,
@@ -144,57 +144,57 @@ impl Post {
 /// The outlet of one group. When it is dropped, the disk thread completes the stop of the group.
 pub(super) struct GroupOutlet {
     group: GroupId,
-    post: Arc<Post>,
+    send_queue: Arc<SendQueue>,
 }
 
 impl GroupOutlet {
-    pub(super) const fn new(group: GroupId, post: Arc<Post>) -> Self {
-        Self { group, post }
+    pub(super) const fn new(group: GroupId, send_queue: Arc<SendQueue>) -> Self {
+        Self { group, send_queue }
     }
 }
 
 impl Outlet<Message, Cell, Entry<Operation>> for GroupOutlet {
     fn send(&mut self, to: NodeId, message: Message, origin: Option<Origin>, is_urgent: bool) {
         let letter = Letter { group: self.group, origin, message };
-        lock(&self.post.gathered).parcels.add(to, letter, is_urgent);
+        lock(&self.send_queue.gathered).parcels.add(to, letter, is_urgent);
     }
 
     fn submit(&mut self, job: Job<Cell, Entry<Operation>>) {
-        lock(&self.post.gathered).orders.push(Order::Job(self.group, job));
+        lock(&self.send_queue.gathered).orders.push(Order::Job(self.group, job));
     }
 }
 
 impl Drop for GroupOutlet {
     fn drop(&mut self) {
-        self.post.order(Order::Close(self.group));
+        self.send_queue.order(Order::Close(self.group));
     }
 }
 
 /// The event loop's side of a host. A thread drops the lanes that have stopped: to free a large state takes longer than an election
 /// timeout.
 pub(super) struct Yard {
-    post: Arc<Post>,
+    send_queue: Arc<SendQueue>,
     retired: Arc<Channel<Box<dyn Lane>>>,
 }
 
 impl Yard {
-    pub(super) fn start(post: Arc<Post>, me: NodeId) -> io::Result<Self> {
+    pub(super) fn start(send_queue: Arc<SendQueue>, me: NodeId) -> io::Result<Self> {
         let retired = Arc::new(Channel::new());
         let lanes = Arc::clone(&retired);
-        let last = Arc::clone(&post);
+        let last = Arc::clone(&send_queue);
         spawn_thread(format!("{me}-retire"), move || {
             while let Some(lane) = block_on(lanes.pop()) {
                 drop(catch_unwind(AssertUnwindSafe(|| drop(lane))));
             }
             last.order(Order::End);
         })?;
-        Ok(Self { post, retired })
+        Ok(Self { send_queue, retired })
     }
 }
 
 impl Commons for Yard {
     fn flush(&mut self) {
-        self.post.flush();
+        self.send_queue.flush();
     }
 
     fn retire(&mut self, lane: Box<dyn Lane>) {
