@@ -45,6 +45,7 @@ mod shards;
 mod signals;
 mod socket;
 mod status;
+mod upload;
 
 use quorate::driver::service::Served;
 

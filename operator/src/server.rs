@@ -1,7 +1,7 @@
 //! The part that runs inside a node: it answers the commands and the monitors.
 
 use std::fmt;
-use std::io::{self, BufReader, BufWriter, Write};
+use std::io::{self, BufReader};
 use std::path::Path;
 
 use quorate::driver::LogQueue;
@@ -16,10 +16,8 @@ use crate::output::log_event;
 use crate::protocol::{Request, Response, SILENCE_TIMEOUT, receive, send};
 use crate::report::Report;
 use crate::socket::{self, Stream};
+use crate::upload::send_backup;
 use crate::{Error, Monitoring, Operated, http};
-
-/// A backup is sent in pieces of at least this size.
-const PIECE_BYTES: usize = 64 << 10;
 
 /// Answers operators and monitors for a running service, on threads of its own. It uses at most 20 descriptors.
 #[must_use = "dropping it closes its sockets"]
@@ -167,12 +165,7 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
             Ok(()) => Response::Done,
             Err(error) => Response::Failed(format!("the handover to node {} has failed: {error}", to.0)),
         },
-        Ok(Request::Backup) => {
-            let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces(stream));
-            let result = node.backup(&mut pieces);
-            pieces.flush()?;
-            result.map_or_else(|error| Response::Failed(error.to_string()), |()| Response::Done)
-        }
+        Ok(Request::Backup) => send_backup(node, stream)?,
         Ok(Request::Own(request)) => match serde_json::from_value(request).map(|it| node.answer(it)) {
             Ok(Ok(answer)) => Response::Own(serde_json::to_value(answer)?),
             Ok(Err(error)) => Response::Failed(error.to_string()),
@@ -194,20 +187,5 @@ fn hand_over(node: &impl Operated, to: NodeId) -> Result<(), Error> {
         Some(obstacle) => {
             Err(Error::Refused(format!("{obstacle}. Choose another voter, or try again later")))
         }
-    }
-}
-
-/// Announces each write, so that a failure can follow the bytes of a backup.
-struct Pieces<'a>(&'a Stream);
-
-impl Write for Pieces<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        send(self.0, &Response::Bytes(bytes.len() as u64))?;
-        self.0.write_all(bytes)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

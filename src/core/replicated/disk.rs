@@ -193,6 +193,11 @@ impl<S: Application> OnDisk<S> {
         }
     }
 
+    /// Reports whether a backup has a checkpoint on the disk. The quota has reserved room for that.
+    pub const fn set_backing_up(&mut self, is_backing_up: bool) {
+        self.saver.is_backing_up = is_backing_up;
+    }
+
     /// What a node waits for, if the replica alone would report `condition`.
     #[must_use]
     pub fn condition(&self, condition: Condition, now: Time) -> Condition {

@@ -64,6 +64,22 @@ fn the_files_of_a_copy_take_no_room_from_the_quota() {
 }
 
 #[test]
+fn the_checkpoint_of_a_backup_takes_no_room_from_the_quota() {
+    for is_backing_up in [true, false] {
+        let (mut fixture, [leader, ..]) = Fixture::new(|_| {});
+        fixture.set_state_bytes(leader, 2800 * MIB);
+        fixture.write_many(leader, 1);
+        fixture.report_space(leader, 0, 7200 * MIB);
+        let on_disk = fixture.cluster.node_mut(leader).machine.on_disk.as_mut().unwrap();
+        on_disk.set_backing_up(is_backing_up);
+
+        // Otherwise another program has taken that space.
+        fixture.report_space(leader, 0, 4400 * MIB);
+        assert_eq!(fixture.write(leader).is_ok(), is_backing_up);
+    }
+}
+
+#[test]
 fn a_needed_follower_declines_a_copy_whose_files_do_not_fit() {
     let (mut fixture, [leader, dead, lagging]) =
         Fixture::lagging(|config| config.raft.max_chunk_bytes = 1024);

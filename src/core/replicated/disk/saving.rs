@@ -45,6 +45,8 @@ pub(super) struct Saver<E> {
     /// The intervals until the next copy may begin, and the pause after that one.
     until_copy: u8,
     copy_pause: u8,
+    /// Whether the files of a checkpoint for a backup are on the disk.
+    pub(super) is_backing_up: bool,
     /// Whether the latest attempt has produced a copy.
     has_copied: bool,
     /// What the store and the database may still take of the disk.
@@ -100,6 +102,7 @@ impl<E> Default for Saver<E> {
             is_resting: false,
             until_copy: 0,
             copy_pause: 0,
+            is_backing_up: false,
             has_copied: false,
             free_bytes: u64::MAX,
             capacity_bytes: 0,
@@ -217,7 +220,8 @@ impl<S: Application> OnDisk<S> {
         let mut used_bytes = store_bytes.saturating_add(replica.applier.external_bytes());
         // The quota has reserved the temporary files of a copy. If they lowered the capacity too, a copy would abort itself. They are
         // gone once it is saved or installed, but a report may be older than that.
-        if self.saver.copier != Copier::Idle || replica.applier.has_copy() || replica.raft().is_restoring() {
+        let has_checkpoint = self.saver.copier != Copier::Idle || self.saver.is_backing_up;
+        if has_checkpoint || replica.applier.has_copy() || replica.raft().is_restoring() {
             used_bytes = used_bytes.max(self.saver.capacity_bytes.saturating_sub(free_bytes));
         } else {
             self.saver.capacity_bytes = used_bytes.saturating_add(free_bytes);

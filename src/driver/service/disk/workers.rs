@@ -20,7 +20,7 @@ use crate::driver::service::hosted::Hosted;
 use crate::driver::service::router::{State, UNANSWERED};
 use crate::id::NodeId;
 use crate::internal::replicated::disk::{FilePart, Job, JobResult, OnDisk, Stamp};
-use crate::machine::{Context, InputOf};
+use crate::machine::{Context, Input, InputOf};
 use crate::replicated::{Replica, Request};
 
 /// While batches are applied, the size of the database is measured this often.
@@ -46,6 +46,9 @@ impl Attachment {
         OnDisk::set_state_bytes(replica, self.workers.state_bytes());
         for result in results {
             self.core.finish(replica, result, cx);
+        }
+        if matches!(input, Input::Request(Request::DiskSpace { .. })) {
+            self.core.set_backing_up(self.workers.is_copying.read(|is_copying| *is_copying));
         }
         self.core.step(replica, input, cx);
     }
