@@ -57,6 +57,9 @@ pub struct ReplicatedSpec {
     pub(super) checks_health: bool,
     pub(super) max_term: u64,
     pub(super) max_entries: u64,
+    /// The most rounds of heartbeats for reads. Each repetition of a batch may begin one.
+    #[serde(default)]
+    pub(super) max_rounds: Option<u64>,
     pub(super) goals: Vec<Goal>,
 }
 
@@ -109,6 +112,7 @@ impl ReplicatedSpec {
             checks_health: false,
             max_term: u64::MAX,
             max_entries: u64::MAX,
+            max_rounds: None,
             goals: Vec::new(),
         }
     }
@@ -255,6 +259,9 @@ impl Environment<Self> for ReplicatedSpec {
         if machine.raft().term().0 > self.max_term {
             return Some("terms");
         }
+        if self.max_rounds.is_some_and(|most| machine.raft().rounds() > most) {
+            return Some("rounds");
+        }
         (machine.raft().last().index.0 > self.max_entries).then_some("entries")
     }
 
@@ -262,7 +269,14 @@ impl Environment<Self> for ReplicatedSpec {
         let (calls, timers) =
             (self.script.len() as u64, self.timers.as_ref().map(|timers| timers.len() as u64 + 1));
         let (terms, entries) = (Some(self.max_term), Some(self.max_entries));
-        Bounds::from([("terms", terms), ("entries", entries), ("calls", Some(calls)), ("timers", timers)])
+        let mut bounds = Bounds::from([
+            ("terms", terms),
+            ("entries", entries),
+            ("calls", Some(calls)),
+            ("timers", timers),
+        ]);
+        bounds.extend(self.max_rounds.map(|most| ("rounds", Some(most))));
+        bounds
     }
 }
 

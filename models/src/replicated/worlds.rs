@@ -1,5 +1,6 @@
 //! The worlds of a replicated counter. Raft is checked alone elsewhere, so only the timers that matter to a world expire.
 
+use quorate::raft;
 use quorate::raft::Timer::{Election, Heartbeat, Probe, Transfer};
 use quorate::replicated::Timer::{self, Clock, Deadline, Fetch, Raft, Retry, Work};
 
@@ -28,6 +29,7 @@ pub fn protocol() -> Protocol {
             .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
             .world("replaced", "a write at a leader that is deposed", replaced)
             .world("follower-read", "a read at a follower that lags", follower_read)
+            .world("repeated-read", "a repeated batch of reads, and its late answers", repeated_read)
             .world("handover", "a forward during a transfer that may time out", handover)
             .world("upgrade", "all members support a new version", |level| upgrade(level, None))
             .world("upgrade-waits", "one member lacks the new version", |level| upgrade(level, Some(1)))
@@ -137,6 +139,16 @@ fn forward_restart(level: Level) -> Bounded {
 fn replaced(level: Level) -> Bounded {
     let spec = scripted(3, &[], &[(0, Write)], Goal::Replaced);
     (spec.bounded(2, by_level(level, 2, 2, 3), &[(1, Raft(Election))]), limits(level, 0, 0))
+}
+
+fn repeated_read(level: Level) -> Bounded {
+    let spec = scripted(2, &[(1, Read)], &[(1, Read), (0, Write), (1, Read)], Goal::Read).bounded(
+        1,
+        2,
+        &[(1, Raft(raft::Timer::Read))],
+    );
+    let max_rounds = Some(by_level(level, 3, 4, 5));
+    (ReplicatedSpec { max_rounds, ..spec }, limits(level, by_level(level, 0, 0, 1), 0))
 }
 
 fn follower_read(level: Level) -> Bounded {
