@@ -60,7 +60,10 @@ impl DiskStateMachine for Bank {
     fn sync(&mut self) -> Fallible {
         // SQLite syncs only a transaction that changes a value.
         self.0.execute_batch("PRAGMA synchronous = FULL; UPDATE stamp SET syncs = syncs + 1")?;
-        Ok(self.0.execute_batch("PRAGMA synchronous = NORMAL")?)
+        self.0.execute_batch("PRAGMA synchronous = NORMAL")?;
+        // The files shrink only here, after deletions and long queries. It waits for no query.
+        self.0.execute_batch("PRAGMA busy_timeout = 0; PRAGMA wal_checkpoint(TRUNCATE)")?;
+        Ok(self.0.execute_batch("PRAGMA busy_timeout = 5000")?)
     }
 
     fn checkpoint(file: &PathBuf, directory: &Path) -> Fallible {

@@ -285,7 +285,8 @@ impl<S: Application> OnDisk<S> {
     }
 
     fn on_interval(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) {
-        self.saver.on_interval();
+        let is_full = replica.own_room().is_some_and(|room| room < replica.largest_command());
+        self.saver.on_interval(is_full);
         if let Some(external) = &mut replica.applier.external {
             external.cannot_copy = self.saver.cannot_copy();
         }

@@ -150,7 +150,7 @@ impl<S: Application> Replica<S> {
         self.quota.peers.get(&node).map(|(room, _)| *room).filter(|room| *room < AMPLE_BYTES)
     }
 
-    fn own_room(&self) -> Option<u64> {
+    pub(super) fn own_room(&self) -> Option<u64> {
         let room = self.quota.disk?.room(self.stored_bytes(), self.single_bytes());
         Some(room.min(self.quota.allowed_room))
     }

@@ -20,6 +20,18 @@ fn the_quota_reserves_three_times_the_state() {
 }
 
 #[test]
+fn a_node_without_room_repeats_its_sync() {
+    let (mut fixture, [leader, follower, _]) = Fixture::new(|_| {});
+    fixture.set_state_bytes(leader, 26 * MIB);
+    fixture.write_many(leader, 1);
+    fixture.report_space(leader, 0, 74 * MIB);
+    fixture.wait(5);
+    let before = fixture.count(leader, &Job::Sync);
+    fixture.wait(33);
+    assert_eq!((fixture.count(leader, &Job::Sync) - before, fixture.count(follower, &Job::Sync)), (2, 0));
+}
+
+#[test]
 fn the_quota_counts_the_entries_behind_a_slow_batch() {
     let (mut fixture, [leader, slow, _]) = Fixture::new(|_| {});
     fixture.report_space(slow, 0, 100 * MIB);

@@ -1,7 +1,10 @@
 //! Copies for followers, and the readers of a database that a copy replaces.
 
+use std::sync::mpsc;
+use std::{fs, io, thread};
+
 use example_support::wait;
-use quorate::driver::service::Event;
+use quorate::driver::service::{BackupError, Event};
 
 use crate::fixture::Fixture;
 use crate::tally::{Change, Fault};
@@ -68,4 +71,51 @@ fn a_failed_copy_is_reported_and_repeated() {
     leader.shutdown_now();
     let is_report = |event| matches!(event, Event::NeedsOperator { description, .. } if description.contains("`checkpoint`"));
     assert!(std::iter::from_fn(|| leader.next_event()).any(is_report));
+}
+
+#[test]
+fn a_stalled_backup_delays_no_follower() {
+    let mut fixture = Fixture::started(3);
+    fixture.stop(3);
+    fixture.write(1, &Change::Add(5));
+    fixture.compact(&[1, 2]);
+
+    // Either node may lead. Each backup stalls after its first bytes, until its sender is dropped.
+    let _resumers = [1, 2].map(|id| {
+        let node = fixture.node(id).clone();
+        let (stalled, has_stalled) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel::<()>();
+        let mut stall = move |_, _| {
+            let _ = stalled.send(());
+            let _ = resumed.recv();
+        };
+        thread::spawn(move || {
+            while let Err(BackupError::Request(_)) = node.backup_to(io::sink(), &mut stall) {
+                if !node.health().is_live() {
+                    return;
+                }
+            }
+        });
+        has_stalled.recv().unwrap();
+        resume
+    });
+    fixture.start(3);
+    fixture.expect_sum(5);
+}
+
+#[test]
+fn files_that_shrink_later_end_a_lack_of_room() {
+    let mut fixture = Fixture::created(1);
+    let mut setup = fixture.setup(1);
+    setup.config.max_disk_bytes = 100 << 20;
+    fixture.start_with(1, setup).unwrap();
+    let garbage = fixture.reader(1).directory.join("garbage");
+    let is_full = || fixture.node(1).health().full_disk.is_some();
+
+    // No batch follows either change, as with a compaction in the background.
+    fs::File::create(&garbage).unwrap().set_len(30 << 20).unwrap();
+    wait("a lack of room", || is_full().then_some(()));
+    fs::remove_file(garbage).unwrap();
+    wait("room", || (!is_full()).then_some(()));
+    fixture.write(1, &Change::Add(1));
 }

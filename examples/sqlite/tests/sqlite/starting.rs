@@ -155,6 +155,21 @@ fn a_start_takes_the_newest_database_and_deletes_leftovers() {
     assert!(!leftovers.iter().any(|directory| directory.exists()));
 }
 
+#[test]
+fn a_stray_directory_with_a_high_number_costs_no_data() {
+    let mut fixture = Fixture::started(1);
+    fixture.write(1, &Change::Add(5));
+    fixture.compact(&[1]);
+    fixture.stop(1);
+    let stray = fixture.directory(1).join("quorate.state/20270101");
+    fs::create_dir(&stray).unwrap();
+    assert!(refusal(&mut fixture).contains("lacks entries"));
+
+    fs::remove_dir_all(stray).unwrap();
+    fixture.start(1);
+    fixture.expect_sum(5);
+}
+
 /// Why node 1 does not start, or stops before its first read.
 fn refusal(fixture: &mut Fixture) -> String {
     if let Err(error) = fixture.start_with(1, fixture.setup(1)) {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the disk is full or damaged, or a copy has data that may have diverged | a marker, also in place of a copy that is under way |
 //! | the log has grown by its threshold, which follows the size of the database | a marker |
+//! | the quota has refused growth for a while | a marker, whose sync may shrink the files |
 //! | there is a copy, and no follower needs it | a marker, which frees its chunks |
 //! | there is no copy, and a follower that needs one replies | a copy, with growing pauses between attempts |
 //!
@@ -30,6 +31,8 @@ use crate::wire::Encoding;
 const BUDGET_FACTOR: u64 = 4;
 /// The longest pause between two copies, in intervals of the clock.
 const MAX_PAUSE_INTERVALS: u8 = 64;
+/// A node without room syncs after this many intervals. A database may free space only then, for example that of its own log.
+const FULL_INTERVALS: u8 = 16;
 /// An upper bound for one part of a marker, without its response.
 const PART_BYTES: u64 = 64;
 /// An upper bound for the other parts and records of a marker.
@@ -45,6 +48,8 @@ pub(super) struct Saver<E> {
     /// The intervals until the next copy may begin, and the pause after that one.
     until_copy: u8,
     copy_pause: u8,
+    /// The intervals since the last marker in which this node had no room, up to [`FULL_INTERVALS`].
+    full_intervals: u8,
     /// Whether the files of a checkpoint for a backup are on the disk.
     pub(super) is_backing_up: bool,
     /// Whether the latest attempt has produced a copy.
@@ -102,6 +107,7 @@ impl<E> Default for Saver<E> {
             is_resting: false,
             until_copy: 0,
             copy_pause: 0,
+            full_intervals: 0,
             is_backing_up: false,
             has_copied: false,
             free_bytes: u64::MAX,
@@ -111,7 +117,9 @@ impl<E> Default for Saver<E> {
 }
 
 impl<E> Saver<E> {
-    pub(super) fn on_interval(&mut self) {
+    /// `is_full`: the quota of this node admits no further growth.
+    pub(super) fn on_interval(&mut self, is_full: bool) {
+        self.full_intervals = if is_full { FULL_INTERVALS.min(self.full_intervals + 1) } else { 0 };
         self.is_resting = false;
         if self.save.is_none() {
             self.until_copy = self.until_copy.saturating_sub(1);
@@ -193,7 +201,8 @@ impl<S: Application> OnDisk<S> {
             return Some(Kind::Marker);
         }
         let frees_copy = applier.has_copy() && !needs_snapshot(replica);
-        if (frees_copy || applier.is_snapshot_due()) && is_permitted(SnapshotReason::Growth) {
+        let may_shrink = self.saver.full_intervals == FULL_INTERVALS;
+        if (frees_copy || may_shrink || applier.is_snapshot_due()) && is_permitted(SnapshotReason::Growth) {
             return Some(Kind::Marker);
         }
         let wants_copy = !applier.has_copy() && awaits_snapshot(replica, now);
@@ -240,6 +249,7 @@ impl<S: Application> OnDisk<S> {
     /// Notes the sessions at the applied entry, and asks the database for data that have reached it.
     fn begin_save(&mut self, replica: &mut Replica<S>, kind: Kind, now: Time) {
         if kind == Kind::Marker {
+            self.saver.full_intervals = 0;
             self.begin_work(Job::Sync, None, Release::Immediate, now);
         } else {
             self.saver.copy_pause = self.saver.copy_pause.saturating_mul(2).clamp(1, MAX_PAUSE_INTERVALS);

@@ -46,7 +46,7 @@ impl Node {
         self.read(Box::new(())).typed::<()>().wait().map_err(BackupError::Request)?;
         refuse_diverged()?;
         let began = self.state.runtime.wall_time();
-        let mut copy = workers.checkpoint()?;
+        let mut copy = workers.checkpoint_for_backup()?;
         let health = self.health();
         let source = Identity { cluster: health.cluster, node: health.node };
         let mut writer = CopyWriter::new(source, workers.kind.application(), copy.stamp.as_deref(), began)?;

@@ -42,6 +42,7 @@ const KILLED: &str = "killed";
 /// | it finds | by |
 /// |---|---|
 /// | results that depend on the bounds of batches | comparing responses, data and digests for batches of several lengths |
+/// | a response that callers would never receive | decoding it |
 /// | a stamp that is not stored or not returned | opening the database again, also after an empty batch |
 /// | an inconsistent or old copy | making checkpoints while batches are applied |
 /// | a stamp outside the transaction | killing a child process during its batches |
@@ -165,6 +166,11 @@ impl Check<'_> {
         let count = self.subject.commands.len() as u64;
         let mut reference = self.create("single")?;
         let expected = reference.advance(count, 1)?;
+        if let Some(at) = expected.iter().position(|response| response.0.is_none()) {
+            let problem =
+                "does not read back as written: change its type, or set `ENCODING` to `SelfDescribing`";
+            return Err(format!("the response to commands[{at}] {problem}").into());
+        }
         for length in LENGTHS {
             let mut instance = self.create(&format!("batches-of-{length}"))?;
             let responses = instance.advance(count, length)?;

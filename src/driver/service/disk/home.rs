@@ -5,10 +5,11 @@
 //! | the highest number | the current database |
 //! | a lower number | one that a copy has replaced. It is deleted with its last reader |
 //! | `incoming` | a copy that is being unpacked. One rename gives it the next number |
-//! | `outgoing` | a checkpoint for a follower or a backup |
+//! | `outgoing`, `backup` | a checkpoint for a follower, and one for a backup |
 //! | `lock` | locked until the last call of the database has returned, which may be after the store is closed |
 //!
-//! A start deletes all directories but the current one.
+//! A start deletes the temporary directories. It deletes lower numbers only with its first batch, which the core sends once the
+//! data fit the log. So a stray directory with a high number stops the node, and costs no data.
 
 use core::fmt;
 use core::ops::Deref;
@@ -26,7 +27,8 @@ use crate::internal::replicated::disk::{EncodedBatch, FilePart, JobResult};
 pub(super) const HOME: &str = "quorate.state";
 const LOCK: &str = "lock";
 const INCOMING: &str = "incoming";
-const OUTGOING: &str = "outgoing";
+pub(super) const OUTGOING: &str = "outgoing";
+pub(super) const BACKUP: &str = "backup";
 
 /// The directory [`HOME`], while it is locked.
 pub(super) struct Home {
@@ -51,12 +53,12 @@ impl Home {
         tree::is_locked(&directory.join(HOME).join(LOCK))
     }
 
-    pub(super) fn outgoing(&self) -> PathBuf {
-        self.path.join(OUTGOING)
+    pub(super) fn join(&self, name: &str) -> PathBuf {
+        self.path.join(name)
     }
 
-    /// Deletes the leftovers of earlier runs, and returns the number of the current database.
-    fn tidy(&self) -> io::Result<u64> {
+    /// Deletes the temporary directories of earlier runs. Returns the number of the current database, and the older directories.
+    fn tidy(&self) -> io::Result<(u64, Vec<PathBuf>)> {
         let numbers = numbers_in(&self.path)?;
         let current = numbers.iter().max().copied().unwrap_or(1);
         if numbers.is_empty() {
@@ -66,8 +68,8 @@ impl Home {
         tree::sync_directory(&self.path)?;
         let older =
             numbers.into_iter().filter(|number| *number < current).map(|number| self.numbered(number));
-        older.chain([self.path.join(INCOMING), self.outgoing()]).try_for_each(|path| tree::remove(&path))?;
-        Ok(current)
+        [INCOMING, OUTGOING, BACKUP].into_iter().try_for_each(|name| tree::remove(&self.join(name)))?;
+        Ok((current, older.collect()))
     }
 
     fn numbered(&self, number: u64) -> PathBuf {
@@ -151,6 +153,8 @@ impl<R> fmt::Debug for ReadGuard<R> {
 pub(super) struct OpenState {
     database: Box<dyn AnyDatabase>,
     unpacker: Option<Unpacker>,
+    /// The older databases of earlier runs, until the first batch.
+    leftovers: Vec<PathBuf>,
     pub(super) current: Current,
     pub(super) kind: Arc<dyn Kind>,
 }
@@ -158,8 +162,9 @@ pub(super) struct OpenState {
 impl OpenState {
     /// Also returns the stamp.
     pub(super) fn open(kind: Arc<dyn Kind>, home: Home) -> Result<(Self, Option<Vec<u8>>), StateError> {
-        let number = home.tidy().map_err(|error| StateError::new("opening the state", error))?;
-        Self::open_numbered(kind, Arc::new(home), number)
+        let (number, leftovers) = home.tidy().map_err(|error| StateError::new("opening the state", error))?;
+        let (state, stamp) = Self::open_numbered(kind, Arc::new(home), number)?;
+        Ok((Self { leftovers, ..state }, stamp))
     }
 
     fn open_numbered(
@@ -173,10 +178,15 @@ impl OpenState {
         // A database that has just created its files may not have synced their names.
         tree::sync_directory(&path).map_err(|error| StateError::new("opening the state", error))?;
         let directory = Arc::new(Directory { number, is_retired: AtomicBool::new(false), home });
-        Ok((Self { database, unpacker: None, current: Current { reader, directory }, kind }, stamp))
+        let current = Current { reader, directory };
+        Ok((Self { database, unpacker: None, leftovers: Vec::new(), current, kind }, stamp))
     }
 
     pub(super) fn apply(&mut self, batch: &EncodedBatch) -> Result<JobResult, StateError> {
+        for path in self.leftovers.drain(..) {
+            // After a failure, the next start finds it again.
+            let _ = tree::remove(&path);
+        }
         let last = batch.stamp.last.index;
         let first = batch.commands.first().map_or(last, |(index, _)| *index);
         let doing = || format!("`apply` of the entries {} to {}", first.0, last.0);
@@ -194,7 +204,7 @@ impl OpenState {
         let failed = |error| StateError::new("unpacking a copy", error);
         let mut unpacker = match self.unpacker.take().filter(|_| !is_first) {
             Some(unpacker) => unpacker,
-            None => Unpacker::new(self.current.home().path.join(INCOMING)).map_err(failed)?,
+            None => Unpacker::new(self.current.home().join(INCOMING)).map_err(failed)?,
         };
         parts.into_iter().try_for_each(|part| unpacker.add(part)).map_err(failed)?;
         self.unpacker = Some(unpacker);
@@ -212,7 +222,7 @@ impl OpenState {
         renamed.and_then(|()| tree::sync_directory(&home.path)).map_err(failed)?;
         let (installed, stamp) = Self::open_numbered(Arc::clone(&self.kind), home, number)?;
         self.current.directory.is_retired.store(true, Ordering::Relaxed);
-        *self = installed;
+        *self = Self { leftovers: core::mem::take(&mut self.leftovers), ..installed };
         Ok(stamp)
     }
 

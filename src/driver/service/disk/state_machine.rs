@@ -61,6 +61,8 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     /// As [`StateMachine::VERSION`]. The active one is [`Batch::version`].
     const VERSION: u32 = 0;
     /// The format of new commands and responses. Stored values are read in the format that they have.
+    ///
+    /// [`Encoding`] lists the types that each format can read. The default cannot read a `serde_json::Value`.
     const ENCODING: Encoding = Encoding::Postcard;
     /// As [`StateMachine::APPLICATION`].
     const APPLICATION: &'static str = "";
@@ -84,6 +86,8 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     fn apply(&mut self, batch: Batch<Self::Command>) -> Fallible<Vec<Self::Response>>;
 
     /// Makes all batches durable, also across a power cut. The node then discards their entries from its log.
+    ///
+    /// A node without room also calls it about every 16 s. So this is the place to return free space to the file system.
     ///
     /// # Errors
     /// The node stops.

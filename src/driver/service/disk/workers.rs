@@ -2,6 +2,7 @@
 
 use core::mem::take;
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use super::erased::{Kind, StateError, call};
 use super::files::Packer;
-use super::home::{Current, Home, OpenState};
+use super::home::{BACKUP, Current, Home, OUTGOING, OpenState};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::{Inbox, Stop};
 use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
@@ -25,6 +26,7 @@ use crate::replicated::{Replica, Request};
 
 /// While batches are applied, the size of the database is measured this often.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 /// The key of the event that reports a failed copy.
 const COPY_KEY: &str = "copy";
 
@@ -48,7 +50,7 @@ impl Attachment {
             self.core.finish(replica, result, cx);
         }
         if matches!(input, Input::Request(Request::DiskSpace { .. })) {
-            self.core.set_backing_up(self.workers.is_copying.read(|is_copying| *is_copying));
+            self.core.set_backing_up(self.workers.checkpoints.read(|on_disk| on_disk.contains(BACKUP)));
         }
         self.core.step(replica, input, cx);
     }
@@ -73,8 +75,8 @@ pub(in crate::driver::service) struct Workers {
     state_bytes: AtomicU64,
     /// The index of the last stamp that `current` has.
     stamped: AtomicU64,
-    /// Whether the directory for checkpoints is in use. Followers and backups take turns, so the disk needs room for one.
-    is_copying: Monitor<bool>,
+    /// The names of the checkpoints on the disk.
+    checkpoints: Monitor<BTreeSet<&'static str>>,
     is_closed: AtomicBool,
     running: Monitor<usize>,
     failure: Mutex<Option<StateError>>,
@@ -91,7 +93,7 @@ impl Workers {
             current: Mutex::new(Some(state.current.clone())),
             state_bytes: AtomicU64::new(state.bytes()),
             stamped: AtomicU64::new(index_of(stamp)),
-            is_copying: Monitor::default(),
+            checkpoints: Monitor::default(),
             is_closed: AtomicBool::new(false),
             running: Monitor::default(),
             failure: Mutex::default(),
@@ -137,8 +139,8 @@ impl Workers {
         self.is_closed.store(true, Ordering::Relaxed);
         self.changes.close();
         self.copies.close();
-        // The copier may wait for a backup.
-        self.is_copying.change(|_| ());
+        // A backup may wait for the copier.
+        self.checkpoints.change(|_| ());
     }
 
     /// Waits until the last call has returned, and the database is closed.
@@ -182,12 +184,16 @@ impl Workers {
         self.publish(None);
     }
 
-    /// Measures the database once in each pause. The last batch may have deleted data, and the quota may refuse all further ones.
+    /// Measures the database while it is idle. Its files may shrink long after a deletion, and the quota may refuse all batches until then.
     fn next_change(&self, state: &OpenState) -> Option<Order> {
-        block_for(MEASURE_INTERVAL, self.next_order(&self.changes)).unwrap_or_else(|| {
+        let mut interval = MEASURE_INTERVAL;
+        loop {
+            if let Some(order) = block_for(interval, self.next_order(&self.changes)) {
+                return order;
+            }
             self.state_bytes.store(state.bytes(), Ordering::Relaxed);
-            block_on(self.next_order(&self.changes))
-        })
+            interval = IDLE_MEASURE_INTERVAL;
+        }
     }
 
     fn carry_out(&self, state: &mut OpenState, job: Job) -> Result<JobResult, StateError> {
@@ -224,7 +230,7 @@ impl Workers {
         while let Some(Order { job, inbox, state }) = block_on(self.next_order(&self.copies)) {
             let result = match (job, &mut copy) {
                 (Job::Checkpoint, None) => {
-                    self.checkpoint().map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
+                    self.checkpoint(OUTGOING).map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
                 }
                 (Job::ReadCopy, Some(copy)) => copy.next_part().map(JobResult::CopyPart),
                 _ => {
@@ -240,18 +246,26 @@ impl Workers {
         }
     }
 
-    /// Waits for its turn, and copies the database. The copy has every batch that had returned before this call.
-    pub(super) fn checkpoint(self: &Arc<Self>) -> Result<Checkpoint, StateError> {
-        let stopped = || StateError::new("a copy", "the node has stopped");
-        let turn = block_on(self.is_copying.until(|is_copying| {
-            let is_closed = self.is_closed.load(Ordering::Relaxed);
-            (is_closed || !core::mem::replace(is_copying, true)).then_some(!is_closed)
+    /// Copies the database for a backup, once no copy for a follower is being made. The caller makes one backup at a time.
+    ///
+    /// A follower never waits for a backup, whose reader may stall. The core checks the room for its copy.
+    pub(super) fn checkpoint_for_backup(self: &Arc<Self>) -> Result<Checkpoint, StateError> {
+        block_on(self.checkpoints.until(|on_disk| {
+            (self.is_closed.load(Ordering::Relaxed) || !on_disk.contains(OUTGOING)).then_some(())
         }));
+        self.checkpoint(BACKUP)
+    }
+
+    /// Copies the database into the directory `name`. The copy has every batch that had returned before this call.
+    fn checkpoint(self: &Arc<Self>, name: &'static str) -> Result<Checkpoint, StateError> {
         // In this order, because an installation publishes its reader first.
         let least = self.stamped.load(Ordering::SeqCst);
-        let current = self.current().filter(|_| turn).ok_or_else(stopped)?;
-        let turn = Turn { workers: Arc::clone(self), home: Arc::clone(current.home()) };
-        let path = turn.home.outgoing();
+        let current = self.current().filter(|_| !self.is_closed.load(Ordering::Relaxed));
+        let current = current.ok_or_else(|| StateError::new("a copy", "the node has stopped"))?;
+        self.checkpoints.change(|on_disk| on_disk.insert(name));
+        let directory =
+            CheckpointDirectory { workers: Arc::clone(self), home: Arc::clone(current.home()), name };
+        let path = directory.home.join(name);
         let failed = |error| StateError::new("a copy", error);
         tree::remove(&path).and_then(|()| tree::create_directory(&path)).map_err(failed)?;
         call(|| "`checkpoint`".into(), || self.kind.checkpoint(&current.reader, &path))?;
@@ -263,7 +277,7 @@ impl Workers {
                 "its stamp is missing, or older than a batch that had returned: copy the latest data";
             return Err(StateError::new("`checkpoint`", problem));
         }
-        Ok(Checkpoint { stamp, packer: Packer::new(&path).map_err(failed)?, _turn: turn })
+        Ok(Checkpoint { stamp, packer: Packer::new(&path).map_err(failed)?, _directory: directory })
     }
 
     async fn next_order(&self, queue: &Channel<Order>) -> Option<Order> {
@@ -286,7 +300,7 @@ impl Workers {
 pub(super) struct Checkpoint {
     pub(super) stamp: Option<Vec<u8>>,
     packer: Packer,
-    _turn: Turn,
+    _directory: CheckpointDirectory,
 }
 
 impl Checkpoint {
@@ -295,17 +309,18 @@ impl Checkpoint {
     }
 }
 
-/// The use of the directory for checkpoints.
-struct Turn {
+/// The directory of a checkpoint, while it is in use.
+struct CheckpointDirectory {
     workers: Arc<Workers>,
     home: Arc<Home>,
+    name: &'static str,
 }
 
-impl Drop for Turn {
+impl Drop for CheckpointDirectory {
     fn drop(&mut self) {
         // After a failure, the next checkpoint or start deletes it.
-        let _ = tree::remove(&self.home.outgoing());
-        self.workers.is_copying.change(|is_copying| *is_copying = false);
+        let _ = tree::remove(&self.home.join(self.name));
+        self.workers.checkpoints.change(|on_disk| on_disk.remove(self.name));
     }
 }
 
