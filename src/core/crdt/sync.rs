@@ -50,7 +50,8 @@
 //! [capability](Machine::CAPABILITIES) receives one message, within the limit of the driver. On disk, the state is one record.
 //!
 //! With shorter messages, a chunk is half a message, and a transfer moves up to 32 KiB in a round trip. Pushes pause meanwhile. So if
-//! more than a chunk is written in two round trips, one loss makes changes travel in transfers, a few round trips late, until the load falls.
+//! more than a chunk is written in two round trips, one loss makes changes travel in transfers, up to seconds late, until the load falls.
+//! Each loss also slows a transfer. So at 100 kB a second, replicas keep up with 1 % loss at 60 ms, but fall behind with 2 % at 160 ms.
 //!
 //! # Promises
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long

@@ -30,7 +30,7 @@ use crate::internal::require;
 /// | limit | default | effect |
 /// |---|---|---|
 /// | size of the state | at most 3 GiB | The state is one record on disk. A transfer or a compaction holds several copies in memory. |
-/// | rate of a transfer | 32 KiB in a round trip over datagrams; 1 MiB over TCP | A replica that has missed changes catches up only if the writes are slower. |
+/// | rate of a transfer | 32 KiB in a round trip over datagrams, and much less with losses; 1 MiB over TCP | A replica that has missed changes catches up only if the writes are slower. |
 /// | `prune_after_epochs` | `ADAPTIVE_PRUNING` (1,021) | A node prunes after so many runs with changes. The default prunes earlier with many counters or above 8 members, but never before 32 runs. |
 /// | `fan_out` | 8 | With more other members, changes travel along a tree. A dead member then delays them. |
 /// | nesting in a `Document` | at most 32 levels | A record, a set or an `OrMap` adds one level, an `LwwMap` two, and a `RecordMap` three. |
