@@ -25,6 +25,8 @@ pub(super) struct Window {
     has_offered: bool,
     /// Whether the receiver has acknowledged a chunk in this sync interval.
     has_advanced: bool,
+    /// Whether the receiver has acknowledged nothing since the last repetition.
+    is_repeating: bool,
 }
 
 impl Window {
@@ -36,12 +38,15 @@ impl Window {
             self.sent = self.sent.max(offset);
             self.further_chunks = self.further_chunks.saturating_add(1).min(widest - 1);
             self.has_advanced = true;
+            self.is_repeating = false;
             return;
         }
         if bit == self.bit {
-            // A smaller offset was overtaken by later replies, unless a restarted receiver answers an offer.
-            let offset = if self.has_offered { offset } else { self.acknowledged };
-            *self = Self { bit: !bit, acknowledged: offset, sent: offset, ..Self::default() };
+            // A smaller offset was overtaken by later replies, unless it answers an offer or a repetition. Then the receiver has
+            // restarted, and would answer each further repetition in the same way.
+            let offset = if self.has_offered || self.is_repeating { offset } else { self.acknowledged };
+            *self =
+                Self { bit: !bit, acknowledged: offset, sent: offset, is_repeating: true, ..Self::default() };
         }
     }
 
