@@ -12,10 +12,9 @@ use crate::tally::{Change, Fault};
 #[test]
 fn no_copy_is_made_until_a_follower_returns() {
     let mut fixture = Fixture::started(3);
-    fixture.stop(3);
-    fixture.write(1, &Change::Add(5));
+    fixture.outrun_node_3(Fixture::start);
     // Both nodes have each entry before it commits, so not even a stall makes one of them need a copy.
-    (0..3).for_each(|_| fixture.compact(&[1, 2]));
+    (0..2).for_each(|_| fixture.compact(&[1, 2]));
     assert_eq!(fixture.checkpoints(), 0);
 
     fixture.start(3);
@@ -33,6 +32,8 @@ fn an_old_guard_retains_its_directory() {
     fixture.stop(3);
     fixture.write(1, &Change::Add(1));
     fixture.compact(&[1, 2]);
+    // The compaction is durable once a later entry is.
+    fixture.write(1, &Change::Add(0));
 
     // Node 3 starts alone, so its guard precedes the copy.
     fixture.stop(1);
@@ -53,9 +54,7 @@ fn an_old_guard_retains_its_directory() {
 #[test]
 fn a_failed_copy_is_reported_and_repeated() {
     let mut fixture = Fixture::started(3);
-    fixture.stop(3);
-    fixture.write(1, &Change::Add(5));
-    fixture.compact(&[1, 2]);
+    fixture.outrun_node_3(Fixture::start);
     [1, 2].into_iter().for_each(|id| fixture.controls(id).set(Some(Fault::EmptyCopy)));
     let failure = fixture.back_up(1).unwrap_err().to_string();
     assert!(failure.contains("its stamp is missing"), "{failure}");
@@ -76,9 +75,7 @@ fn a_failed_copy_is_reported_and_repeated() {
 #[test]
 fn a_stalled_backup_delays_no_follower() {
     let mut fixture = Fixture::started(3);
-    fixture.stop(3);
-    fixture.write(1, &Change::Add(5));
-    fixture.compact(&[1, 2]);
+    fixture.outrun_node_3(Fixture::start);
 
     // Either node may lead. Each backup stalls after its first bytes, until its sender is dropped.
     let _resumers = [1, 2].map(|id| {

@@ -126,6 +126,23 @@ impl Fixture {
         });
     }
 
+    /// Adds 5 without node 3, which then needs a copy. None is made before that node starts again. `start` starts a node.
+    pub fn outrun_node_3(&mut self, start: impl Fn(&mut Self, u64)) {
+        let restart_others = |fixture: &mut Self| {
+            [1, 2].into_iter().for_each(|id| fixture.stop(id));
+            [1, 2].into_iter().for_each(|id| start(fixture, id));
+        };
+        self.stop(3);
+        // A leader would make a copy for a follower that it has heard a moment ago.
+        restart_others(self);
+        self.write(1, &Change::Add(5));
+        self.compact(&[1, 2]);
+        // The compaction is durable once a later entry is.
+        self.write(1, &Change::Add(0));
+        // A link retains its messages until the next attempt to connect, so it might still deliver the discarded entries.
+        restart_others(self);
+    }
+
     pub fn reader(&self, id: u64) -> ReadGuard<Tally> {
         wait("a linearizable read", || self.node(id).reader().wait().ok())
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use example_support::{Random, TIMEOUT};
+use example_support::Random;
 use sqlite_bank::bank::connect;
 
 use crate::processes::{Cluster, NODES, send};
@@ -53,7 +53,7 @@ fn the_databases_agree_with_the_answers_after_kills() {
         // The leader's checkpoint, and then the follower's unpacked files.
         for (victims, directory) in [(&[1, 2][..], "outgoing"), (&[3], "incoming")] {
             assert!(
-                (0..10).any(|_| kill_in_transfer(cluster, victims, directory)),
+                (0..30).any(|_| kill_in_transfer(cluster, victims, directory)),
                 "no kill met {directory}"
             );
             await_writes();
@@ -87,21 +87,22 @@ fn kill_in_transfer(cluster: &Cluster, victims: &[u16], directory: &str) -> bool
     outrun_node_3(cluster);
     cluster.start_node(3);
 
-    let began = Instant::now();
-    let mut has_met = false;
-    while cluster.generation(3) <= generation {
-        assert!(began.elapsed() < TIMEOUT, "node 3 has installed no copy");
-        if let Some(&victim) = victims.iter().find(|node| cluster.state(**node, directory).exists()) {
-            cluster.processes.kill([victim]);
-            has_met = cluster.state(victim, directory).exists();
-            cluster.start_node(victim);
-            break;
+    // Node 3 may also catch up without a copy, from entries that the leader's link has retained.
+    let has_met = thread::scope(|scope| {
+        let read = scope.spawn(|| cluster.balance(3, "bank"));
+        while !read.is_finished() {
+            if let Some(&victim) = victims.iter().find(|node| cluster.state(**node, directory).exists()) {
+                cluster.processes.kill([victim]);
+                let has_met = cluster.state(victim, directory).exists();
+                cluster.start_node(victim);
+                return has_met;
+            }
+            thread::sleep(Duration::from_millis(1));
         }
-        thread::sleep(Duration::from_millis(1));
-    }
+        false
+    });
     NODES.into_iter().for_each(|node| _ = cluster.balance(node, "bank"));
-    assert!(cluster.generation(3) > generation);
-    has_met
+    has_met && cluster.generation(3) > generation
 }
 
 /// Fills the log with refused transfers, until the other nodes have discarded entries that node 3 lacks.

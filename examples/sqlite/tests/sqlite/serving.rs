@@ -47,9 +47,7 @@ fn a_copy_travels_on_tokio_with_tls() {
     (1..=3).for_each(|id| start(&mut fixture, id));
     fixture.expect_sum(0);
 
-    fixture.stop(3);
-    fixture.write(1, &Change::Add(5));
-    fixture.compact(&[1, 2]);
+    fixture.outrun_node_3(start);
     start(&mut fixture, 3);
     let reader = wait("a read", || runtime.block_on(fixture.node(3).reader()).ok());
     assert_eq!(reader.sum(), 5);
