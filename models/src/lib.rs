@@ -22,6 +22,7 @@
 //! | [`events`] | the event store; aggregates, projections, outbox and inbox, queues |
 //! | [`sharding`] | shards that move while they are written to |
 //! | [`three_phase`] | three-phase commit: a counterexample, which must violate its property |
+//! | [`generated`] | generated runs with a reference, for the five headline families |
 //! | [`targets`] | the fuzz targets of all of them |
 #[cfg(feature = "breaker")]
 pub mod breaker;
@@ -39,6 +40,7 @@ pub mod coordination;
 pub mod crdt;
 #[cfg(feature = "events")]
 pub mod events;
+pub mod generated;
 #[cfg(feature = "leaderless")]
 pub mod leaderless;
 #[cfg(feature = "paxos-commit")]

@@ -1,5 +1,7 @@
 //! `cargo verify`: the command line that checks the protocols of quorate.
 
 fn main() -> std::process::ExitCode {
-    quorate_check::cli::main(&quorate_models::registry())
+    let mut registry = quorate_models::registry();
+    registry.protocols.extend(quorate_models::generated::protocols());
+    quorate_check::cli::main(&registry)
 }

@@ -1,0 +1,5 @@
+//! Generated runs.
+
+use super::generator::Generator;
+
+pub(super) const GENERATORS: &[Generator] = &[];
