@@ -20,6 +20,7 @@ jobs:
           - cargo verify check --bounds standard
           - cargo verify check --engine both
           - cargo verify mutants --no-traces
+          - bash models/measure
           - python3 .ci/reverts
           - cargo chaos
           - bash tests/loom/run

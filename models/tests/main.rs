@@ -11,6 +11,7 @@ mod dependencies;
 mod engines;
 mod examples;
 mod first;
+mod generated;
 mod history;
 mod liveness;
 mod mutant_files;

@@ -76,8 +76,9 @@ fn each_expected_property_belongs_to_a_world_of_its_mutant() {
 fn assert_none_is_stale(stale_mutants: impl Fn(&Protocol) -> Vec<String>) {
     let mut stale = Vec::new();
     // Three-phase commit is wrong as it is, so it has no mutants.
-    for protocol in quorate_models::registry().protocols.iter().filter(|it| it.name != "three-phase") {
-        stale.extend(stale_mutants(protocol).iter().map(|why| format!("{}/{why}", protocol.name)));
+    let protocols = quorate_models::registry().protocols.into_iter().filter(|it| it.name != "three-phase");
+    for protocol in protocols.chain(quorate_models::generated::protocols()) {
+        stale.extend(stale_mutants(&protocol).iter().map(|why| format!("{}/{why}", protocol.name)));
     }
     assert!(stale.is_empty(), "stale mutants:\n{}", stale.join("\n"));
 }

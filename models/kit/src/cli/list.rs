@@ -12,7 +12,11 @@ pub(super) fn list(registry: &Registry, args: &ListArgs, screen: &mut Screen<'_>
     let planted = mutants::all(registry, false);
     for protocol in protocols {
         screen.print(format_args!("{}: {}\n", protocol.name, protocol.source));
-        screen.print(worlds(protocol, args, screen.width));
+        if protocol.checks.is_empty() {
+            screen.print("no worlds");
+        } else {
+            screen.print(worlds(protocol, args, screen.width));
+        }
         screen.print("");
         if let Ok(planted) = &planted {
             let ours: Vec<&Mutant> =

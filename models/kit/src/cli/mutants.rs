@@ -229,12 +229,21 @@ fn selected_mutants(
     } else if let Some(engine @ (Engine::Builtin | Engine::Stateright)) = args.engine {
         mutants.retain(|mutant| mutant.spec.engine.unwrap_or(Engine::Builtin) == engine);
     }
+    if args.only.is_empty() && !args.explorers.includes_simulator() {
+        let has_worlds = |name: &str| protocols.iter().any(|it| it.name == name && !it.checks.is_empty());
+        mutants.retain(|mutant| has_worlds(&mutant.protocol));
+    }
     Ok(mutants)
 }
 
-/// Prints a notice if a protocol has no simulation; fails if only the simulator was requested.
+/// Fails if a protocol has none of the requested explorers. Prints a notice if it has no simulation.
 fn check_explorers(protocol: &Protocol, args: &MutantsArgs, screen: &mut Screen<'_>) -> Result<(), String> {
     let name = protocol.name;
+    if protocol.checks.is_empty() && !args.explorers.includes_simulator() {
+        return Err(format!(
+            "`{name}` has no worlds: add the simulator to `--explorers`, or do not select it"
+        ));
+    }
     if protocol.simulation.is_some() || !args.explorers.includes_simulator() {
         return Ok(());
     }
@@ -306,7 +315,7 @@ impl MutationRun<'_> {
                 continue;
             }
             let _line = ProgressLine::new(format!("{}, unmodified", protocol.name), screen.live);
-            if self.args.explorers.includes_search() {
+            if self.uses_search(protocol) {
                 let properties = self.search_baseline(&binary, protocol, &worlds(&ours, protocol), screen)?;
                 known.insert(protocol.name.to_owned(), properties);
             }
@@ -360,6 +369,11 @@ impl MutationRun<'_> {
             count(events)
         ));
         Ok(())
+    }
+
+    /// Whether the worlds of `protocol` are explored for its mutants.
+    fn uses_search(&self, protocol: &Protocol) -> bool {
+        self.args.explorers.includes_search() && !protocol.checks.is_empty()
     }
 
     /// Whether mutants of `protocol` are simulated.
@@ -427,7 +441,7 @@ impl MutationRun<'_> {
         let marked = spec.is_marked();
         let search = || search::evaluate(copy, self.args, &binary, protocol, mutant, marked);
         let simulate = || simulator::evaluate(copy, self.args, &binary, protocol, mutant, marked);
-        let search = self.args.explorers.includes_search().then(search);
+        let search = self.uses_search(protocol).then(search);
         Grade::of(mutant, search, self.uses_simulator(protocol).then(simulate))
     }
 }

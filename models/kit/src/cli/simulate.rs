@@ -105,7 +105,7 @@ pub(super) fn simulate(
             screen.print("");
             screen.print_failure(&format!("VIOLATED: {property}, in {} from seed {seed}", protocol.name));
             screen.print(violation_text(explained, &command(*seed), screen.width));
-            if let Some(folder) = &args.trace {
+            if let Some(folder) = args.trace.as_ref().filter(|_| has_trace(explained)) {
                 screen.print(format_args!("  trace: {}", write_trace(folder, protocol.name, explained)?));
             }
         }
@@ -205,10 +205,18 @@ fn progress(done: u64, of: u64, spent: Duration) -> String {
     format!("{} of {} seeds, {}{left}", short_count(done), short_count(of), seconds(spent.as_secs_f64()))
 }
 
+/// A simulation that does not consist of the actions of a world has only its verdict to show.
+fn has_trace(explained: &ExplainedFailure) -> bool {
+    explained.file.is_some() || !explained.steps.is_empty()
+}
+
 /// A violation as text: when it happened, the command that reproduces it, and a short trace.
 fn violation_text(explained: &ExplainedFailure, command: &str, width: u16) -> String {
     let ExplainedFailure { failure, steps, events, state, .. } = explained;
     let when = if failure.healing { "after the faults had ended" } else { "under faults" };
+    if !has_trace(explained) {
+        return format!("  to reproduce it: {command}\n  {}", state.replace('\n', "\n  "));
+    }
     let mut text = format!(
         "  {when}, at event {}\n  to reproduce it: {command}\n  a short trace, {}, {}:",
         count(failure.event),
