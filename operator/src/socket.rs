@@ -67,13 +67,13 @@ mod system {
             fs::remove_file(&socket)?;
         }
         let listener = match with_short_path(&private, |path| UnixListener::bind(path)) {
-            // File systems without sockets agree on no error, so all are tolerated except those with a known cause.
+            // File systems without sockets agree on no error, so the node runs after any other one, and names no cause.
             Err(error) if error.kind() != ErrorKind::AddrInUse && !is_full(&error) => {
                 // The next start would set the permissions of this directory, which such a volume may refuse too.
                 let _ = fs::remove_dir(&private);
                 log_event(format_args!(
                     "cannot listen for operators in {}: {error}. The node runs, but `status`, `members` and `backup` do not \
-                     reach it: they need a volume that holds Unix sockets",
+                     reach it. Check that the volume holds Unix sockets, and restart the node",
                     node_directory.display()
                 ));
                 return Ok(None);

@@ -112,7 +112,8 @@ fn a_key_that_was_unreadable_is_loaded_later() {
     for name in ["old", "new"] {
         output("certificates --nodes 1 --out", &[path(name)]);
     }
-    let (certificate, key) = (path("old/node-1.pem"), path("old/node-1.key"));
+    let certificate = path("old/node-1.pem");
+    let key = path("old/node-1.key");
     restart(&mut cluster, &["--client-cert", &certificate, "--client-key", &key]);
     let at = cluster.clients()[0].to_string();
     let is_trusted_by = |file| {

@@ -57,7 +57,8 @@ fn a_pod_recovers_and_then_starts_without_the_founders() {
 #[cfg(target_os = "linux")]
 #[test]
 fn sigterm_ends_a_pod_during_its_start() {
-    let (mut cluster, directory) = (Cluster::new(1, free_ports(2)), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::new(1, free_ports(2));
+    let directory = tempfile::tempdir().unwrap();
     // The start waits for the content of this file.
     let password = directory.path().join("password");
     example_support::run("mkfifo", [&password]).unwrap();

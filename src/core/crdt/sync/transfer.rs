@@ -401,7 +401,8 @@ impl<S: DotStore> AntiEntropy<S> {
         (outgoing.is_answered, flight.left) = (true, ABANDONED_INTERVALS);
         match reply {
             Reply::Fetch { offset } => {
-                let (length, chunk_bytes) = (outgoing.bytes.len(), Self::chunk_bytes(cx));
+                let length = outgoing.bytes.len();
+                let chunk_bytes = Self::chunk_bytes(cx);
                 let Some(offset) = usize::try_from(offset).ok().filter(|offset| *offset < length) else {
                     return;
                 };
