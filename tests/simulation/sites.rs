@@ -1,4 +1,4 @@
-//! The links that `docs/network.md` permits between sites, and what readiness promises on them.
+//! The links that `docs/operate/network.md` permits between sites, and what readiness promises on them.
 #![allow(dead_code, reason = "a build may have only some families")]
 
 use std::time::Duration;

@@ -24,7 +24,7 @@ use crate::replicated::Config;
 ///
 /// | field | default | note |
 /// |---|---|---|
-/// | `config.raft.election_timeout` | 150 to 300 ms | at least twice the round trip: `docs/network.md` has a table |
+/// | `config.raft.election_timeout` | 150 to 300 ms | at least twice the round trip: `docs/operate/network.md` has a table |
 /// | `config.raft.heartbeat_interval` | 50 ms | |
 /// | `config.raft.disk_timeout` | 3 s | a node with a hung disk is not ready, and steps down |
 /// | `config.raft.max_command_bytes` | 1 MiB | |

@@ -1,4 +1,4 @@
-//! Nodes at distant sites, with the settings in the table of `docs/network.md`.
+//! Nodes at distant sites, with the settings in the table of `docs/operate/network.md`.
 
 use std::time::Duration;
 
