@@ -23,6 +23,8 @@ pub struct Watch {
     contact: Option<(NodeId, Time)>,
     /// The highest commit index that a leader has sent. That of Raft ends with the node's own log.
     commit: Index,
+    /// Whether the leader's latest heartbeat has named no entry, and so no commit index. That lasts while this node waits for a snapshot.
+    is_commit_hidden: bool,
     /// A committed index, and when the node learned of it. Under load, a node has never applied the very latest one.
     goal: Option<(Index, Time)>,
     is_current: bool,
@@ -123,8 +125,15 @@ impl Watch {
         let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
-            if let Some(raft::Message::AppendEntries { commit, .. }) = message {
-                self.commit = self.commit.max(*commit);
+            match message {
+                Some(raft::Message::AppendEntries { commit, .. }) => {
+                    self.commit = self.commit.max(*commit);
+                    self.is_commit_hidden = false;
+                }
+                Some(raft::Message::Heartbeat { acknowledged, .. }) => {
+                    self.is_commit_hidden = acknowledged.index == Index(0);
+                }
+                _ => {}
             }
         }
     }
@@ -217,7 +226,8 @@ impl Watch {
         };
         let is_recent = now.since(since) <= patience(raft);
         // Before an entry of the current term is committed, the commit index may be far too low.
-        if applied.index >= goal && applied.term == raft.term() {
+        let knows_commit = applied.term == raft.term() && (raft.is_leader() || !self.is_commit_hidden);
+        if applied.index >= goal && knows_commit {
             self.is_current = applied.index >= self.commit || (is_recent && goal > Index(0));
             self.goal = Some((self.commit, now));
         } else {

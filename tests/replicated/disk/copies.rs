@@ -9,6 +9,7 @@ use quorate::replicated::{Message, Request};
 use super::fixture::Fixture;
 use super::host::{Event, Part};
 use super::internal::replicated::disk::Job;
+use super::internal::replicated::{Condition, Watch};
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -35,6 +36,31 @@ fn no_copy_is_made_or_retained_without_a_reader() {
     for host in nodes.map(|node| fixture.host(node)) {
         assert!(!host.stores_copy() && host.database.checkpoint.is_none());
     }
+}
+
+#[test]
+fn a_follower_is_not_ready_while_it_waits_for_a_copy() {
+    let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
+    begin_copy(&mut fixture, leader, lagging);
+    let mut watch = Watch::default();
+    let mut condition_after_tick = |fixture: &mut Fixture| {
+        fixture.cluster.delivered.clear();
+        fixture.advance(TICK * 2);
+        let now = fixture.cluster.now;
+        let replica = &fixture.host(lagging).replica;
+        for envelope in fixture.cluster.delivered.iter().filter(|envelope| envelope.to == lagging) {
+            watch.on_message(envelope.from, &envelope.message, replica.raft(), now);
+        }
+        let mut vitals = Watch::first_vitals(replica, now);
+        watch.publish(replica, now, &mut vitals);
+        vitals.condition
+    };
+    for _ in 0..30 {
+        assert_ne!(condition_after_tick(&mut fixture), Condition::Ready);
+    }
+
+    fixture.event(leader, Event::Resume(Part::Copier));
+    assert!((0..30).any(|_| condition_after_tick(&mut fixture) == Condition::Ready));
 }
 
 #[test]
