@@ -1,10 +1,5 @@
 //! Sagas through any replica, with the messages that a real network seldom loses or repeats.
 
-mod callers;
-#[path = "../support/dice.rs"]
-mod dice;
-mod random;
-
 use std::time::Duration;
 
 use quorate::durable::Recover;

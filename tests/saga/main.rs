@@ -22,6 +22,5 @@ mod skipped_signals;
 mod stories;
 #[path = "../support/tier.rs"]
 mod tier;
-mod workflow;
 
 use quorate::saga as protocol;

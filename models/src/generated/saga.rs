@@ -1,5 +1,58 @@
-//! Generated runs.
+//! Generated runs of sagas: the orchestrator, the service, choreographies, the engine of workflows, and its gateway on Raft.
+
+// | machine | generators | their references and helpers |
+// |---|---|---|
+// | definitions and plans | `definitions.rs` | `graphs.rs` |
+// | orchestrator | `orchestrator.rs` | `orchestration.rs`, `host.rs` |
+// | service | `service.rs` | |
+// | choreography | `choreography.rs` | `participant.rs` |
+// | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
+// | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs`, `forwarding.rs` | `callers.rs`, `succession.rs`, `group.rs` |
+
+mod callers;
+mod choreography;
+mod clocks;
+mod commands;
+mod definitions;
+mod fixture;
+mod forwarding;
+mod functions;
+mod gateway;
+mod graphs;
+mod group;
+mod handovers;
+mod host;
+mod lanes;
+mod orchestration;
+mod orchestrator;
+mod origins;
+mod participant;
+mod plans;
+mod records;
+mod reference;
+mod retention;
+mod service;
+mod store;
+mod succession;
+mod survival;
 
 use super::generator::Generator;
 
-pub(super) const GENERATORS: &[Generator] = &[];
+pub(super) const GENERATORS: &[Generator] = &[
+    definitions::GENERATOR,
+    orchestrator::GENERATOR,
+    service::GENERATOR,
+    choreography::GENERATOR,
+    commands::GENERATOR,
+    retention::GENERATOR,
+    clocks::GENERATOR,
+    lanes::GENERATOR,
+    records::GENERATOR,
+    functions::GENERATOR,
+    forwarding::GENERATOR,
+    handovers::GENERATOR,
+    survival::GENERATOR,
+    origins::GENERATOR,
+    gateway::CALM,
+    gateway::FAULTY,
+];

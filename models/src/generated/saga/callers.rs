@@ -3,49 +3,49 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::gateway::{Failure, Gateway, Notice, Request};
 use quorate::on_raft;
 use quorate::saga::workflow::{self, Call, Command, WallTime, Workflow};
 use quorate::saga::{SagaId, StepId};
 use quorate::testing::{Application, Node};
 use quorate::time::Time;
-use quorate_core::internal::gateway::{Failure, Gateway, Notice, Request};
 
 /// The step that runs at most once.
-pub const SINGLE: StepId = StepId(1);
+pub(super) const SINGLE: StepId = StepId(1);
 
 #[derive(Default)]
-pub struct Callers {
+pub(super) struct Callers {
     /// Whether only hand-overs move the leadership.
-    pub is_calm: bool,
+    pub(super) is_calm: bool,
     /// Whether no retention passes.
-    pub retains_all: bool,
-    pub requests: BTreeMap<RequestId, OpenRequest>,
-    pub orders: BTreeMap<RequestId, NodeId>,
-    pub waits: BTreeSet<(NodeId, SagaId)>,
-    pub running: Vec<(NodeId, Call)>,
-    pub stopped: Vec<NodeId>,
+    pub(super) retains_all: bool,
+    pub(super) requests: BTreeMap<RequestId, OpenRequest>,
+    pub(super) orders: BTreeMap<RequestId, NodeId>,
+    pub(super) waits: BTreeSet<(NodeId, SagaId)>,
+    pub(super) running: Vec<(NodeId, Call)>,
+    pub(super) stopped: Vec<NodeId>,
     /// The commands that a busy replica has returned.
-    pub returned: Vec<(NodeId, Command)>,
+    pub(super) returned: Vec<(NodeId, Command)>,
     /// The saga that each start has begun. Its key is the id of that request.
-    pub sagas: BTreeMap<RequestId, SagaId>,
-    pub rejected: BTreeSet<RequestId>,
-    pub handovers: usize,
+    pub(super) sagas: BTreeMap<RequestId, SagaId>,
+    pub(super) rejected: BTreeSet<RequestId>,
+    pub(super) handovers: usize,
     last_calls: BTreeMap<(SagaId, StepId), u32>,
 }
 
-pub struct OpenRequest {
-    pub node: NodeId,
-    pub command: Command,
-    pub awaits: bool,
+pub(super) struct OpenRequest {
+    pub(super) node: NodeId,
+    pub(super) command: Command,
+    pub(super) awaits: bool,
     /// The latest saga that any caller knew before the request.
-    pub latest_saga: SagaId,
+    pub(super) latest_saga: SagaId,
 }
 
-pub fn stamped(now: Time, command: Command) -> workflow::Request {
+pub(super) fn stamped(now: Time, command: Command) -> workflow::Request {
     workflow::Request { now: WallTime(1).after(now.since(Time::ZERO)), command }
 }
 
-pub fn for_engine(now: Time, command: Command) -> Request {
+pub(super) fn for_engine(now: Time, command: Command) -> Request {
     Request::Replica(on_raft::Request::Inner(stamped(now, command)))
 }
 
@@ -81,12 +81,12 @@ impl Application<Gateway> for Callers {
 }
 
 impl Callers {
-    pub fn calm() -> Self {
+    pub(super) fn calm() -> Self {
         Self { is_calm: true, ..Self::default() }
     }
 
     /// A crash ends the callers and the functions of its node.
-    pub fn forget(&mut self, crashed: NodeId) {
+    pub(super) fn forget(&mut self, crashed: NodeId) {
         self.requests.retain(|_, open| open.node != crashed);
         self.orders.retain(|_, node| *node != crashed);
         self.waits.retain(|(node, _)| *node != crashed);

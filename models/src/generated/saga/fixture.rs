@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use quorate::durable::{Record, Recover};
-use quorate::id::NodeId;
+use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Context, Effect, EffectOf, Input, Machine, RecordOf};
-use quorate::saga::workflow::{Command, Config, Engine, Entry, Member, Notice, Request, WallTime};
+use quorate::saga::Version;
+use quorate::saga::workflow::{
+    Call, Command, Config, Engine, Entry, Member, Notice, Plan, Request, WallTime,
+};
 use quorate::testing::DiskOf;
 use quorate::time::Time;
 
-pub const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const START: WallTime = WallTime(1 << 60);
 
-pub struct Fixture {
-    pub engine: Engine,
+pub(super) struct Fixture {
+    pub(super) engine: Engine,
     host: Host,
 }
 
@@ -27,11 +31,11 @@ struct Host {
 }
 
 impl Fixture {
-    pub fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         Self { engine: Engine::new(member(config)).unwrap(), host: Host::default() }
     }
 
-    pub fn send(&mut self, now: WallTime, command: Command) -> Vec<Notice> {
+    pub(super) fn send(&mut self, now: WallTime, command: Command) -> Vec<Notice> {
         self.host.write();
         self.host.now = now;
         self.engine.step(Input::Request(Request { now, command }), &mut self.host);
@@ -39,7 +43,7 @@ impl Fixture {
     }
 
     /// Expires the timer if it is due, and returns whether the engine then asks for the time.
-    pub fn wants_time(&mut self, now: WallTime) -> bool {
+    pub(super) fn wants_time(&mut self, now: WallTime) -> bool {
         self.host.now = now;
         if self.host.timer.take_if(|at| *at <= now).is_some() {
             self.engine.step(Input::Timer(()), &mut self.host);
@@ -47,13 +51,38 @@ impl Fixture {
         self.host.notices.pop() == Some(Notice::TimeWanted)
     }
 
+    /// The wall clock jumps. The timer does not depend on it.
+    pub(super) fn set_clock(&mut self, now: WallTime) {
+        let before = std::mem::replace(&mut self.host.now, now);
+        self.host.timer = self.host.timer.map(|at| WallTime(now.0 + at.0.saturating_sub(before.0)));
+    }
+
+    /// The records of the last step.
+    pub(super) fn records(&self) -> &[RecordOf<Engine>] {
+        &self.host.records
+    }
+
+    /// Each saga has ended, and its retention has passed.
+    pub(super) fn assert_idle(&mut self) {
+        let Self { engine, host } = self;
+        assert_eq!(engine.sagas().next(), None, "each saga must end, and be forgotten");
+        assert_eq!(
+            (engine.archive_bytes(), engine.running_calls()),
+            (0, 0),
+            "no block and no call must remain"
+        );
+        engine.check().unwrap();
+        let later = host.now.after(SECOND);
+        assert!(!self.wants_time(later), "an idle engine must not ask for the time");
+    }
+
     /// The number of the last step's records from its block on. No notice depends on them.
-    pub fn records_of_move(&self) -> usize {
+    pub(super) fn records_of_move(&self) -> usize {
         let is_block = |record: &RecordOf<Engine>| matches!(record, Record::Append { entries, .. } if matches!(entries[0], Entry::Block(_)));
         self.host.records.iter().skip_while(|record| !is_block(record)).count()
     }
 
-    pub fn restart(&mut self, config: &Config, lost_records: usize) {
+    pub(super) fn restart(&mut self, config: &Config, lost_records: usize) {
         self.engine.check().unwrap();
         self.host.records.truncate(self.host.records.len() - lost_records);
         self.host.write();
@@ -64,6 +93,23 @@ impl Fixture {
         self.engine.step(Input::Start, &mut self.host);
         assert_eq!(self.host.notices.pop(), Some(Notice::TimeWanted));
     }
+}
+
+pub(super) const fn config_of(plans: Vec<Plan>) -> Config {
+    Config::new(ClusterId(1), plans, 7)
+}
+
+/// Starts a saga of the first version of a plan without items.
+pub(super) fn start(name: &str, key: usize) -> Command {
+    let input = key.to_le_bytes().into();
+    Command::start(RequestId(1), key.to_string().into(), name.into(), Version(1), input, Vec::new())
+}
+
+pub(super) fn calls_in(notices: Vec<Notice>) -> Vec<Call> {
+    notices
+        .into_iter()
+        .filter_map(|notice| if let Notice::Call(call) = notice { Some(call) } else { None })
+        .collect()
 }
 
 fn member(config: &Config) -> Member {

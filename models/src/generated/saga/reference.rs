@@ -7,28 +7,29 @@ use std::time::Duration;
 use quorate::saga::workflow::{
     ItemOrder, PlanStep, Refusal, Remedy, Returned, Status, WallTime, Work, Workflow,
 };
-use quorate::saga::{Action, Cause, Kind, StepId};
+use quorate::saga::{Action, Cause, Kind, StepId, StepSet};
 
+use super::graphs::step_id;
 use super::plans::Draft;
 
 /// What the rules need besides the saga.
 #[derive(Clone, Copy)]
-pub struct Rules {
-    pub now: WallTime,
-    pub max_restarts: u16,
-    pub max_saga_bytes: usize,
+pub(super) struct Rules {
+    pub(super) now: WallTime,
+    pub(super) max_restarts: u16,
+    pub(super) max_saga_bytes: usize,
 }
 
 #[derive(Debug)]
-pub struct Saga {
-    pub key: Arc<str>,
-    pub input: Arc<[u8]>,
-    pub draft: Rc<Draft>,
-    pub steps: Vec<Step>,
-    pub has_plan: bool,
-    pub ended_at: Option<WallTime>,
+pub(super) struct Saga {
+    pub(super) key: Arc<str>,
+    pub(super) input: Arc<[u8]>,
+    pub(super) draft: Rc<Draft>,
+    pub(super) steps: Vec<Step>,
+    pub(super) has_plan: bool,
+    pub(super) ended_at: Option<WallTime>,
     /// Whether it has ended, or become stuck or paused, since the last comparison.
-    pub has_settled: bool,
+    pub(super) has_settled: bool,
     started_at: WallTime,
     cause: Option<Cause>,
     is_paused: bool,
@@ -37,13 +38,13 @@ pub struct Saga {
 }
 
 #[derive(Debug)]
-pub struct Step {
-    pub name: Arc<str>,
-    pub defined: PlanStep,
-    pub seen: Visible,
-    pub was_interrupted: bool,
+pub(super) struct Step {
+    pub(super) name: Arc<str>,
+    pub(super) defined: PlanStep,
+    pub(super) seen: Visible,
+    pub(super) was_interrupted: bool,
     /// The earliest and the latest end of its backoff.
-    pub backoff: (WallTime, WallTime),
+    pub(super) backoff: (WallTime, WallTime),
     wakes_at: Option<WallTime>,
     after: Vec<usize>,
     tested: Option<usize>,
@@ -52,13 +53,13 @@ pub struct Step {
 
 /// What an engine reports of a step.
 #[derive(Debug, Default, PartialEq)]
-pub struct Visible {
-    pub running: Option<Action>,
-    pub calls: u32,
-    pub is_stuck: bool,
+pub(super) struct Visible {
+    pub(super) running: Option<Action>,
+    pub(super) calls: u32,
+    pub(super) is_stuck: bool,
     is_done: bool,
     is_undone: bool,
-    is_given_up: bool,
+    pub(super) is_given_up: bool,
     may_have_effect: bool,
     result: Option<Arc<[u8]>>,
     failures: u16,
@@ -115,13 +116,15 @@ fn expand(draft: &Draft, items: &[u32]) -> Vec<Step> {
     steps.collect()
 }
 
-fn step_id(at: usize) -> StepId {
-    StepId(at.try_into().unwrap())
-}
-
 /// What follows from the state.
 impl Saga {
-    pub fn new(key: Arc<str>, input: Arc<[u8]>, draft: Rc<Draft>, items: &[u32], now: WallTime) -> Self {
+    pub(super) fn new(
+        key: Arc<str>,
+        input: Arc<[u8]>,
+        draft: Rc<Draft>,
+        items: &[u32],
+        now: WallTime,
+    ) -> Self {
         Self {
             key,
             input,
@@ -138,7 +141,7 @@ impl Saga {
         }
     }
 
-    pub fn assert_matches(&self, found: &Workflow) {
+    pub(super) fn assert_matches(&self, found: &Workflow) {
         let Workflow { progress, outline, .. } = found;
         assert_eq!((&found.key, &progress.input), (&self.key, &self.input));
         assert_eq!((&outline.name, progress.version), (&self.draft.name, self.draft.version));
@@ -163,7 +166,7 @@ impl Saga {
         assert_eq!((found.status(self.has_plan), progress.cause), (self.status(), self.cause), "{self:?}");
     }
 
-    pub fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Status {
         match self.ended_at {
             Some(_) if self.steps.iter().any(|step| step.seen.is_given_up) => Status::GivenUp,
             Some(_) if self.cause.is_some() => Status::Compensated,
@@ -175,19 +178,31 @@ impl Saga {
         }
     }
 
-    pub fn needs_operator(&self) -> bool {
+    pub(super) fn needs_operator(&self) -> bool {
         matches!(self.status(), Status::Stuck | Status::Paused)
     }
 
-    pub const fn direction(&self) -> Action {
+    pub(super) const fn direction(&self) -> Action {
         if self.cause.is_some() { Action::Undo } else { Action::Do }
     }
 
     /// Whether only a backoff or a limit may delay the next call of the step.
-    pub fn wants_call(&self, at: usize) -> bool {
+    pub(super) fn wants_call(&self, at: usize) -> bool {
         let is_active = self.has_plan && !self.is_paused && self.ended_at.is_none();
         let step = &self.steps[at];
         is_active && step.defined.work == Work::Call && step.seen.running.is_none() && self.has_turn(at)
+    }
+
+    /// Whether the step has failed, and will be called again or runs again.
+    pub(super) fn retries(&self, at: usize) -> bool {
+        self.has_plan && !self.is_paused && self.steps[at].seen.failures > 0 && self.has_turn(at)
+    }
+
+    /// The steps that were passed without running.
+    pub(super) fn skipped_steps(&self) -> StepSet {
+        let is_passed =
+            |at: &usize| self.has_plan && (self.steps[*at].seen.is_done || self.steps[*at].seen.is_undone);
+        (0..self.steps.len()).filter(is_passed).filter(|at| self.is_skipped(*at)).map(step_id).collect()
     }
 
     fn is_reached(&self, at: usize) -> bool {
@@ -241,7 +256,7 @@ impl Saga {
 
 /// What happens without a command.
 impl Saga {
-    pub fn settle(&mut self, rules: Rules) {
+    pub(super) fn settle(&mut self, rules: Rules) {
         while self.has_plan && self.ended_at.is_none() {
             let is_overdue =
                 self.draft.deadline.is_some_and(|limit| self.started_at.after(limit) <= rules.now);
@@ -330,7 +345,7 @@ impl Saga {
         }
     }
 
-    pub fn restart(&mut self, is_deployed: bool) {
+    pub(super) fn restart(&mut self, is_deployed: bool) {
         self.has_plan = is_deployed && !self.is_abandoned;
         self.is_paused = false;
         self.is_mistaken = false;
@@ -347,7 +362,7 @@ impl Saga {
 
 /// Answers and commands.
 impl Saga {
-    pub fn answer(&mut self, at: usize, returned: Returned, rules: Rules) {
+    pub(super) fn answer(&mut self, at: usize, returned: Returned, rules: Rules) {
         let action = self.steps[at].seen.running.unwrap();
         let is_single = action == Action::Do && self.steps[at].defined.is_at_most_once;
         let is_repeatable = action == self.direction() && !is_single;
@@ -389,7 +404,7 @@ impl Saga {
     }
 
     /// Ends a call that has begun. That costs an attempt only if the step has no other.
-    pub fn withdraw(&mut self, at: usize) {
+    pub(super) fn withdraw(&mut self, at: usize) {
         let step = &mut self.steps[at];
         step.seen.running = None;
         step.seen.may_have_effect = true;
@@ -415,7 +430,7 @@ impl Saga {
         if self.has_plan { Ok(()) } else { Err(Refusal::UnknownPlan) }
     }
 
-    pub fn cancel(&mut self, rules: Rules) -> Result<(), Refusal> {
+    pub(super) fn cancel(&mut self, rules: Rules) -> Result<(), Refusal> {
         self.prepare(rules)?;
         if self.ended_at.is_none() && self.can_compensate() {
             self.compensate(Cause::Cancelled);
@@ -423,7 +438,7 @@ impl Saga {
         self.cause.map(drop).ok_or(Refusal::PastPivot)
     }
 
-    pub fn signal(&mut self, name: &str, value: Arc<[u8]>, rules: Rules) -> Result<(), Refusal> {
+    pub(super) fn signal(&mut self, name: &str, value: Arc<[u8]>, rules: Rules) -> Result<(), Refusal> {
         self.prepare(rules)?;
         let at = self.position(name)?;
         let Step { defined, seen, .. } = &self.steps[at];
@@ -439,7 +454,7 @@ impl Saga {
         Ok(())
     }
 
-    pub fn resolve(&mut self, name: &str, remedy: Remedy, rules: Rules) -> Result<(), Refusal> {
+    pub(super) fn resolve(&mut self, name: &str, remedy: Remedy, rules: Rules) -> Result<(), Refusal> {
         if remedy == Remedy::GiveUp {
             let at = self.position(name)?;
             let is_idle = self.steps.iter().all(|step| step.seen.running.is_none());

@@ -4,31 +4,41 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate::id::{ClusterId, RequestId};
-use quorate::saga::workflow::{Call, Command, Config, Filter, Remedy, Returned, Work};
+use quorate::saga::workflow::{Call, Command, Config, Filter, MAX_KEY_BYTES, Remedy, Returned, Work};
 use quorate::saga::{SagaId, Version};
 
 use super::fixture::{Fixture, SECOND};
 use super::plans::{Draft, STEP_NAMES, TRUE_RESULTS};
 use super::reference::Step;
 use super::store::Store;
-use crate::dice::Dice;
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
 
 const ID: RequestId = RequestId(1);
 const KEYS: usize = 12;
 const MOVES: usize = 300;
 
-#[test]
-fn an_engine_agrees_with_the_reference() {
-    for seed in crate::tier::seeds(0..800) {
-        let mut generator = Generator::new(seed);
-        generator.restart(0);
+pub(super) const GENERATOR: Generator =
+    Generator { claim: "an engine agrees with its reference", must_reach: &[ARCHIVED], run };
+
+const ARCHIVED: &str = "an engine archives a saga";
+
+fn run(run: &mut Run) {
+    for _ in 0..3 {
+        let mut world = World::new(run.dice());
+        world.restart(0);
         for _ in 0..MOVES {
-            generator.next_move();
+            run.count_events(1);
+            world.next_move();
+            if world.fixture.engine.archive_bytes() > 0 {
+                run.reach(ARCHIVED);
+            }
         }
+        world.heal();
     }
 }
 
-struct Generator {
+struct World {
     random: Dice,
     drafts: [Rc<Draft>; 3],
     fixture: Fixture,
@@ -38,9 +48,8 @@ struct Generator {
     answered: Vec<Call>,
 }
 
-impl Generator {
-    fn new(seed: u64) -> Self {
-        let mut random = Dice::new(seed);
+impl World {
+    fn new(mut random: Dice) -> Self {
         let mut config = Config::new(ClusterId(1), Vec::new(), 0);
         config.retention = SECOND * random.pick(&[2, 4, 9]);
         config.max_saga_bytes = random.pick(&[6, 1000, 1000]);
@@ -63,20 +72,48 @@ impl Generator {
         } else if self.random.one_in(if self.store.run.is_drained { 3 } else { 60 }) {
             self.restart(0);
         } else if self.random.one_in(14) {
-            // The engine learns the time only if it asks, so a missing alarm shows.
-            self.store.now = self.store.now.after(SECOND);
-            if self.fixture.wants_time(self.store.now) {
-                self.send(Command::Tick);
-            } else {
-                self.store.judge(Command::Tick, None, &[]);
-            }
-            self.store.compare_table(&self.fixture.engine);
+            self.pass_second();
         } else {
             if self.random.one_in(25) {
                 self.store.now = self.store.now.after(SECOND);
             }
             self.send_any();
         }
+    }
+
+    /// The engine learns the time only if it asks, so a missing alarm shows.
+    fn pass_second(&mut self) {
+        self.store.now = self.store.now.after(SECOND);
+        if self.fixture.wants_time(self.store.now) {
+            self.send(Command::Tick);
+        } else {
+            self.store.judge(Command::Tick, None, &[]);
+        }
+        self.store.compare_table(&self.fixture.engine);
+    }
+
+    /// All functions succeed, and an operator gives up each saga that needs one.
+    fn heal(&mut self) {
+        self.deploy(self.drafts.to_vec(), 0);
+        self.send(Command::Tick);
+        for _ in 0..200 {
+            while let Some(open) = self.store.run.calls.first() {
+                self.send(open.call.answer(Returned::Done([].into())));
+            }
+            for id in self.store.list(Filter::NeedsOperator).collect::<Vec<_>>() {
+                let saga = &self.store.sagas[&id];
+                let steps = saga.steps.iter().filter(|step| !step.seen.is_given_up);
+                let step = steps.max_by_key(|step| step.seen.is_stuck).unwrap_or(&saga.steps[0]).name.clone();
+                let key = saga.key.clone();
+                self.send(Command::Resolve { id: ID, key, step, remedy: Remedy::GiveUp, unfit: Vec::new() });
+            }
+            self.pass_second();
+            if self.store.sagas.is_empty() {
+                break;
+            }
+        }
+        self.pass_second();
+        self.fixture.assert_idle();
     }
 
     fn restart(&mut self, lost_records: usize) {
@@ -90,6 +127,17 @@ impl Generator {
             }
         }
         random.shuffle(&mut deployed);
+        self.deploy(deployed, lost_records);
+        // Until the first request completes a move, the table may seem full.
+        if lost_records > 0 && self.store.config.max_sagas < KEYS {
+            self.send(Command::Tick);
+        }
+        self.send_any();
+        self.store.compare_table(&self.fixture.engine);
+    }
+
+    fn deploy(&mut self, deployed: Vec<Rc<Draft>>, lost_records: usize) {
+        let random = &mut self.random;
         let config = &mut self.store.config;
         config.plans = deployed.iter().map(|draft| draft.plan()).collect();
         config.nonce += 1;
@@ -104,12 +152,6 @@ impl Generator {
         self.answered.extend(self.store.run.calls.drain(..).map(|open| open.call));
         self.store.now = self.store.now.after(SECOND * random.pick(&[0, 0, 1, 3]));
         self.store.restart(deployed);
-        // Until the first request completes a move, the table may seem full.
-        if lost_records > 0 && self.store.config.max_sagas < KEYS {
-            self.send(Command::Tick);
-        }
-        self.send_any();
-        self.store.compare_table(&self.fixture.engine);
     }
 
     fn send_any(&mut self) {
@@ -185,7 +227,10 @@ impl Generator {
         let draft = self.random.pick(&self.drafts);
         let with_items = draft.steps.iter().filter(|step| step.items.is_some());
         let items = with_items.map(|_| self.random.pick(&[0, 1, 2, 3])).collect();
-        Command::start(ID, self.key(), draft.name.clone(), draft.version, self.value(), items)
+        let odd_key =
+            self.random.one_in(25).then(|| self.random.pick(&[0, MAX_KEY_BYTES, MAX_KEY_BYTES + 1]));
+        let key = odd_key.map_or_else(|| self.key(), |bytes| "k".repeat(bytes).into());
+        Command::start(ID, key, draft.name.clone(), draft.version, self.value(), items)
     }
 
     /// A key and a step. Most often they are those of a listed saga, and of a step that suits the command.

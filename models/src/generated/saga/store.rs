@@ -6,23 +6,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate::internal::saga::retrying_sagas;
 use quorate::saga::workflow::{
     Call, Command, Config, Engine, Filter, Notice, PlanStep, Refusal, WallTime, Work, Workflow,
 };
 use quorate::saga::{Action, SagaId, StepId, Version};
 
+use super::fixture::START;
 use super::plans::Draft;
 use super::reference::{Rules, Saga};
 
 /// The positions of a deployed plan, and of the step in it whose limits apply.
 type Lane = (usize, usize);
 
-pub struct Store {
-    pub config: Config,
-    pub now: WallTime,
-    pub sagas: BTreeMap<SagaId, Saga>,
-    pub last_id: u64,
-    pub run: Run,
+pub(super) struct Store {
+    pub(super) config: Config,
+    pub(super) now: WallTime,
+    pub(super) sagas: BTreeMap<SagaId, Saga>,
+    pub(super) last_id: u64,
+    pub(super) run: Run,
     /// The report of each saga's end. Unlike the reference, it has the errors.
     ends: BTreeMap<SagaId, Arc<Workflow>>,
     call_keys: BTreeMap<(SagaId, StepId, Action), String>,
@@ -31,18 +33,18 @@ pub struct Store {
 
 /// What a restart ends.
 #[derive(Default)]
-pub struct Run {
-    pub deployed: Vec<Rc<Draft>>,
-    pub calls: Vec<OpenCall>,
-    pub is_drained: bool,
+pub(super) struct Run {
+    pub(super) deployed: Vec<Rc<Draft>>,
+    pub(super) calls: Vec<OpenCall>,
+    pub(super) is_drained: bool,
     lanes: usize,
     beginnings: Vec<(Lane, WallTime)>,
     drains_until: Option<WallTime>,
 }
 
 #[derive(Clone)]
-pub struct OpenCall {
-    pub call: Call,
+pub(super) struct OpenCall {
+    pub(super) call: Call,
     lane: Lane,
     has_begun: bool,
 }
@@ -57,10 +59,10 @@ enum Reply {
 
 /// Commands and their replies.
 impl Store {
-    pub fn new(config: Config) -> Self {
+    pub(super) fn new(config: Config) -> Self {
         Self {
             config,
-            now: WallTime(1 << 60),
+            now: START,
             sagas: BTreeMap::new(),
             last_id: 0,
             run: Run::default(),
@@ -70,7 +72,7 @@ impl Store {
         }
     }
 
-    pub fn restart(&mut self, deployed: Vec<Rc<Draft>>) {
+    pub(super) fn restart(&mut self, deployed: Vec<Rc<Draft>>) {
         let rules = self.rules();
         for saga in self.sagas.values_mut() {
             saga.restart(deployed.contains(&saga.draft));
@@ -85,7 +87,7 @@ impl Store {
         self.run.lanes = lanes.len();
     }
 
-    pub fn has_expired_saga(&self) -> bool {
+    pub(super) fn has_expired_saga(&self) -> bool {
         self.sagas
             .values()
             .filter_map(|saga| saga.ended_at)
@@ -93,12 +95,17 @@ impl Store {
     }
 
     /// Judges the notices that `command` has caused. `reached_limit` is the limit of the table or the archive, if one was full.
-    pub fn judge(&mut self, command: Command, reached_limit: Option<usize>, notices: &[Notice]) {
+    pub(super) fn judge(&mut self, command: Command, reached_limit: Option<usize>, notices: &[Notice]) {
         let expected = self.execute(command.clone(), reached_limit);
         let replies: Vec<_> = notices.iter().filter_map(reply_in).collect();
         assert_eq!(replies, expected.as_slice(), "{command:?}");
         for notice in notices {
             match notice {
+                Notice::Accepted { saga, .. } if matches!(command, Command::Get { .. }) => {
+                    self.compare(saga);
+                    let expected = self.sagas[&saga.id].skipped_steps();
+                    assert_eq!(self.config.skipped_steps(saga), expected, "the skipped steps of {saga:?}");
+                }
                 Notice::Accepted { saga, .. } | Notice::Conflict { saga, .. } => self.compare(saga),
                 Notice::Listed { sagas, .. } => sagas.iter().for_each(|saga| self.compare(saga)),
                 _ => {}
@@ -126,14 +133,25 @@ impl Store {
         self.assert_no_call_is_due();
     }
 
-    pub fn compare_table(&self, engine: &Engine) {
+    pub(super) fn compare_table(&self, engine: &Engine) {
         engine.sagas().for_each(|saga| self.compare(saga));
         assert_eq!(engine.open_sagas(), self.list(Filter::Open).count());
         assert_eq!(engine.sagas_needing_operator(), self.list(Filter::NeedsOperator).count());
         assert_eq!(engine.running_calls(), self.run.calls.len());
+        let mut retrying: BTreeMap<Lane, usize> = BTreeMap::new();
+        for saga in self.sagas.values() {
+            let steps = (0..saga.steps.len()).filter(|at| saga.retries(*at));
+            let lanes: BTreeSet<_> =
+                steps.map(|at| self.lane(&saga.draft, &saga.steps[at].defined)).collect();
+            lanes.into_iter().for_each(|lane| *retrying.entry(lane).or_default() += 1);
+        }
+        let found = retrying_sagas(engine).filter(|(_, sagas)| *sagas > 0);
+        let found: BTreeMap<_, _> =
+            found.map(|(lane, sagas)| ((lane.plan, lane.step.0.into()), sagas)).collect();
+        assert_eq!(found, retrying, "the sagas that retry each step");
     }
 
-    pub fn list(&self, filter: Filter) -> impl Iterator<Item = SagaId> {
+    pub(super) fn list(&self, filter: Filter) -> impl Iterator<Item = SagaId> {
         let listed = self.sagas.iter().filter(move |(_, saga)| match filter {
             Filter::Open => saga.ended_at.is_none(),
             Filter::NeedsOperator => saga.needs_operator(),
@@ -201,6 +219,9 @@ impl Store {
         if let Some(id) = self.find(&key) {
             let is_repeated = *self.sagas[&id].draft.name == *name && self.sagas[&id].input == input;
             return if is_repeated { Reply::Accepted(id) } else { Reply::Conflict(id) };
+        }
+        if key.is_empty() || key.len() > 1024 {
+            return Reply::Refused(Refusal::InvalidKey { bytes: key.len() });
         }
         let Some(draft) =
             self.run.deployed.iter().find(|draft| *draft.name == *name && draft.version == version)

@@ -7,23 +7,23 @@ use quorate::saga::workflow::{CallRate, ItemOrder, Plan, PlanStep, StepCondition
 use quorate::saga::{Kind, StepId, Version};
 
 use super::fixture::SECOND;
-use crate::dice::Dice;
+use crate::generated::dice::Dice;
 
 /// One name is the beginning of another, as that of a step is the beginning of its items'.
-pub const STEP_NAMES: [&str; 5] = ["pay", "payout", "pack", "ship", "mail"];
-pub const TRUE_RESULTS: [&[u8]; 2] = [&[1], &[2, 2]];
+pub(super) const STEP_NAMES: [&str; 5] = ["pay", "payout", "pack", "ship", "mail"];
+pub(super) const TRUE_RESULTS: [&[u8]; 2] = [&[1], &[2, 2]];
 
 /// The arguments of [`Plan::new`]. The reference reads only these.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Draft {
-    pub name: Arc<str>,
-    pub version: Version,
-    pub deadline: Option<Duration>,
-    pub steps: Vec<PlanStep>,
+pub(super) struct Draft {
+    pub(super) name: Arc<str>,
+    pub(super) version: Version,
+    pub(super) deadline: Option<Duration>,
+    pub(super) steps: Vec<PlanStep>,
 }
 
 impl Draft {
-    pub fn random(name: &str, version: u32, random: &mut Dice) -> Self {
+    pub(super) fn random(name: &str, version: u32, random: &mut Dice) -> Self {
         let mut names = STEP_NAMES;
         random.shuffle(&mut names);
         // The ids are in another order than the dependencies.
@@ -62,7 +62,7 @@ impl Draft {
     }
 
     /// This draft with a change that needs a new version, but without one.
-    pub fn changed_in_place(&self, random: &mut Dice) -> Self {
+    pub(super) fn changed_in_place(&self, random: &mut Dice) -> Self {
         let mut changed = self.clone();
         let step = &mut changed.steps[random.index(self.steps.len())];
         match (&mut step.condition, step.work) {
@@ -73,7 +73,7 @@ impl Draft {
         changed
     }
 
-    pub fn plan(&self) -> Plan {
+    pub(super) fn plan(&self) -> Plan {
         Plan::new(&self.name, self.version, self.deadline, self.steps.clone()).unwrap()
     }
 }

@@ -5,16 +5,17 @@ use std::mem::take;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::internal::gateway::{Config, Fallback, Gateway, Message, Request, Submission};
 use quorate::on_raft::Member;
 use quorate::raft;
 use quorate::saga::workflow::{self, Command, Engine, Filter, Plan, PlanStep, Returned, Work};
 use quorate::saga::{Kind, SagaId, StepId, Version};
 use quorate::testing::{Cluster, Envelope, Node, Random};
-use quorate_core::internal::gateway::{Config, Fallback, Gateway, Message, Request, Submission};
 
-use super::NODES;
 use super::callers::{Callers, OpenRequest, SINGLE, for_engine, stamped};
-use super::dice::Dice;
+use super::graphs::NODES;
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
 
 const TICK: Duration = Duration::from_millis(100);
 const DRAIN_TIME: Duration = Duration::from_millis(200);
@@ -23,19 +24,30 @@ const COMMAND_BYTES: usize = 2000;
 /// The most attempts on the way to a leader.
 const WINDOW: usize = 256;
 
-#[test]
-fn hand_overs_interrupt_no_call_and_repeat_no_request() {
-    let runs = crate::tier::seeds(0..200).map(|seed| Run::new(seed, Callers::calm()).finish());
-    assert!(runs.sum::<usize>() >= 10, "too few hand-overs have succeeded");
+pub(super) const CALM: Generator = Generator {
+    claim: "hand-overs interrupt no call, and repeat no request",
+    must_reach: &[CALM_HANDOVER],
+    run: |run| simulate(run, Callers::calm(), CALM_HANDOVER),
+};
+
+pub(super) const FAULTY: Generator = Generator {
+    claim: "the verdicts of gateways are true under crashes, stops and partitions",
+    must_reach: &[FAULTY_HANDOVER],
+    run: |run| simulate(run, Callers::default(), FAULTY_HANDOVER),
+};
+
+const CALM_HANDOVER: &str = "a hand-over succeeds among late messages";
+const FAULTY_HANDOVER: &str = "a hand-over succeeds among crashes";
+const MOVES: u64 = 300;
+
+fn simulate(run: &mut Run, callers: Callers, handover: &'static str) {
+    run.count_events(MOVES);
+    if World::new(run.dice(), callers).finish() > 0 {
+        run.reach(handover);
+    }
 }
 
-#[test]
-fn verdicts_are_true_under_crashes_stops_and_partitions() {
-    let runs = crate::tier::seeds(0..200).map(|seed| Run::new(seed, Callers::default()).finish());
-    assert!(runs.sum::<usize>() >= 3, "too few hand-overs have succeeded");
-}
-
-struct Run {
+struct World {
     group: Cluster<Gateway, Callers>,
     random: Dice,
     last_id: u64,
@@ -55,22 +67,21 @@ fn plan() -> Plan {
     Plan::new("order", Version(1), None, steps).unwrap()
 }
 
-const fn is_forwarding(message: &Message) -> bool {
+pub(super) const fn is_forwarding(message: &Message) -> bool {
     !matches!(message, Message::Raft(_) | Message::ChunkSaved)
 }
 
-impl Run {
-    fn new(seed: u64, mut callers: Callers) -> Self {
-        let mut random = Dice::new(seed);
+impl World {
+    fn new(mut random: Dice, mut callers: Callers) -> Self {
         let mut engine = workflow::Config::new(ClusterId(1), vec![plan()], 7);
         engine.sagas_per_block = random.pick(&[1, 2, 3]);
         engine.log_entries_per_saga = random.pick(&[0, 1]);
-        callers.retains_all = seed % 2 == 1;
+        callers.retains_all = random.one_in(2);
         if !callers.retains_all {
             engine.retention = TICK;
         }
         let engine = workflow::Member { me: NodeId(100), config: engine.into() };
-        let mut group = Cluster::with_application(Random::Seeded(seed.try_into().unwrap()), callers);
+        let mut group = Cluster::with_application(Random::Seeded(random.roll(0..=u32::MAX - 1)), callers);
         for me in NODES {
             let mut raft = raft::Config::new(ClusterId(1), NODES);
             raft.max_command_bytes = COMMAND_BYTES;
@@ -96,7 +107,7 @@ impl Run {
 
     /// Returns the number of successful hand-overs.
     fn finish(mut self) -> usize {
-        for _ in 0..300 {
+        for _ in 0..MOVES {
             self.next_move();
         }
         self.group.network.heal();
@@ -245,7 +256,7 @@ impl Run {
     fn restart(&mut self, node: NodeId) {
         self.group.application.forget(node);
         self.stopping.remove(&node);
-        self.group.node_mut(node).config.run = self.random.index(usize::MAX) as u64;
+        self.group.node_mut(node).config.run = self.random.seed();
         self.group.restart(node);
     }
 

@@ -1,0 +1,87 @@
+//! A machine with its disk and its timers. The generator decides when a timer expires, and where a crash ends a step.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use quorate::id::NodeId;
+use quorate::machine::{Effect, Input, InputOf, RecordOf, Release};
+use quorate::testing::{DiskOf, Testable};
+use quorate::time::{Delay, Time};
+
+pub(super) struct Host<M: Testable> {
+    pub(super) machine: M,
+    pub(super) timers: BTreeMap<M::Timer, Delay>,
+    disk: DiskOf<M>,
+    /// Whether a notice may leave before the records of its step are durable.
+    is_immediate: fn(&M::Notice) -> bool,
+}
+
+pub(super) struct Outputs<M: Testable> {
+    pub(super) sent: Vec<(NodeId, M::Message)>,
+    pub(super) notices: Vec<M::Notice>,
+    pub(super) records: Vec<RecordOf<M>>,
+    /// Whether the step had further effects.
+    pub(super) is_cut: bool,
+}
+
+impl<M: Testable + Clone> Host<M> {
+    pub(super) fn new(config: M::Config, is_immediate: fn(&M::Notice) -> bool) -> Self {
+        let disk = DiskOf::<M>::default();
+        let machine = M::recover(config, &disk, 0).expect("the configuration is valid");
+        Self { machine, timers: BTreeMap::new(), disk, is_immediate }
+    }
+
+    pub(super) fn restart(&mut self, config: M::Config) -> Outputs<M> {
+        self.machine = M::recover(config, &self.disk, 0).expect("each prefix of the records recovers");
+        self.timers.clear();
+        self.step(Input::Start)
+    }
+
+    pub(super) fn step(&mut self, input: InputOf<M>) -> Outputs<M> {
+        self.step_until(input, usize::MAX)
+    }
+
+    /// Carries out only the first effects of a step. If that cuts the step, a restart must follow.
+    pub(super) fn step_until(&mut self, input: InputOf<M>, max_effects: usize) -> Outputs<M> {
+        if let Input::Timer(timer) = &input {
+            self.timers.remove(timer);
+        }
+        let (next, effects) = self.machine.stepped(input, Time::ZERO, &[]);
+        self.machine = next;
+        let is_cut = effects.len() > max_effects;
+        let mut outputs = Outputs { sent: Vec::new(), notices: Vec::new(), records: Vec::new(), is_cut };
+        for effect in effects.into_iter().take(max_effects) {
+            match effect {
+                Effect::Persist(record) => {
+                    self.disk.apply(record.clone()).expect("each record applies to the disk");
+                    outputs.records.push(record);
+                }
+                Effect::Send { to, message, release } => {
+                    assert_eq!(release, Release::AfterPersist, "{message:?} must wait for the disk");
+                    outputs.sent.push((to, message));
+                }
+                Effect::Notify { notice, release } => {
+                    let is_immediate = (self.is_immediate)(&notice);
+                    assert_eq!(release == Release::Immediate, is_immediate, "the release of {notice:?}");
+                    outputs.notices.push(notice);
+                }
+                Effect::SetTimer { timer, after } => _ = self.timers.insert(timer, after),
+                Effect::CancelTimer(timer) => _ = self.timers.remove(&timer),
+                Effect::Load { .. } => panic!("a machine of sagas reads its log only at recovery"),
+            }
+        }
+        outputs
+    }
+
+    pub(super) fn assert_durable(&self) {
+        assert_eq!(self.machine.check_durable_state(&self.disk), Ok(()), "the disk must hold the state");
+    }
+}
+
+/// Compares two lists in any order.
+pub(super) fn assert_same<T: PartialEq + Debug>(found: &[T], expected: &[T], cause: &dyn Debug) {
+    let count = |all: &[T], one: &T| all.iter().filter(|other| *other == one).count();
+    let is_same =
+        found.len() == expected.len() && expected.iter().all(|one| count(found, one) == count(expected, one));
+    assert!(is_same, "expected {expected:?} after {cause:?}, but found {found:?}");
+}
