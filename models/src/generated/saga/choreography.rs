@@ -8,9 +8,9 @@ use std::mem::take;
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Input, InputOf};
 use quorate::saga::choreography::{
-    Call, Config, GlobalSagaId, Member, Message, Notice, Rejection, Request, Timer,
+    Answer, Call, Config, GlobalSagaId, Member, Message, Notice, Rejection, Request, Timer,
 };
-use quorate::saga::{Action, Cause, End, Kind, OnUnknownOutcome, Outcome, Resolution, SagaId};
+use quorate::saga::{Action, Cause, End, Kind, OnUnknownOutcome, Outcome, Resolution, SagaId, StepSet};
 
 use super::graphs::{Graph, NODES, step_id};
 use super::host::{Host, Outputs};
@@ -65,6 +65,10 @@ struct World<'a> {
 }
 
 fn run(run: &mut Run) {
+    (0..3).for_each(|_| simulate(run));
+}
+
+fn simulate(run: &mut Run) {
     let mut random = run.dice();
     let graphs = Graph::three(&mut random);
     let mut config = Config::new(ClusterId(1), NODES, graphs.iter().map(Graph::definition));
@@ -112,7 +116,8 @@ impl World<'_> {
                     self.step(envelope.1, Input::Message { from: envelope.0, message: envelope.2 });
                 }
             }
-            40..44 => self.forge(),
+            40..42 => self.forge_event(),
+            42..44 => self.forge_answer(node),
             44..68 => {
                 let Some((node, call)) = self.random.take(&mut self.calls) else { return };
                 self.calls.extend(self.random.one_in(6).then(|| (node, call.clone())));
@@ -167,7 +172,7 @@ impl World<'_> {
     fn answer(&mut self, node: NodeId, call: &Call<Vec<u8>>) {
         let truth = self.truths.get_mut(&saga_of(call)).unwrap();
         let at = usize::from(call.key.step.0);
-        let may_refuse = self.has_faults && truth.graph.steps[at].kind != Kind::Retriable;
+        let is_retriable = truth.graph.steps[at].kind == Kind::Retriable;
         let key = &mut truth.keys[at];
         let outcome = match (call.action, key.outcome) {
             (Action::Undo, _) if self.has_faults && self.random.one_in(8) => Outcome::Refused,
@@ -176,14 +181,16 @@ impl World<'_> {
             (_, Some(Outcome::Done)) => Outcome::Done,
             (_, Some(_)) => Outcome::Refused,
             (Action::Probe, None) => Outcome::Unseen,
-            _ if may_refuse && self.random.one_in(8) => key.set(Outcome::Refused),
+            // An operator can mend what prevents a retriable step.
+            _ if self.has_faults && is_retriable && self.random.one_in(5) => Outcome::Refused,
+            _ if self.has_faults && !is_retriable && self.random.one_in(8) => key.set(Outcome::Refused),
             _ => key.set(Outcome::Done),
         };
         self.step(node, Input::Request(Request::Answer(call.answer(outcome))));
     }
 
     /// Changes an event so that no correct participant would send it.
-    fn forge(&mut self) {
+    fn forge_event(&mut self) {
         let Some((mut from, to, Message::Event(mut event))) = self.random.try_pick(&self.network) else {
             return;
         };
@@ -203,28 +210,82 @@ impl World<'_> {
         let is_open = |at: &usize| !known.unwrap_or_default().done.contains(step_id(*at));
         let own = (0..steps.len()).filter(is_open).find(|at| steps[*at].service == to);
         let mut reason = Rejection::Contradiction;
-        match (self.random.index(10), own) {
+        match (self.random.index(12), own) {
             (0, _) => (from, reason) = (self.random.pick(&[STRANGER, to]), Rejection::NotAParticipant),
             (1, _) => (event.saga.initiator, reason) = (STRANGER, Rejection::NotAParticipant),
             (2, _) => {
-                (event.fingerprint, reason) = (!event.fingerprint, unless_new(Rejection::UnknownDefinition))
+                (event.fingerprint, reason) = (!event.fingerprint, unless_new(Rejection::UnknownDefinition));
             }
             (3, _) => (event.input, reason) = (vec![7; 3], unless_new(Rejection::BeyondLimit)),
             (4, _) if to == name.initiator => {
-                (event.saga.saga, reason) = (SagaId(9999), Rejection::UnknownSaga)
+                (event.saga.saga, reason) = (SagaId(9999), Rejection::UnknownSaga);
             }
             (5, _) if known.is_some() && machine.end(name).is_none() => {
                 event.low_watermark = SagaId(name.saga.0 + 1);
             }
             (6, _) => event.facts.cancel_requested = Some(Cause::Refused(step_id(0))),
             (7 | 8, Some(own)) => event.facts.done.insert(step_id(own)),
+            (9, _) => (event.facts.cause, event.facts.failed) = (Some(Cause::Cancelled), StepSet::EMPTY),
+            (10, _) if !steps[steps.len() - 1].after.is_empty() => {
+                event.facts.done = StepSet::of(step_id(steps.len() - 1));
+            }
             _ => event.facts.done.insert(step_id(steps.len())),
         }
-        let host = self.hosts.get_mut(&to).unwrap();
+        let rejection = Notice::Rejected { from, reason };
+        self.assert_dropped(to, Input::Message { from, message: Message::Event(event) }, Some(rejection));
+    }
+
+    /// An answer that no correct application gives, or one for a forgotten saga.
+    fn forge_answer(&mut self, node: NodeId) {
+        let machine = &self.hosts[&node].machine;
+        let sagas: Vec<_> = machine.sagas().map(|(name, state)| (name, state.facts)).collect();
+        let Some((name, facts)) = self.random.try_pick(&sagas).filter(|_| !self.missing.contains_key(&node))
+        else {
+            return;
+        };
+        let graph = &self.truths[&name].graph;
+        let at = self.random.index(graph.steps.len());
+        let is_due = graph.steps[at].after.iter().all(|on| facts.done.contains(*on));
+        let is_done = facts.done.contains(step_id(at));
+        let mut key = name.key(step_id(at));
+        let low_watermark = machine.forgotten_below(name.initiator);
+        let (action, outcome, reason) = match self.random.index(6) {
+            0 if low_watermark.0 > 0 => {
+                key.saga.0 = low_watermark.0 - 1;
+                (Action::Do, Outcome::Done, None)
+            }
+            0 => {
+                key.saga.0 = 9999;
+                (Action::Do, Outcome::Done, Some(Rejection::UnknownSaga))
+            }
+            _ if graph.steps[at].service != node => (Action::Do, Outcome::Done, Some(Rejection::UnknownStep)),
+            1 | 2 if !is_due => (
+                Action::Do,
+                self.random.pick(&[Outcome::Done, Outcome::Refused]),
+                Some(Rejection::UnexpectedAnswer),
+            ),
+            1..4 if is_done && !facts.is_compensating() => {
+                (Action::Do, Outcome::Refused, Some(Rejection::Contradiction))
+            }
+            4 if !facts.is_compensating() => {
+                (Action::Undo, Outcome::Undone, Some(Rejection::UnexpectedAnswer))
+            }
+            _ => (Action::Do, Outcome::Unseen, Some(Rejection::UnexpectedAnswer)),
+        };
+        let answer = Request::Answer(Answer { key, attempt: 0, action, outcome });
+        self.assert_dropped(
+            node,
+            Input::Request(answer),
+            reason.map(|reason| Notice::Rejected { from: node, reason }),
+        );
+    }
+
+    fn assert_dropped(&mut self, node: NodeId, input: InputOf<Machine>, notice: Option<Notice<Vec<u8>>>) {
+        let host = self.hosts.get_mut(&node).unwrap();
         let before = host.machine.clone();
-        let outputs = host.step(Input::Message { from, message: Message::Event(event.clone()) });
-        assert_eq!(outputs.notices, [Notice::Rejected { from, reason }], "the notices for {event:?}");
-        assert!(host.machine == before && outputs.sent.is_empty(), "a rejected event must change nothing");
+        let outputs = host.step(input.clone());
+        assert_eq!(outputs.notices, notice.as_slice(), "the notices for {input:?}");
+        assert!(host.machine == before && outputs.sent.is_empty(), "{input:?} must change nothing");
     }
 
     fn restart(&mut self, node: NodeId) {

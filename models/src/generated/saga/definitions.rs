@@ -86,7 +86,7 @@ fn judge_graph(random: &mut Dice) {
 
 fn judge_subsaga(random: &mut Dice) {
     let [mut outer, mut inner, _] = Graph::three(random);
-    inner.steps.truncate(random.index(6));
+    inner.steps.truncate(random.pick(&[0, 2, 5, 5]));
     outer.steps.iter_mut().chain(&mut inner.steps).for_each(|step| step.kind = Kind::Compensatable);
     let offset = outer.steps.len();
     let after = vec![step_id(random.index(offset))];

@@ -71,6 +71,7 @@ impl Fixture {
             (0, 0),
             "no block and no call must remain"
         );
+        assert!(engine.log_entries() < 200, "the log must shrink with the sagas");
         engine.check().unwrap();
         let later = host.now.after(SECOND);
         assert!(!self.wants_time(later), "an idle engine must not ask for the time");

@@ -78,14 +78,14 @@ pub(super) fn graph_of(steps: &[Step]) -> StepGraph {
 }
 
 fn random_policy(random: &mut Dice) -> Policy {
-    let mut policy = Policy::default();
-    policy.timeout = Delay::exactly(SECOND * random.roll(10..=19));
-    policy.backoff = SECOND * random.roll(1..=2);
-    policy.max_backoff = 5 * SECOND;
-    policy.max_attempts = random.pick(&[1, 2, 4]);
-    policy.max_undo_attempts = random.pick(&[1, 2, 3]);
-    policy.on_unknown_outcome = random.pick(&[OnUnknownOutcome::Probe, OnUnknownOutcome::Retry]);
-    policy
+    Policy {
+        timeout: Delay::exactly(SECOND * random.roll(10..=19)),
+        backoff: SECOND * random.roll(1..=2),
+        max_backoff: 5 * SECOND,
+        max_attempts: random.pick(&[1, 2, 4]),
+        max_undo_attempts: random.pick(&[1, 2, 3]),
+        on_unknown_outcome: random.pick(&[OnUnknownOutcome::Probe, OnUnknownOutcome::Retry]),
+    }
 }
 
 pub(super) fn step_id(at: usize) -> StepId {

@@ -85,6 +85,7 @@ impl World {
                 self.group.cancel(&self.running[&saga]);
                 self.compare();
             }
+            (72..84, Some(saga)) if self.reference.handover.is_some() => self.reply(saga, done()),
             _ => {
                 let mut deadlines = self.reference.deadlines();
                 deadlines.truncate(self.random.pick(&[1, 1, 1, 9]));
@@ -150,6 +151,10 @@ impl World {
         } else {
             done()
         };
+        self.reply(id, returned);
+    }
+
+    fn reply(&mut self, id: SagaId, returned: Returned) {
         self.reference.answer(id, &returned);
         self.group.answer(&self.running.remove(&id).unwrap(), returned);
         self.compare();

@@ -4,8 +4,8 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Input, InputOf};
 use quorate::on_raft::Replicated;
 use quorate::saga::{
-    Action, Attempt, Call, Config, End, Epoch, Member, Message, Notice, Orchestrator, Outcome, Request,
-    Resolution, SagaId, StepId, TaskId, Timer,
+    Action, Attempt, Call, Config, End, Epoch, Member, Message, Notice, Orchestrator, Outcome, Refusal,
+    Request, Resolution, SagaId, StepId, TaskId, Timer,
 };
 
 use super::graphs::{Graph, NODES, step_id};
@@ -43,6 +43,10 @@ struct World<'a> {
 }
 
 fn run(run: &mut Run) {
+    (0..3).for_each(|_| simulate(run));
+}
+
+fn simulate(run: &mut Run) {
     let mut random = run.dice();
     let mut config = Config::new(ClusterId(1), []);
     config.max_sagas = random.pick(&[2, 3, 4]);
@@ -58,7 +62,7 @@ fn run(run: &mut Run) {
             notice,
             Notice::Rejected { .. }
                 | Notice::Superseded { .. }
-                | Notice::Refused { reason: quorate::saga::Refusal::Superseded { .. }, .. }
+                | Notice::Refused { reason: Refusal::Superseded { .. }, .. }
         )
     };
     let mut world = World {
@@ -131,9 +135,17 @@ impl World<'_> {
         match self.random.index(50) {
             0 => answer.key.owner = NODES[1],
             1 => answer.key.saga.0 += 1,
-            2 | 3 => answer.key.step.0 += 1,
+            2 | 3 => {
+                answer.key.step.0 += 1;
+                let saga = self.reference.sagas.get(&answer.key.saga);
+                let step = saga.and_then(|saga| saga.graph.steps.get(usize::from(answer.key.step.0)));
+                from = step.map_or(from, |step| step.service);
+            }
             4 => answer.epoch.0 += 1,
-            5 => answer.action = self.random.pick(&[Action::Do, Action::Undo, Action::Probe]),
+            5 | 9 => {
+                answer.action = self.random.pick(&[Action::Do, Action::Undo, Action::Probe]);
+                answer.outcome = self.random.pick(&[outcome, Outcome::Undone]);
+            }
             6 => from = self.random.pick(&NODES),
             7 => return self.step(Input::Message { from, message: Message::Call(call) }),
             8 => return self.step(Input::Message { from, message: Message::Answer(answer) }),

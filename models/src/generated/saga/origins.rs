@@ -53,9 +53,7 @@ const EPISODES: [fn(&mut Dice, NodeId); 13] = [
 
 fn run(run: &mut Run) {
     let random = &mut run.dice();
-    let mut episodes = EPISODES;
-    random.shuffle(&mut episodes);
-    for episode in &episodes[..7] {
+    for episode in EPISODES {
         run.count_events(1);
         let follower = random.pick(&NODES[1..]);
         episode(random, follower);

@@ -83,8 +83,8 @@ impl View<'_> {
 
     fn expect_after_answer(&self, Answer { key, attempt, action, outcome }: Answer) -> Expectation {
         let name = GlobalSagaId { initiator: key.owner, saga: key.saga };
-        let state = match self.saga(name) {
-            Ok((state, _)) => state,
+        let (state, graph) = match self.saga(name) {
+            Ok(found) => found,
             Err(Refusal::UnknownSaga) => return Expectation::NoEffect,
             Err(_) => return Expectation::Anything,
         };
@@ -95,6 +95,12 @@ impl View<'_> {
                 self.expect_after_failure(name, key.step)
             }
             (_, Outcome::Unseen) if is_current => Expectation::Call(key.step, attempt),
+            (_, Outcome::Refused) if graph.steps[usize::from(key.step.0)].kind == Kind::Retriable => {
+                if state.stuck.contains(key.step) {
+                    return Expectation::NoEffect;
+                }
+                Expectation::Notice(Notice::Stuck { saga: name, step: key.step, action: Action::Do })
+            }
             (_, Outcome::Refused) if !state.facts.is_compensating() => {
                 Expectation::Notice(Notice::CompensationStarted {
                     saga: name,

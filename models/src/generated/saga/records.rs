@@ -1,6 +1,7 @@
 //! The records of an engine on Raft. Each fits into a command, also after that limit was lowered, and each suits the active level.
 
 use std::mem::take;
+use std::time::Duration;
 
 use quorate::durable::Record;
 use quorate::id::{NodeId, RequestId};
@@ -170,7 +171,7 @@ impl World<'_> {
 fn single_step() -> Config {
     let mut step = PlanStep::new("pack", Kind::Compensatable, Work::Call, Vec::new());
     step.policy.max_attempts = 1;
-    step.policy.backoff = std::time::Duration::ZERO;
+    step.policy.backoff = Duration::ZERO;
     config_of(vec![Plan::new("order", Version(1), None, vec![step]).unwrap()])
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use quorate::durable::Recover;
 use quorate::id::NodeId;
 use quorate::internal::gateway::Message;
 use quorate::raft::Term;
@@ -184,7 +185,7 @@ impl World<'_> {
         assert_eq!(found, expected, "the restarts of each saga");
         let committed = self.group.cluster.machine(self.group.leader()).replica().committed();
         if self.random.one_in(10) {
-            let outcome = quorate::durable::Recover::check_durable_state(engine, committed);
+            let outcome = engine.check_durable_state(committed);
             assert_eq!(outcome, Ok(()), "a restart that was taken back must be durable");
         }
     }
