@@ -48,8 +48,8 @@ fn a_follower_is_not_ready_while_it_waits_for_a_copy() {
         fixture.advance(TICK * 2);
         let now = fixture.cluster.now;
         let replica = &fixture.host(lagging).replica;
-        for envelope in fixture.cluster.delivered.iter().filter(|envelope| envelope.to == lagging) {
-            watch.on_message(envelope.from, &envelope.message, replica.raft(), now);
+        for (from, _, message) in fixture.cluster.delivered.iter().filter(|(_, to, _)| *to == lagging) {
+            watch.on_message(*from, message, replica.raft(), now);
         }
         let mut vitals = Watch::first_vitals(replica, now);
         watch.publish(replica, now, &mut vitals);
