@@ -80,6 +80,7 @@ impl Options {
 ///
 /// Your statements may change their role. The role, the session's user and a lowered `synchronous_commit` are restored
 /// before the transaction ends. Any other plain `SET` reaches later calls on that connection, so use `SET LOCAL`.
+/// A deferred trigger runs after that restoration: if it changes such a setting, end with `SET CONSTRAINTS ALL IMMEDIATE`.
 pub struct Postgres<W> {
     pool: Pool,
     apply: Arc<dyn Apply<W>>,

@@ -9,7 +9,10 @@
 //! | `synchronous_commit` | a lower level skips the wait for the standby; a higher one is retained for this transaction |
 //! | `client_min_messages` | `error` hides the warning of a cancelled wait |
 //!
-//! The first two are reset even if they look unchanged, because a `SET LOCAL` can hide a plain `SET` until the end.
+//! They are restored even if they look unchanged, because a `SET LOCAL` can hide a plain `SET` until the end.
+//!
+//! A deferred trigger runs later, and can change them again. Only `SET CONSTRAINTS ALL IMMEDIATE` runs it earlier, and that
+//! breaks a trigger whose own statements need a deferred constraint. So it is used only where the role requires it.
 //!
 //! The end takes two round trips, while the transaction holds its locks: one for a check, and one for all the rest (pipelining).
 
@@ -148,8 +151,10 @@ impl Session {
         // server must release the locks by itself.
         let limit = format!("SET LOCAL idle_in_transaction_session_timeout = {}", self.max_silence_millis);
         // No query may precede `body`, or it could not set the isolation level.
-        self.client.batch_execute(&format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}")).await?;
+        let begin = format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}");
         let attempt = async {
+            // A cancel can arrive after `BEGIN`, so this error needs the rollback too.
+            self.client.batch_execute(&begin).await?;
             let value = body.await.map_err(Error::from_statements)?;
             let restore = self.before_end().await?;
             let statements = format!("{restore}; {query}");
@@ -172,24 +177,21 @@ impl Session {
     /// Checks that the transaction is still open, and resets `synchronous_commit`. Returns the statements that restore the rest.
     async fn before_end(&self) -> Result<String, Error> {
         // If the statements have ignored an error, the end would roll back and report success. This query fails instead.
-        let check = "SELECT current_setting('quorate.is_open'), current_user,
-                current_setting('synchronous_commit'), current_setting('client_min_messages');
+        let check =
+            "SELECT current_setting('quorate.is_open'), current_user, current_setting('synchronous_commit');
             RESET synchronous_commit; SHOW synchronous_commit";
         let messages = self.client.simple_query(check).await?;
-        let [is_open, user, wanted, min_messages] = values(messages.iter());
+        let [is_open, user, wanted] = values(messages.iter());
         let [mut configured] = values(messages.iter().rev());
         if is_open != "yes" {
             return Err(Error::TransactionEnded);
         }
 
         // The changes of `DURABLE`, without the cost of planning that query for each transaction.
-        let mut restore = String::new();
+        let mut restore = "SET client_min_messages = warning; ".to_owned();
         if configured == "off" {
             configured = "on".to_owned();
             restore.push_str("SET synchronous_commit = on; ");
-        }
-        if min_messages == "error" {
-            restore.push_str("SET client_min_messages = warning; ");
         }
         if user != self.user {
             // Deferred triggers would otherwise run at the end, with the privileges of the restored user.

@@ -5,6 +5,7 @@
 mod connections;
 mod failover;
 mod fixture;
+mod interruptions;
 mod receipts;
 mod roles;
 mod silence;
@@ -43,6 +44,8 @@ fn outcomes_are_durable_or_reported() {
         connections::a_refusal_of_pgbouncer_is_no_outage,
         connections::timeouts_leave_no_session_behind_pgbouncer,
         connections::the_relay_works_in_transaction_mode,
+        interruptions::a_failed_begin_leaves_no_open_transaction,
+        interruptions::a_refused_end_is_an_error,
         silence::a_frozen_coordinator_loses_its_locks,
         silence::a_silent_host_does_not_hide_the_primary,
         receipts::a_new_store_reports_the_branch_of_a_lost_one,
@@ -56,9 +59,11 @@ fn outcomes_are_durable_or_reported() {
         roles::a_branch_that_changes_its_role_ends,
         roles::deferred_triggers_run_in_the_role_of_the_branch,
         roles::a_deferred_trigger_that_fails_ends_nothing,
+        roles::a_deferred_trigger_can_use_a_deferred_constraint,
         roles::a_hidden_setting_reaches_no_later_call,
         roles::a_branch_that_another_role_owns_ends,
         standby::a_cancelled_wait_is_no_commit,
+        standby::a_hidden_setting_hides_no_cancelled_wait,
         standby::a_wait_that_a_restart_ends_is_no_commit,
         standby::a_cancelled_wait_is_no_vote,
         standby::a_cancelled_wait_is_no_rollback,

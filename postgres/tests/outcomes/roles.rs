@@ -66,6 +66,22 @@ pub(crate) fn a_deferred_trigger_that_fails_ends_nothing(fixture: &mut Fixture) 
     assert_eq!(text(&mut admin, "SELECT count(*) FROM pg_prepared_xacts"), "0");
 }
 
+/// `SET CONSTRAINTS ALL IMMEDIATE` would refuse the child, which precedes its parent.
+pub(crate) fn a_deferred_trigger_can_use_a_deferred_constraint(fixture: &mut Fixture) {
+    let schema = "CREATE TABLE request (id int); CREATE TABLE parent (id int PRIMARY KEY);
+        CREATE TABLE child (id int REFERENCES parent INITIALLY DEFERRED);
+        GRANT ALL ON request, parent, child TO bank;
+        CREATE FUNCTION expand() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO child VALUES (NEW.id); INSERT INTO parent VALUES (NEW.id); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER expand AFTER INSERT ON request INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION expand()";
+    fixture.admin().batch_execute(schema).unwrap();
+    let database = fixture.connect("");
+    prepare(&database, 1, "INSERT INTO request VALUES (7)").unwrap();
+    commit(&database, 1).unwrap();
+    assert_eq!(text(&mut fixture.admin(), "SELECT id FROM child"), "7");
+}
+
 /// A `SET LOCAL` hides a plain `SET` until the transaction ends.
 pub(crate) fn a_hidden_setting_reaches_no_later_call(fixture: &mut Fixture) {
     let variants = [

@@ -34,6 +34,13 @@ pub(crate) fn a_cancelled_wait_is_no_commit(fixture: &mut Fixture) {
     }
 }
 
+pub(crate) fn a_hidden_setting_hides_no_cancelled_wait(fixture: &mut Fixture) {
+    let database = fixture.connect("");
+    prepare(&database, 1, "SET client_min_messages = error; SET LOCAL client_min_messages = notice").unwrap();
+    fixture.standby.stop();
+    assert_fails(fixture.cancelling(|| commit(&database, 1)), UNCONFIRMED);
+}
+
 pub(crate) fn a_wait_that_a_restart_ends_is_no_commit(fixture: &mut Fixture) {
     let database = fixture.connect("");
     // The second round prepares at a server that has recovered from a crash before.
@@ -60,6 +67,7 @@ pub(crate) fn a_cancelled_wait_is_no_vote(fixture: &mut Fixture) {
         ("", ""),
         ("", "SET LOCAL synchronous_commit = off"),
         ("", "SET LOCAL client_min_messages = error"),
+        ("options='-c synchronous_commit=off'", "SET LOCAL synchronous_commit = local"),
         // A branch may ask for more than the session does.
         ("options='-c synchronous_commit=local'", "SET LOCAL synchronous_commit = on"),
     ];
