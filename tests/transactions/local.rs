@@ -197,3 +197,20 @@ fn calls_reuse_their_threads() {
     });
     assert!(is_reused, "each of 100 prepares has started a thread");
 }
+
+#[test]
+fn a_call_does_not_wait_for_a_busy_thread() {
+    let dir = tempfile::tempdir().unwrap();
+    let (transactions, a, _) = open(dir.path());
+    // This leaves a few threads in the pool.
+    answer(transactions.run(TRANSFER)).unwrap();
+    a.state().hanging.insert("prepare");
+    // One at a time, because in a burst each thread that takes a call would start the next thread.
+    let mut replies = Vec::new();
+    for _ in 0..16 {
+        replies.push(transactions.run([("a", 1)]));
+        wait("the prepare to begin", || a.count("prepare") == 1 + replies.len());
+    }
+    a.state().hanging.clear();
+    assert!(replies.into_iter().all(|reply| answer(reply).is_ok()));
+}
