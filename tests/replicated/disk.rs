@@ -12,6 +12,7 @@ mod rebuilding;
 mod batches;
 mod copies;
 mod fixture;
+mod loading;
 mod room;
 mod simulation;
 mod starts;

@@ -2,6 +2,7 @@
 
 mod check;
 mod copies;
+mod duties;
 mod fixture;
 mod guide;
 mod kills;

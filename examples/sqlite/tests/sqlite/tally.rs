@@ -41,6 +41,7 @@ pub struct Controls {
     pub is_held: AtomicBool,
     pub is_waiting: AtomicBool,
     pub checkpoints: AtomicU64,
+    pub syncs: AtomicU64,
     /// That of the last batch with commands.
     pub version: AtomicU32,
 }
@@ -139,6 +140,7 @@ impl DiskStateMachine for Tally {
 
     /// No test cuts the power.
     fn sync(&mut self) -> Fallible {
+        self.controls.syncs.fetch_add(1, SeqCst);
         Ok(())
     }
 
