@@ -129,6 +129,25 @@ fn a_transfer_delays_a_snapshot_by_one_budget() {
 }
 
 #[test]
+fn a_new_snapshot_renews_the_budget() {
+    let mut cluster = catching_up(500);
+    assert!(compacts(&mut cluster, 30));
+    resume_disk(&mut cluster);
+    pass_time(&mut cluster);
+
+    // The same follower needs another snapshot.
+    cluster.network.cut_off = vec![LAGGING];
+    write(&mut cluster, 1);
+    pass_time(&mut cluster);
+    assert!(compacts(&mut cluster, 40));
+    cluster.network.heal();
+    cluster.fire(LEADER, Timer::Probe);
+    deliver_up_to_chunk(&mut cluster, 5);
+    cluster.node_mut(LAGGING).disk_works = false;
+    assert!(!compacts(&mut cluster, 25));
+}
+
+#[test]
 fn a_short_silence_costs_a_follower_no_stored_chunk() {
     for (chunks, is_delayed) in [(0, false), (5, true)] {
         let mut cluster = needing_snapshot(|_| {});

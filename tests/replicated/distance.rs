@@ -82,6 +82,20 @@ fn a_follower_without_answers_forgets_the_reads_that_failed() {
     assert_eq!(bench.read(follower), Ok(0));
 }
 
+#[test]
+fn the_first_write_of_a_follower_outlasts_a_repeated_batch() {
+    let Bench { mut cluster, follower, .. } = Bench::new(|_| {});
+    let is_lost = |_, _, message: &Message| matches!(message, Message::Raft(raft::Message::ReadIndex { .. }));
+    cluster.request(follower, Request::Read { id: RequestId(1), query: () });
+    cluster.deliver_except(is_lost);
+    // The write begins with a read of its own, which waits behind the batch.
+    cluster.request(follower, Request::Write { id: RequestId(2), command: item(), number: None });
+    assert_eq!(cluster.machine(follower).raft().pending_reads(), 2);
+    cluster.fire(follower, READ_TIMER);
+    cluster.advance(Duration::from_secs(1));
+    cluster.expect_notice(follower, |notice| matches!(notice, Notice::Applied { .. }));
+}
+
 /// Three nodes with the default settings. Each has a loop that does nothing else while its disk syncs.
 struct Sites {
     sites: Vec<Site>,
