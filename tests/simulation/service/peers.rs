@@ -139,6 +139,33 @@ fn a_removed_member_is_dialled_for_a_minute_and_when_it_calls() {
 }
 
 #[test]
+fn dialling_ends_although_another_node_accepts_at_the_address() {
+    scripted(async |sim| {
+        let replaced = Arc::new(AtomicU64::new(NOBODY));
+        let shared = Arc::clone(&replaced);
+        let nodes = cluster_with(sim, move |setup| {
+            calm(setup);
+            let replaced = Arc::clone(&shared);
+            setup.options.resolver = Resolver::new(move |name, port| {
+                let named: u8 = name[1..].parse().unwrap();
+                let is_replaced = replaced.load(Ordering::Relaxed) == u64::from(named);
+                let host = if is_replaced { named % 3 + 1 } else { named };
+                Ok(vec![SocketAddr::from(([10, 0, 0, host], port))])
+            });
+        });
+        sim.sleep(10 * SECOND).await;
+        let [leader, follower, removed] = elected(sim, &nodes).await;
+        replaced.store(removed.id().0, Ordering::Relaxed);
+        sim.inject(Fault::Kill(removed.host()));
+        change(&leader, MemberChange::Remove { node: removed.id() }).await;
+        sim.sleep(MINUTE + 5 * SECOND).await;
+        let rejected = async |node| health(node).await.metrics.rejected_identity;
+        assert!(rejected(&leader).await + rejected(&follower).await > 10);
+        assert!(!dials(sim, &leader).await && !dials(sim, &follower).await);
+    });
+}
+
+#[test]
 fn a_founder_that_has_left_the_list_is_not_dialled_for_ever() {
     scripted(async |sim| {
         let [leader, follower, removed] = with_dead_follower(sim, |setup| {
