@@ -142,3 +142,37 @@ fn a_needed_follower_on_a_tiny_disk_survives_its_backlog() {
     assert!((1..lag).contains(&service.lag(SLOW)), "it has used its reserve, and is still behind");
     assert_eq!(service.order(0, Request::Read { id: ORDER, query: () }), Ok(()));
 }
+
+/// The follower applies a part of its backlog, and begins a snapshot while the rest arrives. The fixture checks that no disk overflows.
+fn compete_for_a_tiny_disk(capacity: u64, sync_millis: u32) {
+    let mut service = Service::started(3, STREAM, 7, |config| {
+        config.raft.max_command_bytes = 20_000;
+        config.raft.max_append_bytes = 20_000;
+        config.raft.max_chunk_bytes = 10_000;
+    });
+    service.sites[SLOW].capacity = Some(capacity);
+    service.sites[SLOW].sync = sync_millis * MILLISECOND;
+    service.run(2 * SECOND);
+    assert_eq!(service.write(100, Load { per_second: 50, keys: 100, bytes: 3000 }), 0);
+    service.run(4 * SECOND);
+    service.crash(1);
+    service.run(12 * SECOND);
+    assert_eq!(service.order(0, Request::Read { id: ORDER, query: () }), Ok(()));
+}
+
+#[test]
+fn a_backlog_and_a_snapshot_share_a_tiny_disk() {
+    for (capacity, sync_millis) in [(217_000, 1), (251_000, 5), (285_000, 20)] {
+        compete_for_a_tiny_disk(capacity, sync_millis);
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_backlog_and_a_snapshot_share_tiny_disks_of_any_size() {
+    for sync_millis in [1, 5, 20] {
+        (200_000..300_000)
+            .step_by(17_000)
+            .for_each(|capacity| compete_for_a_tiny_disk(capacity, sync_millis));
+    }
+}

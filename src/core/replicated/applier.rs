@@ -108,6 +108,8 @@ pub(crate) struct Applier<T, C, E> {
     pub(super) unsaved_bytes: u64,
     /// Whether the disk has no room for another chunk.
     pub(super) is_disk_full: bool,
+    /// The bytes of the chunks that this step has saved, until the quota takes them. `None` unless a quota measures the disk.
+    pub(super) new_chunk_bytes: Option<u64>,
     /// The notices of Raft that are not processed yet. Empty between steps.
     notices: VecDeque<(Notice<C>, Release)>,
     pub(super) backlog: Backlog<C>,
@@ -168,6 +170,7 @@ where
             snapshot_bytes: 0,
             unsaved_bytes: 0,
             is_disk_full: false,
+            new_chunk_bytes: None,
             notices: VecDeque::new(),
             backlog: Backlog::EMPTY,
             archive: Archive::default(),
@@ -269,7 +272,11 @@ where
 
     /// Whether entries, or the first chunk of a snapshot, wait for a later step.
     pub(super) const fn has_work(&self) -> bool {
-        self.backlog.len > 0 || matches!(self.work, Work::Save { chunk: 0, .. })
+        self.backlog.len > 0 || self.awaits_first_chunk()
+    }
+
+    pub(super) const fn awaits_first_chunk(&self) -> bool {
+        matches!(self.work, Work::Save { chunk: 0, .. })
     }
 
     pub(super) fn is_snapshot_due(&self) -> bool {
@@ -383,6 +390,7 @@ where
             return;
         };
         self.snapshot_bytes = self.snapshot_bytes.saturating_add(data.len() as u64);
+        self.new_chunk_bytes = self.new_chunk_bytes.map(|bytes| bytes.saturating_add(data.len() as u64));
         let (index, pages) = (*index, *pages);
         let request = Request::SaveSnapshot { id: SNAPSHOT, index, chunk: *chunk, data, is_last };
         *chunk = chunk.saturating_add(1);

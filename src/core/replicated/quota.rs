@@ -63,7 +63,8 @@ struct Disk {
     capacity: u64,
     used: u64,
     free: u64,
-    /// What a follower has accepted, and no measurement has shown yet.
+    /// What a follower has accepted, and the chunks of this node's own snapshot, until a measurement shows them. Both take the same
+    /// free bytes, and faster than the disk is measured.
     unmeasured: u64,
     /// What was written of an abandoned snapshot, until another one is complete.
     abandoned: u64,
@@ -225,8 +226,22 @@ impl<S: Application> Replica<S> {
         let disk = self.quota.disk.get_or_insert(Disk::new(capacity));
         disk.unmeasured = disk.unmeasured.saturating_sub(used.saturating_sub(disk.used));
         (disk.capacity, disk.used, disk.free) = (capacity, used, free);
-        let chunk = self.config.raft.max_chunk_bytes as u64;
-        self.applier.is_disk_full = free < chunk.saturating_add(disk.reserve() / 8);
+        self.applier.new_chunk_bytes.get_or_insert(0);
+        self.check_room_for_chunk();
+    }
+
+    /// `bytes` are on their way to the disk.
+    fn expect_growth(&mut self, bytes: u64) {
+        if let Some(disk) = self.quota.disk.as_mut().filter(|disk| disk.free < AMPLE_BYTES) {
+            disk.unmeasured = disk.unmeasured.saturating_add(bytes);
+            self.check_room_for_chunk();
+        }
+    }
+
+    fn check_room_for_chunk(&mut self) {
+        let Some(disk) = &self.quota.disk else { return };
+        let needed = (self.config.raft.max_chunk_bytes as u64).saturating_add(disk.reserve() / 8);
+        self.applier.is_disk_full = disk.free.saturating_sub(disk.unmeasured) < needed;
     }
 
     pub(super) fn on_room(&mut self, from: NodeId, bytes: u64) {
@@ -245,10 +260,14 @@ impl<S: Application> Replica<S> {
             // Duplicates never show as growth, and a compaction hides some.
             disk.unmeasured /= 2;
         }
+        self.check_room_for_chunk();
     }
 
     /// Ends a step: reports a change of the room, and compacts the log if room is short.
     pub(super) fn watch_quota(&mut self, cx: &mut impl Context<Self>) {
+        if let Some(bytes @ 1..) = self.applier.new_chunk_bytes.as_mut().map(take) {
+            self.expect_growth(bytes);
+        }
         let (Some(mut disk), Some(room), None) = (self.quota.disk, self.own_room(), self.halt) else {
             return;
         };

@@ -125,6 +125,10 @@ impl<S: Application> Machine for Replica<S> {
         // Reads go first, or a steady flow of entries would use up every budget.
         if self.applier.has_work() {
             self.answer_reads(cx);
+            // The disk may have filled since the snapshot began.
+            if self.applier.awaits_first_chunk() {
+                self.abandon_oversized_snapshot(cx);
+            }
         }
         self.process_events(cx);
         self.continue_repair(cx.now());

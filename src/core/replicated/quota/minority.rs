@@ -113,8 +113,8 @@ impl<S: Application> Replica<S> {
             overflows || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
         if declines {
             self.quota.minority.declining = DECLINE_INTERVALS;
-        } else if disk.free < AMPLE_BYTES {
-            self.quota.disk = Some(Disk { unmeasured: disk.unmeasured.saturating_add(carried), ..disk });
+        } else {
+            self.expect_growth(carried);
         }
         declines
     }
