@@ -124,7 +124,13 @@ impl<'a> Download<'a> {
         let Some(announced) = self.announced else { return Ok(0) };
         let count = buffer.len().min(usize::try_from(announced).unwrap_or(usize::MAX));
         let piece = &mut buffer[..count];
-        self.call.0.read_exact(piece).map_err(cannot("read the backup from the node"))?;
+        let read = self.call.0.read_exact(piece).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => {
+                io::Error::other("it has closed the connection: check that it runs, and read the output without long pauses")
+            }
+            _ => error,
+        });
+        read.map_err(cannot("read the backup from the node"))?;
         self.output.write_all(piece).map_err(cannot(&self.action))?;
         self.announced = Some(announced - count as u64);
         self.received += count as u64;

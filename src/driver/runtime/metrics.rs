@@ -148,7 +148,8 @@ counters! {
     rejected_too_long,
     /// Connections closed because a frame or its message was damaged or had an unknown format.
     rejected_damaged,
-    /// Connections closed because of a certificate, another error of TLS, or plain text where TLS is required. Both sides count.
+    /// Connections closed because of a certificate, another error of TLS, or plain text where TLS is required. A node whose
+    /// certificate a peer refuses may count nothing: look at that peer.
     rejected_tls,
     /// Reloads of the TLS files that were refused, one each second. Meanwhile the old files and their authorities remain in use.
     tls_reloads_failed,
