@@ -4,12 +4,8 @@
 
 mod bench;
 mod bounds;
-#[path = "../support/branches.rs"]
-mod branches;
 mod corrupt;
 mod deciding;
-#[path = "../support/dice.rs"]
-mod dice;
 mod duplicates;
 mod hostile;
 mod in_doubt;
@@ -17,11 +13,7 @@ mod in_order;
 mod operator;
 mod presumed_commit;
 mod presumed_nothing;
-mod random;
 mod recovery;
 #[path = "../support/resource.rs"]
 mod resource;
-#[path = "../support/tier.rs"]
-mod tier;
-mod timeouts;
 mod write_off;

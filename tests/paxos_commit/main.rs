@@ -4,19 +4,11 @@
 
 mod bench;
 mod bounds;
-#[path = "../support/branches.rs"]
-mod branches;
 mod costs;
-mod counting;
 mod deciding;
-#[path = "../support/dice.rs"]
-mod dice;
 mod forgetting;
 mod hostile;
-mod random;
 mod recovery;
 #[path = "../support/resource.rs"]
 mod resource;
 mod taking_over;
-#[path = "../support/tier.rs"]
-mod tier;

@@ -136,6 +136,7 @@ fn requests_that_do_not_fit_the_transactions_phase_are_refused() {
 #[test]
 fn a_restart_retries_a_stuck_confirmation() {
     let mut bench = stuck();
+    bench.application(n(3)).asks_after_crash = false;
     bench.works(n(3), true);
     bench.restart(n(3));
     bench.resend();

@@ -120,6 +120,7 @@ fn a_confirmed_reservation_does_not_lapse() {
 #[test]
 fn a_crash_restarts_the_lapse_timer() {
     let mut bench = lapsing();
+    bench.application(n(3)).asks_after_crash = false;
     bench.begin();
     bench.deliver_round();
     bench.fire(n(3), Either::Right(Timer::Expiry));

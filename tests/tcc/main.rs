@@ -2,18 +2,14 @@
 #![cfg(feature = "commit")]
 #![allow(unreachable_pub, reason = "a test binary has no public")]
 
+#[path = "../../models/src/generated/commit/tcc/application.rs"]
 mod application;
 mod bench;
 mod bounds;
 mod deciding;
-#[path = "../support/dice.rs"]
-mod dice;
 mod failing;
 mod hostile;
 mod lapsing;
 mod late_confirmation;
-mod random;
 mod recovery;
 mod reordering;
-#[path = "../support/tier.rs"]
-mod tier;

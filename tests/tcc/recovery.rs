@@ -91,6 +91,7 @@ fn a_reservation_survives_a_crash_without_an_inquiry() {
 fn an_unreported_reservation_is_released_after_a_crash() {
     let mut bench = Bench::new(2);
     bench.tries(n(2), Tries::ReservesSilently);
+    bench.application(n(2)).asks_after_crash = false;
     bench.begin();
     bench.deliver_round();
     bench.restart(n(2));

@@ -1,5 +1,33 @@
-//! Generated runs.
+//! Generated runs of atomic commit, and of the machines on Raft below it.
+
+mod databases;
+mod forwarding;
+mod hosted;
+mod paxos;
+mod process;
+mod replica;
+mod shapes;
+mod tcc;
+mod timeouts;
+mod two_phase;
 
 use super::generator::Generator;
 
-pub(super) const GENERATORS: &[Generator] = &[];
+pub(super) const GENERATORS: &[Generator] = &[
+    two_phase::OUTCOMES,
+    timeouts::PERIODS,
+    paxos::OUTCOMES,
+    paxos::counting::MAJORITIES,
+    paxos::counting::BALLOTS,
+    tcc::OUTCOMES,
+    tcc::PERIODS,
+    tcc::CRASHES,
+    shapes::CHANGES,
+    forwarding::WINDOWS,
+    forwarding::DUPLICATES,
+    hosted::alone::CALLS,
+    hosted::alone::QUEUES,
+    hosted::group::FORWARDING,
+    replica::OPERATIONS,
+    replica::CLIENTS,
+];

@@ -8,13 +8,13 @@ use quorate::commit::{Config, Outcome, Rejection, TxId, Vote};
 use quorate::id::NodeId;
 use quorate::time::Delay;
 
-use crate::dice::Dice;
+use crate::generated::dice::Dice;
 
 /// The number of a branch in [`Databases::branches`].
 type Work = u32;
 
 /// Draws limits that a short run reaches.
-pub fn vary(config: &mut Config, dice: &mut Dice) {
+pub(super) fn vary(config: &mut Config, dice: &mut Dice) {
     config.max_transactions = dice.pick(&[2, 4, 64]);
     config.max_bytes = size_of::<Work>() * dice.pick(&[3, 6, 99, 99]);
     config.max_tombstones = dice.pick(&[1, 2, 3, 5]);
@@ -24,20 +24,20 @@ pub fn vary(config: &mut Config, dice: &mut Dice) {
 }
 
 #[derive(Debug)]
-pub struct Branch {
+pub(super) struct Branch {
     /// The work of the first branch of its transaction.
     first: usize,
-    pub node: NodeId,
+    pub(super) node: NodeId,
     /// `None` if the prepare fails half way.
     vote: Option<Vote>,
     waits_for_previous: bool,
     /// Set by the prepare.
-    pub tx: Option<TxId>,
-    pub holds_locks: bool,
+    pub(super) tx: Option<TxId>,
+    pub(super) holds_locks: bool,
     /// The outcome that was carried out, and the position of its instruction.
     ended: Option<(Outcome, u64)>,
     /// An operator's decision, which the participant may have refused or lost.
-    pub guess: Option<Outcome>,
+    pub(super) guess: Option<Outcome>,
 }
 
 impl Branch {
@@ -47,21 +47,26 @@ impl Branch {
 }
 
 #[derive(Default)]
-pub struct Databases {
-    pub branches: Vec<Branch>,
+pub(super) struct Databases {
+    pub(super) branches: Vec<Branch>,
     /// Each outcome that any node has stated.
-    pub outcomes: BTreeMap<TxId, Outcome>,
+    pub(super) outcomes: BTreeMap<TxId, Outcome>,
     /// The last position that each database has carried out.
-    pub positions: BTreeMap<NodeId, u64>,
-    pub records_prepares: bool,
+    pub(super) positions: BTreeMap<NodeId, u64>,
+    pub(super) records_prepares: bool,
     /// The database whose confirmations, and a third of whose votes, go to `delayed`.
-    pub slow: Option<NodeId>,
-    pub delayed: Vec<(NodeId, Request)>,
+    pub(super) slow: Option<NodeId>,
+    pub(super) delayed: Vec<(NodeId, Request)>,
 }
 
 impl Databases {
     /// Plans a transaction over `nodes`, and returns its branches.
-    pub fn plan(&mut self, nodes: &[NodeId], is_ordered: bool, dice: &mut Dice) -> Vec<(NodeId, Work)> {
+    pub(super) fn plan(
+        &mut self,
+        nodes: &[NodeId],
+        is_ordered: bool,
+        dice: &mut Dice,
+    ) -> Vec<(NodeId, Work)> {
         let first = self.branches.len();
         for &node in nodes {
             let vote = match dice.roll(0..=15) {
@@ -87,18 +92,18 @@ impl Databases {
     }
 
     /// The latest transaction that holds locks.
-    pub fn open_transaction(&self) -> Option<TxId> {
+    pub(super) fn open_transaction(&self) -> Option<TxId> {
         self.branches.iter().rfind(|it| it.holds_locks)?.tx
     }
 
     /// An operator decides the oldest branch that holds locks.
-    pub fn guess(&mut self, dice: &mut Dice) -> Option<(NodeId, Request)> {
+    pub(super) fn guess(&mut self, dice: &mut Dice) -> Option<(NodeId, Request)> {
         let branch = self.branches.iter_mut().find(|it| it.holds_locks && it.guess.is_none())?;
         let outcome = *branch.guess.insert(dice.pick(&[Outcome::Commit, Outcome::Abort]));
         Some((branch.node, Request::Resolve { tx: branch.tx?, outcome }))
     }
 
-    pub fn on_notice(&mut self, node: NodeId, notice: &Notice<Work>) -> Option<Request> {
+    pub(super) fn on_notice(&mut self, node: NodeId, notice: &Notice<Work>) -> Option<Request> {
         let reply = match *notice {
             Notice::Prepare { tx, work } => self.prepare(node, tx, work as usize),
             Notice::Commit { tx, position, work, .. } => {
@@ -129,7 +134,7 @@ impl Databases {
     }
 
     /// The votes of the database are lost, and it asks about its prepared branches.
-    pub fn on_restart(&mut self, node: NodeId) -> Vec<Request> {
+    pub(super) fn on_restart(&mut self, node: NodeId) -> Vec<Request> {
         self.delayed.retain(|(other, reply)| *other != node || matches!(reply, Request::Done { .. }));
         // With recorded prepares, each branch gets its instruction without a question.
         let found =
@@ -137,7 +142,7 @@ impl Databases {
         found.map(|it| Request::QueryOutcome { tx: it.tx.unwrap() }).collect()
     }
 
-    pub fn learn(&mut self, tx: TxId, outcome: Outcome) {
+    pub(super) fn learn(&mut self, tx: TxId, outcome: Outcome) {
         assert_eq!(*self.outcomes.entry(tx).or_insert(outcome), outcome, "{tx} has two outcomes");
         if outcome == Outcome::Commit {
             let first = self.branches.iter().find(|it| it.tx == Some(tx)).expect("a prepare").first;
@@ -147,13 +152,13 @@ impl Databases {
     }
 
     /// A node reports heuristic damage.
-    pub fn damaged(&mut self, node: NodeId, tx: TxId, guess: Outcome) {
+    pub(super) fn damaged(&mut self, node: NodeId, tx: TxId, guess: Outcome) {
         assert_eq!(self.find(node, tx).unwrap().guess, Some(guess), "false damage in {tx}");
         self.learn(tx, guess.opposite());
     }
 
     /// Requires that `node` has carried out all outcomes. Returns the transactions in which its operator was wrong.
-    pub fn judge(&self, node: NodeId) -> Vec<TxId> {
+    pub(super) fn judge(&self, node: NodeId) -> Vec<TxId> {
         let mut damaged = Vec::new();
         for branch in self.branches.iter().filter(|it| it.node == node) {
             assert!(!branch.holds_locks, "{branch:?}");
@@ -169,7 +174,7 @@ impl Databases {
         damaged
     }
 
-    pub fn commits(&self) -> usize {
+    pub(super) fn commits(&self) -> usize {
         self.outcomes.values().filter(|outcome| **outcome == Outcome::Commit).count()
     }
 

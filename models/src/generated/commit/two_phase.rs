@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::commit::coordinator::{Notice, Phase, Request};
+use quorate::commit::coordinator::{Coordinator, Notice, Phase, Request};
 use quorate::commit::participant::Notice::{Abort, Commit};
 use quorate::commit::{Config, Member, Mode, Outcome, TxId, participant};
 use quorate::either::{self, Either};
@@ -11,39 +11,51 @@ use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::Machine;
 use quorate::testing::{Application, Cluster, Node, Random};
 
-use crate::bench::{self, Site};
-use crate::branches::{Databases, vary};
-use crate::dice::{Dice, for_seeds};
-use crate::tier::cases;
+use super::databases::{Databases, vary};
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
 
 const COORDINATORS: [NodeId; 2] = [NodeId(1), NodeId(5)];
 const PARTICIPANTS: [NodeId; 3] = [NodeId(2), NodeId(4), NodeId(7)];
 const ID: RequestId = RequestId(0);
-const SEEDS: u32 = cases(600);
 
-#[test]
-fn each_transaction_has_one_outcome_and_leaves_nothing_behind() {
-    let mut commits = 0;
-    for_seeds(SEEDS, &mut |dice| {
-        let mut run = Run::new(dice);
-        for round in 0..20 {
-            run.begin(dice);
-            for _ in 0..3 {
-                run.interfere(dice);
-                run.cluster.random_events(5);
-            }
-            if round > 12 && dice.one_in(10) {
-                let participant = dice.pick(&PARTICIPANTS);
-                run.write_off(dice.pick(&COORDINATORS), participant);
-            }
-        }
-        run.finish();
-        commits += run.cluster.application.commits();
-    });
-    assert!(commits > 3 * SEEDS as usize, "{commits} transactions are committed");
+pub(super) type Site = Either<Coordinator<u32>, participant::Participant<u32>>;
+
+pub(super) const OUTCOMES: Generator = Generator {
+    claim: "each transaction of two-phase commit has one outcome, and leaves nothing behind",
+    must_reach: &["a run of two-phase commit has four commits"],
+    run: |run| (0..6).for_each(|_| run_transactions(run)),
+};
+
+pub(super) fn check(site: &Site) -> Result<(), &'static str> {
+    match site {
+        Either::Left(coordinator) => coordinator.check(),
+        Either::Right(participant) => participant.check(),
+    }
 }
 
-struct Run {
+fn run_transactions(run: &mut Run) {
+    let dice = &mut run.dice();
+    let mut nodes = Nodes::new(dice);
+    for round in 0..20 {
+        run.count_events(18);
+        nodes.begin(dice);
+        for _ in 0..3 {
+            nodes.interfere(dice);
+            nodes.cluster.random_events(5);
+        }
+        if round > 12 && dice.one_in(10) {
+            let participant = dice.pick(&PARTICIPANTS);
+            nodes.write_off(dice.pick(&COORDINATORS), participant);
+        }
+    }
+    nodes.finish();
+    if nodes.cluster.application.commits() > 3 {
+        run.reach("a run of two-phase commit has four commits");
+    }
+}
+
+struct Nodes {
     cluster: Cluster<Site, Databases>,
     /// The mode of each branch.
     modes: Vec<Mode>,
@@ -51,7 +63,7 @@ struct Run {
     write_offs: Vec<(NodeId, NodeId)>,
 }
 
-impl Run {
+impl Nodes {
     fn new(dice: &mut Dice) -> Self {
         let databases = Databases { records_prepares: dice.one_in(2), ..Databases::default() };
         let mut cluster = Cluster::with_application(Random::Seeded(dice.roll(0..=1 << 30)), databases);
@@ -61,7 +73,7 @@ impl Run {
             vary(&mut config, dice);
             let member = Member { me, config: Arc::new(config.clone()) };
             let role = if COORDINATORS.contains(&me) { Either::Left(member) } else { Either::Right(member) };
-            cluster.add_node(Node::new(me, role).with_check(bench::check));
+            cluster.add_node(Node::new(me, role).with_check(check));
         }
         Self { cluster, modes: Vec::new(), write_offs: Vec::new() }
     }
@@ -136,7 +148,8 @@ impl Run {
         }
         self.cluster.advance(Duration::from_secs(40));
         for id in COORDINATORS {
-            assert_eq!(self.cluster.machine(id).left().unwrap().in_flight(), 0);
+            assert_eq!(self.cluster.machine(id).left().unwrap().in_flight(), 0, "each transaction ends");
+            assert_eq!(self.cluster.node(id).timers(), [], "an idle coordinator has no timer");
         }
         for id in PARTICIPANTS {
             if self.write_offs.iter().all(|(_, lost)| *lost != id) {
@@ -150,7 +163,7 @@ impl Run {
 
     fn judge_participant(&mut self, id: NodeId) {
         let participant = self.cluster.machine(id).right().unwrap();
-        assert_eq!((participant.in_flight(), participant.held_bytes()), (0, 0));
+        assert_eq!((participant.in_flight(), participant.held_bytes()), (0, 0), "each branch ends");
         self.cluster.take_notices(id);
         for tx in self.cluster.application.judge(id) {
             self.cluster.request(id, Either::Right(participant::Request::Forget { tx }));
@@ -187,7 +200,11 @@ impl Run {
 }
 
 impl Application<Site> for Databases {
-    fn on_notice(&mut self, node: &Node<Site>, notice: &bench::Notice) -> Option<<Site as Machine>::Request> {
+    fn on_notice(
+        &mut self,
+        node: &Node<Site>,
+        notice: &<Site as Machine>::Notice,
+    ) -> Option<<Site as Machine>::Request> {
         match *notice {
             either::Notice::Right(ref notice) => return self.on_notice(node.id(), notice).map(Either::Right),
             either::Notice::Left(Notice::Decided { tx, outcome }) => self.learn(tx, outcome),

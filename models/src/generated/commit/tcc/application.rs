@@ -6,11 +6,9 @@ use quorate::commit::TxId;
 use quorate::commit::participant::Refusal;
 use quorate::commit::tcc::service::{Notice, Request};
 
-use crate::bench::Work;
-
 /// The state of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reservation {
+pub(super) enum Reservation {
     Reserved,
     Confirmed,
     Released,
@@ -18,7 +16,7 @@ pub enum Reservation {
 
 /// The reaction to a request to reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tries {
+pub(super) enum Tries {
     Reserves,
     /// Reserves, but does not reply.
     ReservesSilently,
@@ -27,21 +25,23 @@ pub enum Tries {
     Waits,
 }
 
-pub struct Application {
-    pub tries: Tries,
+pub(super) struct Application {
+    pub(super) tries: Tries,
     /// Whether it can confirm and cancel. If not, it reports a failure.
-    pub works: bool,
+    pub(super) works: bool,
     /// Whether it replies to instructions to confirm or cancel.
-    pub answers: bool,
+    pub(super) answers: bool,
     /// Whether an operator acknowledges damage.
-    pub acknowledges_damage: bool,
-    pub reservations: BTreeMap<TxId, Reservation>,
+    pub(super) acknowledges_damage: bool,
+    /// Whether it asks about its reservations after a crash. That also sets the timers, and repeats the instructions.
+    pub(super) asks_after_crash: bool,
+    pub(super) reservations: BTreeMap<TxId, Reservation>,
     /// The number of requests to reserve.
-    pub try_counts: BTreeMap<TxId, usize>,
+    pub(super) try_counts: BTreeMap<TxId, usize>,
     /// The number of instructions to confirm or cancel.
-    pub command_counts: BTreeMap<TxId, usize>,
+    pub(super) command_counts: BTreeMap<TxId, usize>,
     /// Notices that a correct service never sends.
-    pub violations: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 impl Default for Application {
@@ -51,6 +51,7 @@ impl Default for Application {
             works: true,
             answers: true,
             acknowledges_damage: true,
+            asks_after_crash: true,
             reservations: BTreeMap::new(),
             try_counts: BTreeMap::new(),
             command_counts: BTreeMap::new(),
@@ -61,7 +62,7 @@ impl Default for Application {
 
 impl Application {
     /// The application's reply to a notice.
-    pub fn answer(&mut self, notice: &Notice<Work>) -> Option<Request> {
+    pub(super) fn answer(&mut self, notice: &Notice<u32>) -> Option<Request> {
         match *notice {
             Notice::Try { tx, .. } => self.try_it(tx),
             Notice::Confirm { tx, .. } => self.carry_out(tx, Reservation::Confirmed),
@@ -76,9 +77,9 @@ impl Application {
     }
 
     /// The requests after a crash: one for each reservation that it finds.
-    pub fn found(&self) -> Vec<Request> {
+    pub(super) fn found(&self) -> Vec<Request> {
         let reserved = self.reservations.iter().filter(|(_, held)| **held == Reservation::Reserved);
-        reserved.map(|(tx, _)| Request::QueryOutcome { tx: *tx }).collect()
+        reserved.filter(|_| self.asks_after_crash).map(|(tx, _)| Request::QueryOutcome { tx: *tx }).collect()
     }
 
     fn try_it(&mut self, tx: TxId) -> Option<Request> {

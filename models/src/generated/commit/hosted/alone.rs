@@ -1,0 +1,337 @@
+//! A coordinator on one node, with three local and two served resources.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate::commit::{Coordinator, Outcome, Participant, TxId, coordinator, participant};
+use quorate::durable::Image;
+use quorate::id::{LogId, NodeId, RequestId};
+use quorate::internal::commit::{Error, Main, Request, Slot};
+
+use super::resources::{Resources, Work};
+use super::site::{Job, Outside, Setup, Site};
+use super::told::Told;
+use super::{COORDINATOR, served_setup};
+use crate::generated::commit::process::{SECOND, TICK};
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
+
+const LOCAL: [&str; 3] = ["a", "c", "e"];
+const SERVED: [(&str, NodeId); 2] = [("b", NodeId(12)), ("d", NodeId(11))];
+const ALL: [&str; 5] = ["a", "b", "c", "d", "e"];
+const EVENTS: u64 = 500;
+/// The journal of the receipts, and its bound.
+const RECEIPTS: LogId = LogId(15);
+const RECEIPTS_MAX: usize = 256;
+
+pub(in super::super) const CALLS: Generator = Generator {
+    claim: "a hosted coordinator makes each call, report and answer when it is due",
+    must_reach: &[
+        "a transaction waits for a place, and then begins",
+        "a transaction gets no place in time",
+        "the prepares of two classes wait",
+        "a scan aborts an orphan",
+        "a survey reports a foreign branch",
+        "a served resource reports damage",
+        "a hosted resource is written off",
+        "a stop dismisses a waiting transaction",
+        "finished work is discarded",
+        "a receipt outlasts a compaction",
+    ],
+    run: |run| (0..2).for_each(|round| run_calls(run, round == 0)),
+};
+
+pub(in super::super) const QUEUES: Generator = Generator {
+    claim: "only a long and old queue for places refuses a transaction",
+    must_reach: &[],
+    run: run_queue,
+};
+
+struct Nodes {
+    coordinator: Site<Coordinator<Work>>,
+    served: Vec<Site<Participant<Work>>>,
+    outside: Outside,
+    /// The resources of most transactions, so that each class has several.
+    classes: Vec<Vec<&'static str>>,
+    /// The calls at this slot hang.
+    slow: Option<Slot>,
+}
+
+fn run_calls(run: &mut Run, may_run_long: bool) {
+    let mut nodes = Nodes::new(run.dice());
+    for event in 0..EVENTS {
+        run.count_events(1);
+        nodes.act();
+        if event > EVENTS / 2 && nodes.outside.resources.lost.is_empty() && nodes.outside.dice.one_in(250) {
+            nodes.write_off();
+        }
+    }
+    nodes.heal();
+    if may_run_long && nodes.outside.resources.lost.is_empty() && nodes.outside.dice.one_in(2) {
+        nodes.compact_receipts();
+    }
+    nodes.finish();
+    nodes.outside.states.into_iter().for_each(|state| run.reach(state));
+}
+
+impl Nodes {
+    fn new(mut dice: Dice) -> Self {
+        let setup = super::setup(&SERVED, &mut dice);
+        let classes = (0..3).map(|_| dice.some_of(&ALL).into_iter().take(3).collect()).collect();
+        let resources =
+            Resources { has_parallel_prepares: setup.roster.has_parallel_prepares, ..Resources::default() };
+        let mut outside = Outside::new(resources, dice);
+        let mut serve = |served| Site::start(served_setup(&setup, served), Image::default(), &mut outside);
+        let served = SERVED.map(&mut serve).into();
+        let coordinator = Site::start(Setup { names: LOCAL.into(), ..setup }, Image::default(), &mut outside);
+        Self { coordinator, served, outside, classes, slow: None }
+    }
+
+    fn act(&mut self) {
+        let outside = &mut self.outside;
+        let served = outside.dice.index(SERVED.len());
+        match outside.dice.roll(0..=99) {
+            0..9 => self.begin(),
+            9..40 => disturb(&mut self.coordinator, self.slow, outside),
+            40..58 => disturb(&mut self.served[served], self.slow, outside),
+            58..70 => (0..outside.network.len()).for_each(|_| self.deliver_any()),
+            70..88 => (0..outside.dice.pick(&[1, 1, 2, 5])).for_each(|_| self.tick()),
+            88..91 => self.slow = outside.dice.one_in(2).then(|| Slot(outside.dice.pick(&[0, 1, 2, 3]))),
+            91 | 92 => {
+                if let Some((name, tx, call)) = outside.dice.take(&mut outside.late_calls) {
+                    _ = outside.resources.perform(name, tx, &call);
+                }
+            }
+            93 => outside.resources.foreign = outside.dice.some_of(&[1, 2, 3]),
+            94 => self.coordinator.limit_prepared(&mut outside.dice),
+            95 | 96 => self.query(),
+            _ => self.resolve(served),
+        }
+    }
+
+    fn begin(&mut self) {
+        let dice = &mut self.outside.dice;
+        let names = match dice.roll(0..=19) {
+            0 => vec![dice.pick(&ALL); 2],
+            1 => Vec::new(),
+            2..5 => dice.some_of(&ALL),
+            5 | 6 => vec!["b", "d"],
+            _ => dice.pick(&self.classes),
+        };
+        for _ in 0..dice.pick(&[1, 1, 2, 6]) {
+            let branches = self.outside.resources.plan_any_votes(&names, &mut self.outside.dice);
+            self.coordinator.begin(branches, &mut self.outside);
+        }
+    }
+
+    fn query(&mut self) {
+        let branches = &self.outside.resources.branches;
+        let Some(tx) = branches.iter().rev().filter_map(|it| it.tx).nth(self.outside.dice.index(4)) else {
+            return;
+        };
+        let id = self.coordinator.new_caller(None);
+        self.coordinator
+            .submit(Request::Coordinator(coordinator::Request::Query { id, tx }), self.outside.now);
+    }
+
+    /// An operator decides a branch at a served resource, or forgets a decision that was never made.
+    fn resolve(&mut self, served: usize) {
+        let Outside { dice, resources, now, .. } = &mut self.outside;
+        let (name, _) = SERVED[served];
+        let found = resources
+            .branches
+            .iter_mut()
+            .rfind(|it| it.resource == name && it.holds_locks && it.guess.is_none());
+        let request = match found.and_then(|branch| Some((branch.tx?, branch))) {
+            Some((tx, branch)) => {
+                let outcome = *branch.guess.insert(dice.pick(&[Outcome::Commit, Outcome::Abort]));
+                participant::Request::Resolve { tx, outcome }
+            }
+            None => participant::Request::Forget { tx: TxId { coordinator: COORDINATOR, number: u64::MAX } },
+        };
+        let site = &mut self.served[served];
+        let id = site.new_caller(None);
+        site.submit(Request::Operator(id, request), *now);
+    }
+
+    fn write_off(&mut self) {
+        let name = self.outside.dice.pick(&self.classes[0]);
+        self.outside.resources.lost.push(name);
+        let participant = self.coordinator.roster.nodes[name];
+        let id = self.coordinator.new_caller(None);
+        let request = coordinator::Request::WriteOff { id, participant };
+        self.coordinator.submit(Request::Coordinator(request), self.outside.now);
+    }
+
+    /// Delivers, duplicates or loses any message.
+    fn deliver_any(&mut self) {
+        let Outside { dice, network, .. } = &mut self.outside;
+        if network.is_empty() {
+            return;
+        }
+        network.swap(0, dice.index(network.len()));
+        match dice.roll(0..=15) {
+            0 => _ = network.pop_front(),
+            1 => network.push_back(network[0].clone()),
+            _ => _ = self.deliver(),
+        }
+    }
+
+    fn deliver(&mut self) -> bool {
+        let Some((from, to, message)) = self.outside.network.pop_front() else { return false };
+        if to == COORDINATOR {
+            self.coordinator.receive(from, message, self.outside.now);
+        } else if let Some(site) = self.served.iter_mut().find(|it| it.setup.me == to) {
+            site.receive(from, message, self.outside.now);
+        }
+        true
+    }
+
+    /// No effect waits while time passes, so each deadline is exact.
+    fn tick(&mut self) {
+        self.coordinator.flush(&mut self.outside);
+        self.served.iter_mut().for_each(|site| site.flush(&mut self.outside));
+        self.outside.now = self.outside.now.after(TICK);
+        self.coordinator.fire_timers(&mut self.outside);
+        self.served.iter_mut().for_each(|site| site.fire_timers(&mut self.outside));
+    }
+
+    /// Delivers all messages, and ends all jobs.
+    fn settle(&mut self) {
+        for _ in 0..1000 {
+            let mut is_busy = self.coordinator.complete_all(&mut self.outside);
+            self.served.iter_mut().for_each(|site| is_busy |= site.complete_all(&mut self.outside));
+            while self.deliver() {
+                is_busy = true;
+            }
+            if !is_busy {
+                return;
+            }
+        }
+        panic!("the nodes come to rest");
+    }
+
+    /// The faults end. No running node restarts, because that would hide a lost timer.
+    fn heal(&mut self) {
+        heal(&mut self.coordinator, &mut self.outside);
+        self.served.iter_mut().for_each(|site| heal(site, &mut self.outside));
+        for (name, tx, call) in std::mem::take(&mut self.outside.late_calls) {
+            _ = self.outside.resources.perform(name, tx, &call);
+        }
+        for _ in 0..50 {
+            self.settle();
+            self.tick();
+        }
+        self.settle();
+        let unfinished = self.outside.resources.unfinished();
+        assert!(unfinished.is_none(), "5 s after the faults, no branch holds locks: {unfinished:?}");
+    }
+
+    /// One commit fails, while hundreds of later receipts pass through the journal. Then the node restarts.
+    fn compact_receipts(&mut self) {
+        let outside = &mut self.outside;
+        let site = &mut self.coordinator;
+        let branches = outside.resources.plan(&["a"]);
+        outside.resources.branches[branches[0].1 as usize].receipt = Some("the oldest receipt".into());
+        site.begin(branches, outside);
+        site.flush(outside);
+        let prepare = site.jobs.pop().expect("an idle resource prepares at once");
+        site.complete(prepare, false, outside);
+        site.flush(outside);
+        let commit = site.jobs.pop().filter(|it| matches!(it, Job::Call(..))).expect("the commit follows");
+        site.complete(commit, true, outside);
+        for _ in 0..170 {
+            site.begin(outside.resources.plan(&["c", "e"]), outside);
+            while site.complete_all(outside) {}
+        }
+        let length = site.process.disk.log(RECEIPTS).count();
+        assert!(length <= RECEIPTS_MAX, "the receipts of ended branches are discarded, but {length} remain");
+        site.restart(outside);
+        outside.states.insert("a receipt outlasts a compaction");
+        self.heal();
+    }
+
+    /// All resources that are not lost commit a transaction, and each node drains.
+    fn finish(&mut self) {
+        let lost = self.outside.resources.lost.clone();
+        let names = Vec::from_iter(ALL.into_iter().filter(|name| !lost.contains(name)));
+        let branches = self.outside.resources.plan(&names);
+        self.coordinator.begin(branches, &mut self.outside);
+        self.coordinator.drain(self.outside.now);
+        self.settle();
+        let told = &self.coordinator.last_answer;
+        assert!(
+            matches!(told, Some(Told::Committed(_))),
+            "idle resources commit, but the caller has {told:?}"
+        );
+        judge_idle(&self.coordinator);
+        for site in self.served.iter_mut().filter(|it| !lost.contains(&it.setup.names[0])) {
+            site.drain(self.outside.now);
+            site.flush(&mut self.outside);
+            judge_idle(site);
+        }
+    }
+}
+
+fn disturb<M: Main<Work, Cell: Clone>>(site: &mut Site<M>, slow: Option<Slot>, outside: &mut Outside) {
+    if !site.process.is_up() || site.is_drained {
+        return site.restart(outside);
+    }
+    match outside.dice.roll(0..=99) {
+        0 | 1 => site.restart(outside),
+        2 => site.process.crash_after = Some(outside.dice.roll(1..=12)),
+        3 => site.drain(outside.now),
+        4..20 => site.carry_out(outside.dice.index(4), outside),
+        _ => {
+            for _ in 0..outside.dice.pick(&[1, 3, 8]) {
+                let Some(job) = outside.dice.take(&mut site.jobs) else { break };
+                match job {
+                    Job::Call(slot, ..) if slow == Some(slot) => site.jobs.push(job),
+                    _ => site.complete(job, outside.dice.one_in(4), outside),
+                }
+            }
+            if !outside.dice.one_in(4) {
+                site.flush(outside);
+            }
+        }
+    }
+}
+
+fn heal<M: Main<Work, Cell: Clone>>(site: &mut Site<M>, outside: &mut Outside) {
+    if !site.process.is_up() || site.is_draining {
+        site.restart(outside);
+    }
+    site.process.crash_after = None;
+}
+
+fn judge_idle<M: Main<Work, Cell: Clone>>(site: &Site<M>) {
+    assert_eq!(site.callers, BTreeMap::new(), "each request is answered");
+    assert!(site.reference.is_idle(), "no call and no place remains: {:?}", site.reference);
+    assert!(site.is_drained, "{} ends its clean stop", site.setup.me);
+}
+
+/// Fills the queue of one class to about 1,024 transactions, and probes it around a tenth of the time that they may wait.
+fn run_queue(run: &mut Run) {
+    let mut nodes = Nodes::new(run.dice());
+    let site = &mut nodes.coordinator;
+    let start = nodes.outside.now.after(SECOND);
+    let class = |name: &str| vec![(site.roster.nodes[name], 0)];
+    let crowded = class("a");
+    let other = class("c");
+    let old = site.setup.limits.vote_timeout / 5;
+    let young = old - Duration::from_nanos(1);
+    site.dispatcher.limit_prepared(Slot::of(crowded[0].0).unwrap(), 1);
+    for waiting in 0..=1025 {
+        run.count_events(1);
+        let now = if waiting < 2 { start } else { start.after(young) };
+        let request = site.dispatcher.begin(RequestId(waiting), crowded.clone(), now);
+        assert_eq!(request.is_some(), waiting == 0, "one transaction has the only place");
+        if waiting > 1021 {
+            let refuses = |branches, age| {
+                matches!(site.dispatcher.check_queue(branches, start.after(age)), Err(Error::Busy))
+            };
+            let refusals = [refuses(&crowded, old), refuses(&crowded, young), refuses(&other, old)];
+            assert_eq!(refusals, [waiting >= 1024, false, false], "the refusals while {waiting} wait");
+        }
+    }
+}

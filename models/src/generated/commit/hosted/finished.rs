@@ -1,0 +1,91 @@
+//! Discards the finished work of a stopped node, as a start with another type of work does.
+
+use std::collections::BTreeMap;
+
+use quorate::commit::{TxId, participant};
+use quorate::durable::{DurableState, Image, RecoverError};
+use quorate::id::{CellId, LogId};
+use quorate::internal::commit::{Host, Main, Slot, Stored, discard_finished};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::resources::Work;
+use crate::generated::commit::process::DiskOf;
+
+/// Returns whether any work was discarded. The run continues on this disk, and so judges that nothing else is lost.
+pub(super) fn discard<M: Main<Work>>(disk: &mut DiskOf<Host<Work, M>>, slots: &[Slot]) -> bool {
+    let before = journals::<M>(disk, slots);
+    let last = last_entries(&before);
+    let records = discard_finished(&Encoded(disk), slots).expect("the store is readable");
+    assert_eq!(records.is_none(), last.values().any(|it| has_work(it)), "only unfinished work prevents it");
+    let Some(records) = records else { return false };
+    assert_eq!(
+        records.is_empty(),
+        !before.iter().any(|(_, it)| has_work(it)),
+        "only work is a reason to write"
+    );
+    for record in &records {
+        disk.apply(convert(record)).expect("each record fits the disk");
+    }
+    let after = journals::<M>(disk, slots);
+    assert!(!after.iter().any(|(_, entry)| has_work(entry)), "no work remains: {after:?}");
+    assert_eq!(last_entries(&after), last, "each transaction retains its last entry");
+    !records.is_empty()
+}
+
+type Journals = Vec<(Slot, participant::Entry<Work>)>;
+
+fn journals<M: Main<Work>>(disk: &DiskOf<Host<Work, M>>, slots: &[Slot]) -> Journals {
+    let mut all = Vec::new();
+    for &slot in slots {
+        let log = if slot == Slot::MAIN { quorate::commit::JOURNAL } else { LogId(15 + slot.0) };
+        for (_, entry) in disk.log(log) {
+            let entry = match entry.clone() {
+                Stored::Main(entry) => M::participant_entry(entry),
+                Stored::Adapter(Stored::Main(entry)) => Some(entry),
+                Stored::Adapter(Stored::Adapter(_)) => None,
+            };
+            all.push((slot, entry.expect("the journal of a participant has only its own entries")));
+        }
+    }
+    all
+}
+
+fn last_entries(journals: &Journals) -> BTreeMap<(Slot, TxId), &participant::Entry<Work>> {
+    journals.iter().map(|(slot, entry)| ((*slot, entry.tx()), entry)).collect()
+}
+
+const fn has_work(entry: &participant::Entry<Work>) -> bool {
+    use participant::Entry::{Decided, Prepared, Preparing};
+    matches!(entry, Preparing { .. } | Prepared { .. } | Decided { work: Some(_), .. })
+}
+
+/// A disk that any type reads from its bytes.
+struct Encoded<'a, V, E>(&'a Image<V, E>);
+
+impl<V: Serialize, E: Serialize, X: DeserializeOwned, F: DeserializeOwned> DurableState<X, F>
+    for Encoded<'_, V, E>
+{
+    fn cell(&self, cell: CellId) -> Result<Option<X>, RecoverError> {
+        Ok(self.0.get(cell).map(convert))
+    }
+
+    fn entries(
+        &self,
+        log: LogId,
+        from: u64,
+        visit: &mut dyn FnMut(u64, F) -> bool,
+    ) -> Result<(), RecoverError> {
+        _ = self
+            .0
+            .log(log)
+            .filter(|(index, _)| *index >= from)
+            .all(|(index, entry)| visit(index, convert(entry)));
+        Ok(())
+    }
+}
+
+fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
+    let bytes = postcard::to_extend(value, Vec::new()).expect("it encodes");
+    postcard::from_bytes(&bytes).expect("it decodes")
+}

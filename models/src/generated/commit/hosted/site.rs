@@ -1,0 +1,407 @@
+//! One node with its host and its dispatcher, as the driver connects them. The reference judges each step of the dispatcher.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use quorate::commit::{Config, Message, Mode, Outcome, TxId, coordinator};
+use quorate::id::{NodeId, RequestId};
+use quorate::internal::commit::{
+    Action, AfterReport, Call, CallLimits, Catalog, Dispatcher, Host, Main, Notice, Owner, Request, Roster,
+    Slot,
+};
+use quorate::machine::{Capabilities, Effect, Input, InputOf, Machine};
+use quorate::time::Time;
+
+use super::reference::Reference;
+use super::resources::{Listing, Resources, Work, failure};
+use super::told::Told;
+use crate::generated::commit::process::{DiskOf, Output, Process};
+use crate::generated::dice::Dice;
+
+/// All that outlasts the crash of a node.
+pub(super) struct Outside {
+    pub(super) dice: Dice,
+    pub(super) now: Time,
+    pub(super) resources: Resources,
+    pub(super) network: VecDeque<(NodeId, NodeId, Message<Work>)>,
+    /// The calls of crashed nodes, which their resources may still carry out.
+    pub(super) late_calls: Vec<(&'static str, TxId, Call<Work>)>,
+    pub(super) states: BTreeSet<&'static str>,
+}
+
+#[derive(Clone)]
+pub(super) struct Setup {
+    pub(super) me: NodeId,
+    pub(super) config: Config,
+    /// The local resources, or the served one.
+    pub(super) names: Vec<&'static str>,
+    pub(super) is_served: bool,
+    /// It lacks the local resources.
+    pub(super) roster: Roster,
+    pub(super) limits: CallLimits,
+    pub(super) replicas: BTreeMap<NodeId, NodeId>,
+}
+
+/// Something that the dispatcher has asked the driver for.
+pub(super) enum Job {
+    Call(Slot, TxId, Call<Work>),
+    List(Slot, Listing),
+    Reported(AfterReport),
+}
+
+pub(super) struct Site<M: Main<Work>> {
+    pub(super) setup: Setup,
+    pub(super) process: Process<Host<Work, M>>,
+    pub(super) dispatcher: Dispatcher<Work>,
+    pub(super) reference: Reference,
+    pub(super) roster: Arc<Roster>,
+    names: BTreeMap<Slot, &'static str>,
+    pub(super) jobs: Vec<Job>,
+    /// The requests without an answer, each with the work of its transaction.
+    pub(super) callers: BTreeMap<RequestId, Option<Work>>,
+    pub(super) last_answer: Option<Told>,
+    requests: u64,
+    /// The transactions that the coordinator has not forgotten.
+    open: BTreeSet<TxId>,
+    pub(super) is_draining: bool,
+    pub(super) is_drained: bool,
+}
+
+impl<M: Main<Work, Cell: Clone>> Site<M> {
+    /// Starts on `disk`, with new limits.
+    pub(super) fn start(mut setup: Setup, disk: DiskOf<Host<Work, M>>, outside: &mut Outside) -> Self {
+        let dice = &mut outside.dice;
+        let mut catalog = Catalog::load(&disk, dice.seed()).expect("the catalog loads");
+        dice.shuffle(&mut setup.names);
+        let mut assign = |name| if setup.is_served { Slot::MAIN } else { catalog.assign(name).unwrap() };
+        let names = BTreeMap::from_iter(setup.names.iter().map(|name| (assign(name), *name)));
+        let mut roster = setup.roster.clone();
+        roster.nodes.extend(catalog.slots().map(|(name, slot)| (name.into(), slot.node())));
+        let roster = Arc::new(roster);
+        let mut config = setup.config.clone();
+        config.members.extend(catalog.slots().map(|(_, slot)| slot.node()));
+        config.members.sort_unstable();
+        let config = Arc::new(config);
+        let store = catalog.store;
+        let mut host =
+            Host::recover(setup.me, &config, catalog, names.keys().copied(), &disk).expect("it recovers");
+        host.track_shapes(&disk).expect("an unchanged type of work is accepted");
+        host.set_replicas(setup.replicas.clone());
+        let owners =
+            names.iter().map(|(&slot, &name)| (name.into(), Owner { store, slot, is_shared: false }));
+        let dispatcher = Dispatcher::new(&host, owners, roster.clone(), setup.limits);
+        let mut site = Self {
+            reference: Reference::new(setup.me, roster.clone(), setup.limits),
+            process: Process::new(setup.me, host, disk, dice.fork()),
+            setup,
+            dispatcher,
+            roster,
+            names,
+            jobs: Vec::new(),
+            callers: BTreeMap::new(),
+            last_answer: None,
+            requests: 0,
+            open: BTreeSet::new(),
+            is_draining: false,
+            is_drained: false,
+        };
+        site.attach_resources(&config, outside);
+        site.process.step(Input::Start, outside.now);
+        site
+    }
+
+    fn attach_resources(&mut self, config: &Arc<Config>, outside: &mut Outside) {
+        let slots = Vec::from_iter(self.names.keys().copied());
+        let running =
+            Host::<Work, M>::running_slots(self.setup.me, config, &slots, &self.process.disk).unwrap();
+        for slot in slots {
+            let name = self.names[&slot];
+            let participant = self.process.machine.participant(slot);
+            assert_eq!(participant.is_some(), running.contains(&slot), "whether {name} runs");
+            let Some(participant) = participant else {
+                assert!(outside.resources.lost.contains(&name), "{name} runs, unless it is written off");
+                continue;
+            };
+            let concurrency = outside.dice.one_in(2).then(|| outside.dice.pick(&[0, 1, 2, 3, 4, 5, 9]));
+            self.reference.attach(name, slot, participant, concurrency);
+            concurrency.inspect(|limit| self.dispatcher.limit_concurrent_prepares(slot, *limit));
+        }
+        if !self.setup.is_served && !outside.dice.one_in(3) {
+            (0..4).for_each(|_| self.limit_prepared(&mut outside.dice));
+        }
+    }
+
+    pub(super) fn limit_prepared(&mut self, dice: &mut Dice) {
+        let slot = dice.pick(&Vec::from_iter(self.names.keys().copied()));
+        let limit = dice.pick(&[1, 2, 3, 4, 7, 12]);
+        self.dispatcher.limit_prepared(slot, limit);
+        self.reference.limit_prepared(slot, limit);
+    }
+
+    /// Crashes or stops, and starts again. The running calls go on without their caller.
+    pub(super) fn restart(&mut self, outside: &mut Outside) {
+        if self.process.is_up() && outside.dice.one_in(2) {
+            self.reference.stop();
+            self.dispatch(outside, &mut |dispatcher, out| dispatcher.stop(out));
+        }
+        for job in self.jobs.drain(..) {
+            if let Job::Call(slot, tx, call) = job {
+                outside.late_calls.push((self.names[&slot], tx, call));
+            }
+        }
+        let mut disk = std::mem::take(&mut self.process.disk);
+        if outside.dice.one_in(2) {
+            let slots = Vec::from_iter(self.names.keys().copied());
+            let is_discarded = super::finished::discard::<M>(&mut disk, &slots);
+            outside.states.extend(is_discarded.then_some("finished work is discarded"));
+        }
+        *self = Self::start(self.setup.clone(), disk, outside);
+    }
+
+    /// Carries out effects, until `most` have left the host.
+    pub(super) fn carry_out(&mut self, most: usize, outside: &mut Outside) {
+        for _ in 0..most {
+            match self.process.next_output(outside.now) {
+                None => return,
+                Some(Output::Message(to, message)) => {
+                    Self::judge_capabilities(&message);
+                    outside.network.push_back((self.setup.me, to, message));
+                }
+                Some(Output::Notice(notice)) => {
+                    let now = outside.now;
+                    self.judge_notice(&notice, &mut outside.resources);
+                    self.reference.on_notice(&notice, now);
+                    self.dispatch(outside, &mut |dispatcher, out| {
+                        dispatcher.on_notice(notice.clone(), now, out)
+                    });
+                }
+            }
+        }
+    }
+
+    pub(super) fn flush(&mut self, outside: &mut Outside) {
+        self.carry_out(usize::MAX, outside);
+    }
+
+    pub(super) fn fire_timers(&mut self, outside: &mut Outside) {
+        self.flush(outside);
+        while let Some(timer) = self.process.take_due_timer(outside.now) {
+            self.process.step(Input::Timer(timer), outside.now);
+            self.flush(outside);
+        }
+    }
+
+    pub(super) fn receive(&mut self, from: NodeId, message: Message<Work>, now: Time) {
+        let declined = match message.clone() {
+            Message::Declined { tx, reason } => Some(Notice::Declined { tx, from, reason }),
+            _ => None,
+        };
+        let before = self.process.context.pending.len();
+        self.process.step(Input::Message { from, message }, now);
+        let effects = self.process.context.pending.iter().skip(before);
+        let mut notices =
+            effects.filter_map(|it| if let Effect::Notify { notice, .. } = it { Some(notice) } else { None });
+        if self.setup.is_served && self.is_draining {
+            assert!(
+                !notices.any(|it| matches!(it, Notice::Prepare { .. })),
+                "a draining resource takes no new work"
+            );
+        } else if declined.is_some() && self.process.is_up() {
+            assert_eq!(notices.next(), declined.as_ref(), "the coordinator learns the reason for a vote");
+        }
+    }
+
+    /// The id for a request that must be answered.
+    pub(super) fn new_caller(&mut self, work: Option<Work>) -> RequestId {
+        self.requests += 1;
+        self.callers.insert(RequestId(self.requests), work);
+        RequestId(self.requests)
+    }
+
+    pub(super) fn begin(&mut self, mut branches: Vec<(&'static str, Work)>, outside: &mut Outside) {
+        if !self.process.is_up() || self.is_draining {
+            return;
+        }
+        let ordered = self.roster.order(branches.clone()).expect("each name is known");
+        branches.sort_by_key(|(name, _)| *name);
+        let id = self.new_caller(branches.first().map(|(_, work)| *work));
+        let now = outside.now;
+        let expected = branches.iter().map(|(name, work)| (self.roster.nodes[*name], *work));
+        self.reference.begin(id, expected.collect(), now);
+        self.dispatch(outside, &mut |dispatcher, out| {
+            dispatcher.check_queue(&ordered, now).expect("a short queue refuses nothing");
+            out.extend(dispatcher.begin(id, ordered.clone(), now).map(Action::Request));
+        });
+    }
+
+    pub(super) fn drain(&mut self, now: Time) {
+        self.is_draining = true;
+        self.process.step(Input::Request(Request::Drain), now);
+    }
+
+    /// Ends a job. A prepare fails only if that is planned.
+    pub(super) fn complete(&mut self, job: Job, fails: bool, outside: &mut Outside) {
+        if !self.process.is_up() {
+            return self.jobs.push(job);
+        }
+        let now = outside.now;
+        match job {
+            Job::Call(slot, tx, call) => {
+                let result = if fails && !matches!(call, Call::Prepare(_)) {
+                    Err(failure("the call fails".into()))
+                } else {
+                    outside.resources.perform(self.names[&slot], tx, &call)
+                };
+                self.reference.returned(slot, tx, &call, &result);
+                self.dispatch(outside, &mut |it, out| {
+                    it.returned(slot, tx, call.clone(), result.clone(), out)
+                });
+            }
+            Job::List(slot, listing) => {
+                let ids = if fails { Err(failure("the list fails".into())) } else { Ok(listing.ids.clone()) };
+                self.reference.listed(slot, Some(&listing).filter(|_| !fails), now);
+                self.dispatch(outside, &mut |dispatcher, out| dispatcher.listed(slot, ids.clone(), now, out));
+            }
+            Job::Reported(step) => {
+                self.reference.reported(step);
+                self.dispatch(outside, &mut |dispatcher, out| dispatcher.reported(step, out));
+            }
+        }
+    }
+
+    /// Ends the current jobs. Returns whether there were any.
+    pub(super) fn complete_all(&mut self, outside: &mut Outside) -> bool {
+        self.flush(outside);
+        let has_jobs = !self.jobs.is_empty() && self.process.is_up();
+        for job in std::mem::take(&mut self.jobs) {
+            self.complete(job, false, outside);
+        }
+        self.flush(outside);
+        has_jobs
+    }
+
+    fn dispatch(&mut self, outside: &mut Outside, step: &mut Step<'_>) {
+        let mut actions = Vec::new();
+        step(&mut self.dispatcher, &mut actions);
+        self.reference.judge(&actions, &|slot| self.dispatcher.is_surveying(slot));
+        outside.states.extend(self.reference.states.drain(..));
+        for action in actions {
+            match action {
+                Action::Submit(slot, request) => {
+                    self.submit(Request::Participant(slot, request), outside.now)
+                }
+                Action::Request(request) => self.submit(request, outside.now),
+                Action::Call { owner, tx, call, receipt } => {
+                    outside.resources.begin(self.names[&owner.slot], owner, tx, &call, receipt.as_deref());
+                    self.jobs.push(Job::Call(owner.slot, tx, call));
+                }
+                Action::List(owner) => {
+                    let is_survey = self.dispatcher.is_surveying(owner.slot);
+                    let listing = outside.resources.list(self.names[&owner.slot], owner, is_survey);
+                    self.jobs.push(Job::List(owner.slot, listing));
+                }
+                Action::Report(_) => {}
+                Action::Reported(step) => self.jobs.push(Job::Reported(step)),
+                Action::Answer(id, result) => {
+                    let told = Told::new(result);
+                    let work = self.callers.remove(&id).expect("each request is answered once");
+                    work.inspect(|work| outside.resources.answered(*work, &told));
+                    self.last_answer = Some(told);
+                }
+                Action::Drained => {
+                    assert!(
+                        self.is_draining && self.open.is_empty(),
+                        "a clean stop waits for {:?}",
+                        self.open
+                    );
+                    self.is_drained = true;
+                }
+            }
+        }
+    }
+
+    pub(super) fn submit(&mut self, request: Request<Work>, now: Time) {
+        let declined = match request.clone() {
+            Request::Decline { tx, reason } => Some(Message::Declined { tx, reason }),
+            _ => None,
+        };
+        let input: InputOf<Host<Work, M>> = Input::Request(request);
+        self.process.step(input, now);
+        if let Some(declined) = declined {
+            let mut effects = self.process.context.pending.iter();
+            let is_sent =
+                effects.any(|it| matches!(it, Effect::Send { message, .. } if *message == declined));
+            assert!(is_sent, "{declined:?} is sent");
+        }
+    }
+}
+
+type Step<'a> = dyn FnMut(&mut Dispatcher<Work>, &mut Vec<Action<Work>>) + 'a;
+
+/// The judges of the host.
+impl<M: Main<Work, Cell: Clone>> Site<M> {
+    fn judge_capabilities(message: &Message<Work>) {
+        let is_new = matches!(
+            message,
+            Message::Declined { .. } | Message::WrittenOff { .. } | Message::Announce { .. }
+        );
+        let receives = |peer| Host::<Work, M>::for_peer(message.clone(), peer).is_some();
+        assert_eq!(receives(Capabilities::NONE), !is_new, "whether an old peer gets {message:?}");
+        assert!(receives(Host::<Work, M>::CAPABILITIES), "a new peer gets {message:?}");
+    }
+
+    fn judge_notice(&mut self, notice: &Notice<Work>, resources: &mut Resources) {
+        use coordinator::Notice::{Begun, Decided, Forgotten, WrittenOff};
+        match *notice {
+            Notice::Prepare { work, ref class, .. } => {
+                let is_class = class.len() == resources.siblings(work).count() && class.is_sorted();
+                assert!(is_class, "a prepare names all its participants, not {class:?}");
+            }
+            Notice::LacksVote(tx, node) => {
+                let name = self.reference.name(node);
+                let is_local = self.setup.names.contains(&name.as_str());
+                let has_agreed = resources.find(&name, tx).is_some_and(|it| it.has_agreed);
+                assert!(!is_local || !has_agreed, "{tx} does not blame {name}, which has agreed");
+                resources.learn(tx, Outcome::Abort);
+            }
+            Notice::Coordinator(Begun { tx, .. }) => _ = self.open.insert(tx),
+            Notice::Coordinator(Decided { tx, outcome }) => {
+                self.open.insert(tx);
+                resources.learn(tx, outcome);
+            }
+            Notice::Coordinator(Forgotten { tx }) => {
+                self.open.remove(&tx);
+                let mut holders = self.awaited_commits(resources).filter(|(other, _)| *other == tx);
+                let holder = holders.find(|(_, name)| !resources.lost.contains(name));
+                assert_eq!(holder, None, "a commit is retained until each resource has carried it out");
+            }
+            Notice::Coordinator(WrittenOff { ref report, .. }) => {
+                let name = self.reference.name(report.participant);
+                for (tx, _) in self.awaited_commits(resources).filter(|(_, other)| *other == name) {
+                    assert!(
+                        report.transactions.contains(&(tx, Some(Outcome::Commit))),
+                        "{report:?} has {tx}"
+                    );
+                }
+                for (tx, outcome) in &report.transactions {
+                    resources.learn(*tx, outcome.expect("a hosted coordinator decides itself"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The branches of committed transactions that still hold locks, and that no presumption covers.
+    fn awaited_commits(&self, resources: &Resources) -> impl Iterator<Item = (TxId, &'static str)> {
+        let holders = resources.branches.iter().filter(|it| it.holds_locks && it.guess.is_none());
+        holders.filter_map(move |branch| {
+            let tx = branch.tx.filter(|tx| resources.outcomes.get(tx) == Some(&Outcome::Commit))?;
+            let remote =
+                resources.siblings(branch.first).filter(|it| !self.setup.names.contains(&it.resource));
+            let count = resources.siblings(branch.first).count();
+            let is_presumed =
+                self.roster.mode == Mode::PresumedCommit && count > 1 && remote.count() == count;
+            (!is_presumed).then_some((tx, branch.resource))
+        })
+    }
+}
