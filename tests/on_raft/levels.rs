@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::machine::{Capabilities, Machine};
-use quorate::on_raft::{Member, Message, Notice};
+use quorate::on_raft::{self, Managed, Member, Message, Notice};
 use quorate::raft;
 use quorate::saga::workflow::{
     self, Call, Command, Plan, PlanStep, Request, Returned, Status, WallTime, Work,
@@ -124,6 +124,22 @@ fn a_paused_saga_continues_when_the_level_rises() {
 }
 
 #[test]
+fn the_removal_of_the_last_old_replica_stalls_no_output() {
+    let mut group = Cluster::<Managed<EngineOnRaft>>::new(1);
+    for id in NODES {
+        let mut member = member(id, FIRST);
+        member.max_level = u8::from(id != LAST);
+        group.add_node(Node::<Managed<EngineOnRaft>>::new(id, member).with_check(|it| it.node().check()));
+    }
+    group.advance(WHILE);
+    let changes = vec![raft::MemberChange::Remove { node: LAST }];
+    group.request(FIRST, on_raft::Request::ChangeMembers { id: RequestId(1), changes });
+    group.advance(WHILE);
+    let leader = group.machine(FIRST).node();
+    assert_eq!((leader.level(), leader.pending_steps()), (1, 0));
+}
+
+#[test]
 fn the_report_of_a_downgraded_replica_expires() {
     let (mut group, _) = running_group(FIRST, &[NodeId(2)]);
     restart_as(&mut group, LAST, false);
@@ -149,7 +165,7 @@ fn a_replica_that_is_downgraded_too_late_gets_no_level() {
     let (mut group, _) = running_group(FIRST, &[NodeId(2)]);
     restart_as(&mut group, LAST, false);
     restart_as(&mut group, NodeId(2), true);
-    group.expire_if_set(FIRST, quorate::on_raft::Timer::Raft(raft::Timer::Heartbeat), 1);
+    group.expire_if_set(FIRST, on_raft::Timer::Raft(raft::Timer::Heartbeat), 1);
     group.advance(WHILE);
     assert_eq!(levels(&group), [1, 1, 0]);
     restart_as(&mut group, LAST, true);

@@ -227,6 +227,8 @@ impl<M: Replicated> OnRaft<M> {
             if self.leadership.as_ref().is_some_and(|leadership| !self.is_leader_in(leadership.term)) {
                 self.end_leadership(cx);
             }
+            // A notice of new members shifts the proposals that they have overtaken. A level that these members allow is not one of them.
+            self.take_events(cx);
             self.raise_level(cx);
             self.take_events(cx);
             self.continue_repair(cx);
