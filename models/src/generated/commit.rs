@@ -3,8 +3,10 @@
 mod databases;
 mod forwarding;
 mod hosted;
+mod limits;
 mod paxos;
 mod process;
+mod rejections;
 mod replica;
 mod shapes;
 mod tcc;
@@ -19,6 +21,9 @@ pub(super) const GENERATORS: &[Generator] = &[
     paxos::OUTCOMES,
     paxos::counting::MAJORITIES,
     paxos::counting::BALLOTS,
+    paxos::gaps::WATERMARKS,
+    limits::REFUSALS,
+    rejections::REASONS,
     tcc::OUTCOMES,
     tcc::PERIODS,
     tcc::CRASHES,

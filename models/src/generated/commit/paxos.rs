@@ -1,6 +1,7 @@
 //! Random options, requests and faults: each transaction has one outcome, and all of them end.
 
 pub(super) mod counting;
+pub(super) mod gaps;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const R: [NodeId; 3] = [NodeId(21), NodeId(22), NodeId(23)];
 /// With fewer gaps, an acceptor may refuse an old transaction for good. Only safety is checked then.
 const ENOUGH_GAPS: usize = 64;
 
-type Site = Either<Either<ResourceManager<u32>, Acceptor<u32>>, Leader<u32>>;
+pub(super) type Site = Either<Either<ResourceManager<u32>, Acceptor<u32>>, Leader<u32>>;
 type Nodes = Cluster<Site, Databases>;
 
 pub(super) const OUTCOMES: Generator = Generator {
@@ -36,7 +37,7 @@ pub(super) const OUTCOMES: Generator = Generator {
 };
 
 /// A node in the role that `config` gives it.
-fn node(me: NodeId, config: &Arc<Config>) -> Node<Site> {
+pub(super) fn node(me: NodeId, config: &Arc<Config>) -> Node<Site> {
     let member = Member { me, config: config.clone() };
     let role = match config.role(me) {
         Role::ResourceManager => Either::Left(Either::Left(member)),

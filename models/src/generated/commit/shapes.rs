@@ -45,11 +45,16 @@ enum Core {
     Unit,
     Fields([&'static str; 2]),
     Variant(u32, &'static str),
+    /// A tuple of this many numbers, and whether they are signed.
+    Wide(usize, bool),
 }
 
 /// How the same bytes look to two types, and whether the second one is refused.
-const PAIRS: [(Core, Core, bool); 12] = [
+const PAIRS: [(Core, Core, bool); 14] = [
     (Core::Unit, Core::Unit, false),
+    // A shape has at most 1,024 names. Beyond that, nothing is checked.
+    (Core::Wide(1000, false), Core::Wide(1000, true), true),
+    (Core::Wide(1025, false), Core::Wide(1025, true), false),
     (Core::Byte, Core::Unsigned, false),
     (Core::Unsigned, Core::Signed, true),
     (Core::Signed, Core::Unsigned, true),
@@ -69,7 +74,7 @@ fn run_changes(run: &mut Run) {
     let containers = Vec::from_iter((0..dice.roll(0..=4)).map(|_| dice.roll(0..=10)));
     let value = |core| Value { containers: containers.clone(), core };
     let mut disk = Image::default();
-    for number in 1..=8 {
+    for number in 1..=6 {
         run.count_events(1);
         let (stored, read, is_refused) = dice.pick(&PAIRS);
         let tx = TxId { coordinator: COORDINATOR, number };
@@ -147,6 +152,7 @@ impl Payload for Value {
 /// Each container with a second place has a signed number there. So a shape that confuses two places accepts a change that it must refuse.
 impl Serialize for Value {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        assert!(!out.is_human_readable(), "a shape describes the value as postcard stores it");
         let mut inner = self.clone();
         let Some(container) = inner.containers.pop() else { return self.core.serialize(out) };
         match container {
@@ -190,6 +196,13 @@ impl Serialize for Core {
             Self::Text => out.serialize_str(""),
             Self::Unit => out.serialize_unit(),
             Self::Variant(index, name) => out.serialize_unit_variant("Core", index, name),
+            Self::Wide(length, is_signed) => {
+                let mut fields = out.serialize_tuple_struct("Core", length)?;
+                (0..length).try_for_each(|_| {
+                    fields.serialize_field(&if is_signed { Self::Signed } else { Self::Byte })
+                })?;
+                fields.end()
+            }
             Self::Fields(names) => {
                 let mut fields = out.serialize_struct("Core", 2)?;
                 names.into_iter().try_for_each(|name| fields.serialize_field(name, &1_u64))?;

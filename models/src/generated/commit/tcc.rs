@@ -99,7 +99,8 @@ fn interfere(nodes: &mut Nodes, may_release: bool, dice: &mut Dice) {
         (1 | 2, Some(tx)) => nodes.request(id, Either::Right(service::Request::Retry { tx })),
         (3..6, Some(tx)) if may_release => nodes.request(id, Either::Right(service::Request::Release { tx })),
         (6 | 7, _) => {
-            application(nodes, id).tries = dice.pick(&[Tries::Refuses, Tries::Waits, Tries::ReservesSilently])
+            application(nodes, id).tries =
+                dice.pick(&[Tries::Refuses, Tries::Waits, Tries::ReservesSilently]);
         }
         (8..11, _) => SERVICES.into_iter().for_each(|id| application(nodes, id).tries = Tries::Reserves),
         (11..14, _) => application(nodes, id).works = dice.one_in(2),
@@ -227,7 +228,7 @@ fn run_periods(dice: &mut Dice) {
         }
         nodes.advance(SECOND);
         times.iter_mut().for_each(|(tx, times)| {
-            times.resize(1 + nodes.application.0[&id].command_counts.get(tx).unwrap_or(&0), second + 1)
+            times.resize(1 + nodes.application.0[&id].command_counts.get(tx).unwrap_or(&0), second + 1);
         });
     }
     for (tx, times) in times {

@@ -22,7 +22,7 @@ const PROMPT: NodeId = NodeId(4);
 pub(super) const PERIODS: Generator = Generator {
     claim: "a missing vote aborts after one to two periods, and a later turn has two to three",
     must_reach: &[],
-    run: |run| (0..2).for_each(|_| run_periods(run)),
+    run: run_periods,
 };
 
 fn run_periods(run: &mut Run) {

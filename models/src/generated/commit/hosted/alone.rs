@@ -38,7 +38,7 @@ pub(in super::super) const CALLS: Generator = Generator {
         "finished work is discarded",
         "a receipt outlasts a compaction",
     ],
-    run: |run| (0..2).for_each(|round| run_calls(run, round == 0)),
+    run: |run| (0..2).for_each(|round| run_calls(run, round)),
 };
 
 pub(in super::super) const QUEUES: Generator = Generator {
@@ -57,17 +57,19 @@ struct Nodes {
     slow: Option<Slot>,
 }
 
-fn run_calls(run: &mut Run, may_run_long: bool) {
+fn run_calls(run: &mut Run, round: u32) {
     let mut nodes = Nodes::new(run.dice());
+    let runs_long = round == 0 && nodes.outside.dice.one_in(3);
     for event in 0..EVENTS {
         run.count_events(1);
         nodes.act();
-        if event > EVENTS / 2 && nodes.outside.resources.lost.is_empty() && nodes.outside.dice.one_in(250) {
+        let may_write_off = !runs_long && event > EVENTS / 2 && nodes.outside.resources.lost.is_empty();
+        if may_write_off && nodes.outside.dice.one_in(400) {
             nodes.write_off();
         }
     }
     nodes.heal();
-    if may_run_long && nodes.outside.resources.lost.is_empty() && nodes.outside.dice.one_in(2) {
+    if runs_long {
         nodes.compact_receipts();
     }
     nodes.finish();
@@ -105,7 +107,7 @@ impl Nodes {
             93 => outside.resources.foreign = outside.dice.some_of(&[1, 2, 3]),
             94 => self.coordinator.limit_prepared(&mut outside.dice),
             95 | 96 => self.query(),
-            _ => self.resolve(served),
+            _ => (0..SERVED.len()).for_each(|served| self.resolve(served)),
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::commit::coordinator::Refusal;
-use quorate::commit::{Participant, TxId, Vote};
+use quorate::commit::{self, Participant, TxId, Vote};
 use quorate::durable::Image;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{self as hosted, Call, CallSuccess, Slot, Stored};
@@ -18,7 +18,7 @@ use quorate::internal::commit_on_raft::{
     HostedConfig, LeaderEpoch, Message, Notice, Packed, PeerMessage, Progress, Question, Replica, Request,
     SharedHost, Timer,
 };
-use quorate::machine::{Input, InputOf, Machine, Origin};
+use quorate::machine::{Capabilities, Input, InputOf, Machine, Origin};
 use quorate::time::{Delay, Time};
 use quorate::wire::Encoding;
 use quorate::{on_raft, raft};
@@ -75,6 +75,8 @@ struct Options {
 struct Faults {
     isolated: Option<NodeId>,
     loses_answers: bool,
+    /// The replica that gets no order to campaign.
+    unelectable: Option<NodeId>,
     prepares_hang: bool,
     endings_hang: bool,
     /// The replica that cannot list the first shared resource.
@@ -230,6 +232,7 @@ impl Group {
                     self.on_notice(node, notice);
                 }
                 Some(Output::Message(to, message)) => {
+                    judge_capabilities(&message);
                     if let Stored::Adapter(message) = &message {
                         let accepts = matches!(message, PeerMessage::Accepted(_));
                         assert!(!accepts || !is_leaving, "a leader that hands over accepts no request");
@@ -294,6 +297,11 @@ impl Group {
         let is_answer = matches!(message, Stored::Adapter(PeerMessage::Answered(..)));
         if self.faults.isolated.is_some_and(|it| it == from || it == to)
             || (is_answer && self.faults.loses_answers)
+        {
+            return true;
+        }
+        if self.faults.unelectable == Some(to)
+            && matches!(of_raft(&message), Some(raft::Message::TimeoutNow { .. }))
         {
             return true;
         }
@@ -419,6 +427,33 @@ impl Group {
         self.notices.clear();
         self.leader().unwrap()
     }
+}
+
+const fn of_raft(message: &Message<Work>) -> Option<&raft::Message<on_raft::ChangeOf<SharedHost>>> {
+    match message {
+        Stored::Adapter(PeerMessage::Group(on_raft::Message::Raft(message))) => Some(message),
+        _ => None,
+    }
+}
+
+/// Each layer decides about its own messages.
+fn judge_capabilities(message: &Message<Work>) {
+    let is_for_old_peers = match message {
+        Stored::Main(message) => {
+            !matches!(message, commit::Message::Announce { .. } | commit::Message::WrittenOff { .. })
+        }
+        Stored::Adapter(PeerMessage::Group(message)) => {
+            on_raft::OnRaft::<SharedHost>::for_peer(message.clone(), Capabilities::NONE).is_some()
+        }
+        Stored::Adapter(_) => true,
+    };
+    let receives = Node::for_peer(message.clone(), Capabilities::NONE).is_some();
+    assert_eq!(receives, is_for_old_peers, "whether an old peer gets {message:?}");
+    assert_eq!(
+        Node::is_urgent(message),
+        of_raft(message).is_some_and(raft::Raft::is_urgent),
+        "whether {message:?} is urgent"
+    );
 }
 
 fn packed(branches: &[(&str, Work)]) -> Vec<(String, Packed)> {

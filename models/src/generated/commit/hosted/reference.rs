@@ -22,6 +22,9 @@ use callers::Caller;
 use calls::Calls;
 use scans::Scans;
 
+const REFUSALS_OF_OPERATORS: [Refusal; 3] =
+    [Refusal::NotInDoubt, Refusal::TooManyResolved, Refusal::NothingToForget];
+
 /// An action of the dispatcher.
 #[derive(Debug, PartialEq)]
 pub(super) enum Expected {
@@ -165,11 +168,8 @@ impl Reference {
                 }
                 self.expected.push(Expected::AbortOrphan(slot, tx));
             }
-            Notice::Refused { reason, .. } => {
-                if [Refusal::NotInDoubt, Refusal::TooManyResolved, Refusal::NothingToForget].contains(&reason)
-                {
-                    self.refusal = Some(reason);
-                }
+            Notice::Refused { reason, .. } if REFUSALS_OF_OPERATORS.contains(&reason) => {
+                self.refusal = Some(reason);
             }
             Notice::HeuristicDamage { tx, heuristic_outcome, .. } => {
                 report(Report::Damage(tx, self.me, heuristic_outcome));
@@ -281,7 +281,7 @@ impl Reference {
                     assert!(is_next, "expected the call {next:?}, not {action:?}");
                     continue;
                 }
-                Action::Submit(slot, ref request) => Expected::Submit(slot, request.clone()),
+                Action::Submit(slot, request) => Expected::Submit(slot, request),
                 Action::Request(ref request) => Expected::Request(request.clone()),
                 Action::List(owner) => {
                     Expected::List { slot: owner.slot, is_survey: is_surveying(owner.slot) }

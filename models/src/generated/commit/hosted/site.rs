@@ -172,7 +172,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                     self.judge_notice(&notice, &mut outside.resources);
                     self.reference.on_notice(&notice, now);
                     self.dispatch(outside, &mut |dispatcher, out| {
-                        dispatcher.on_notice(notice.clone(), now, out)
+                        dispatcher.on_notice(notice.clone(), now, out);
                     });
                 }
             }
@@ -254,7 +254,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 };
                 self.reference.returned(slot, tx, &call, &result);
                 self.dispatch(outside, &mut |it, out| {
-                    it.returned(slot, tx, call.clone(), result.clone(), out)
+                    it.returned(slot, tx, call.clone(), result.clone(), out);
                 });
             }
             Job::List(slot, listing) => {
@@ -288,7 +288,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         for action in actions {
             match action {
                 Action::Submit(slot, request) => {
-                    self.submit(Request::Participant(slot, request), outside.now)
+                    self.submit(Request::Participant(slot, request), outside.now);
                 }
                 Action::Request(request) => self.submit(request, outside.now),
                 Action::Call { owner, tx, call, receipt } => {

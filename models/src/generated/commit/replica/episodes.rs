@@ -116,6 +116,13 @@ impl Group {
         let refers =
             |it: &Notice| matches!(it, Notice::NotLeader { leader: Some(named), .. } if *named == leader);
         assert!(self.has_notice(node, &refers), "a follower names its leader");
+
+        // The followers confirm the first read before the second one arrives.
+        self.order(leader, Task::Read);
+        (0..self.network.len()).for_each(|_| _ = self.deliver());
+        let second = self.order(leader, Task::Read);
+        (0..self.network.len()).for_each(|_| _ = self.deliver());
+        assert!(!self.is_answered(second), "a read that began before a step does not confirm it");
     }
 
     /// Requests, messages and timers arrive while nothing commits.
@@ -274,13 +281,20 @@ impl Group {
 
 /// Operations.
 impl Group {
-    /// Two replicas restart with another release, which supports the active level.
+    /// Replicas restart with another release, which supports the active level.
     fn upgrade(&mut self, _: NodeId) {
-        for _ in 0..2 {
-            let node = self.dice.pick(&self.nodes());
+        let mut nodes = self.nodes();
+        nodes.sort_by_key(|node| self.members[node].max_level);
+        let restarts = if self.dice.one_in(2) {
+            // One replica returns to the earlier release before the last one is upgraded.
+            vec![(nodes[1], 1), (nodes[2], 1), (nodes[1], 0), (nodes[0], 1)]
+        } else {
+            Vec::from_iter((0..2).map(|_| (self.dice.pick(&nodes), self.dice.pick(&[0, 1, 2, 2]))))
+        };
+        for (node, further_levels) in restarts {
             let member = self.members.get_mut(&node).unwrap();
             let earlier = member.max_level;
-            member.max_level = self.level + self.dice.pick(&[0, 1, 2, 2]);
+            member.max_level = self.level + further_levels;
             let is_downgrade = member.max_level < earlier;
             self.level = self.supported_level();
             self.restart(node);

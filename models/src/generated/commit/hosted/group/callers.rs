@@ -153,10 +153,10 @@ impl Callers {
                     caller.stage = Stage::Due(Told::Unknown(None));
                 }
                 Stage::Sent { attempt, until } if term > Some(attempt.term) => {
-                    *until = now.after(SECOND / 2).min(*until)
+                    *until = now.after(SECOND / 2).min(*until);
                 }
                 Stage::Accepted { attempt, until } if term != Some(attempt.term) => {
-                    *until = now.after(SECOND).min(*until)
+                    *until = now.after(SECOND).min(*until);
                 }
                 _ => {}
             }

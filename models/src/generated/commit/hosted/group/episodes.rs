@@ -5,11 +5,11 @@ use quorate::commit::{Outcome, TxId, Vote};
 use quorate::id::{LogId, NodeId, RequestId};
 use quorate::internal::commit::{Call, Stored};
 use quorate::internal::commit_on_raft::{PeerMessage, Question, Request};
-use quorate::machine::{Machine, Origin};
+use quorate::machine::{Input, Machine, Origin};
 use quorate::on_raft::Notice;
 use quorate::raft;
 
-use super::{Group, LEADER_TIMEOUT, NODES, QUESTION_BYTES, SERVED, SHARED, Task, packed};
+use super::{Group, LEADER_TIMEOUT, NODES, Node, QUESTION_BYTES, SERVED, SHARED, Task, packed};
 use crate::generated::commit::hosted::COORDINATOR;
 use crate::generated::commit::hosted::resources::{Work, cause_of};
 use crate::generated::commit::hosted::told::{Told, shortened};
@@ -151,7 +151,7 @@ impl Group {
         let stranger = origin.map(|it| Origin::new(it.store ^ 1, it.cluster.map(|identity| identity ^ 1)));
         let is_admitted = self.process(leader).machine.admit_message(node, stranger, &message);
         assert!(!is_admitted, "another cluster with the same ids asks in vain");
-        self.step(leader, quorate::machine::Input::Message { from: NodeId(9), message });
+        self.step(leader, Input::Message { from: NodeId(9), message });
         assert!(self.network.iter().all(|(_, to, ..)| *to != NodeId(9)), "only members get a reply");
     }
 
@@ -203,7 +203,7 @@ impl Group {
         assert!(is_done && self.leader() == Some(to), "the transfer is done: {:?}", self.notices);
 
         let index = self.replica(to).raft().commit();
-        self.request(to, Request::Damaged { log: raft::LOG, index: index.0 });
+        self.request(to, Node::damage_request(raft::LOG, index.0).expect("a replica repairs its disk"));
         self.request(leader, Request::ChangeMembers { id: ORDER, changes: Vec::new() });
         self.settle();
         let is_repaired = self.replica(to).raft().snapshot().is_some_and(|it| it.last.index >= index);
@@ -314,7 +314,7 @@ impl Group {
     /// A leader that cannot list a resource yields to the next in the ring, at most once in ten minutes.
     fn fail_lists(&mut self, leader: NodeId) {
         let node = self.follower(leader);
-        self.options.preferred = self.outside.dice.one_in(2).then_some(node);
+        self.options.preferred = self.outside.dice.one_in(3).then_some(node);
         self.restart(node);
         let leader = self.rest();
         if leader != node {
@@ -346,6 +346,8 @@ impl Group {
     }
 
     fn expect_yield(&mut self, node: NodeId) {
+        let next = |node: NodeId| NodeId(node.0 % 3 + 1);
+        self.faults.unelectable = self.outside.dice.one_in(3).then(|| next(node));
         self.failing_since = None;
         self.faults.blind = Some(node);
         if self.outside.dice.one_in(2) {
@@ -364,7 +366,12 @@ impl Group {
         self.wait(2 * TICK);
         self.faults.prepares_hang = false;
         self.expect_commit(id, "a leader answers its callers before it yields");
-        assert_eq!(self.leader(), Some(NodeId(node.0 % 3 + 1)), "the next in the ring leads after {node}");
+        if self.faults.unelectable.is_some() {
+            let has_left = self.wait_until(6 * SECOND, &|group| group.leader() == Some(next(next(node))));
+            assert!(has_left, "after a failed transfer, {node} tries the rest of the ring");
+        } else {
+            assert_eq!(self.leader(), Some(next(node)), "the next in the ring leads after {node}");
+        }
     }
 
     /// A replica is cut off with a request that has run, one that it sends in vain, and one that it cannot send.

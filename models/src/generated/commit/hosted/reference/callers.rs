@@ -211,7 +211,7 @@ impl Reference {
                 self.expected.push(Expected::Report(Report::Damage(tx, participant, heuristic_outcome)));
             }
             Notice::Rejected { from, reason } => {
-                self.expected.push(Expected::Report(Report::Rejected(from, reason)))
+                self.expected.push(Expected::Report(Report::Rejected(from, reason)));
             }
             _ => {}
         }
