@@ -3,6 +3,8 @@
 mod adapters;
 mod boot;
 mod campaign;
+#[cfg(feature = "raft")]
+mod database;
 mod diagnosis;
 mod mix;
 mod node;
@@ -13,6 +15,8 @@ mod sim;
 
 pub use self::boot::Boot;
 pub use self::campaign::{Simulation, Summary, simulate};
+#[cfg(feature = "raft")]
+pub use self::database::DatabaseFiles;
 pub use self::mix::{FaultKind, FaultMix};
 pub use self::node::{Daemon, Down, SimNode};
 pub use self::nodes::SimNodes;

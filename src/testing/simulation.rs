@@ -36,6 +36,9 @@
 #![cfg_attr(feature = "manual", doc = "[`docs/check/simulation.md`]: crate::manual::simulation")]
 
 #[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use crate::driver::simulation::DatabaseFiles;
+#[cfg(feature = "raft")]
 #[doc(inline)]
 pub use crate::driver::simulation::ServiceDaemon;
 #[doc(inline)]

@@ -10,6 +10,8 @@ mod calls;
 mod coordination;
 #[cfg(feature = "crdt")]
 mod crdt;
+#[cfg(feature = "raft")]
+mod disk;
 #[cfg(feature = "events")]
 mod events;
 #[cfg(any(feature = "sharding", all(feature = "histories", feature = "raft")))]

@@ -10,6 +10,7 @@ mod control;
 mod dice;
 mod disk;
 mod fault;
+mod folders;
 mod host;
 mod journal;
 pub(in crate::driver) mod media;
@@ -25,6 +26,8 @@ mod world;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(in crate::driver) use self::dice::Dice;
+#[cfg(feature = "raft")]
+pub(in crate::driver) use self::disk::tree;
 pub(in crate::driver) use self::disk::{Directory, File};
 pub use self::fault::{Fault, HostId};
 pub(in crate::driver) use self::host::{Crash, Host};

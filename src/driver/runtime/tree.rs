@@ -1,22 +1,31 @@
-//! Trees of files that an application's database owns. They are always real: a simulation cannot replace the I/O of a database.
+//! Trees of files that an application's database owns. A simulation has them only for the database of this crate's tests: it cannot replace
+//! the I/O of any other.
 
-use std::fs::{self, File, TryLockError};
+use core::panic::AssertUnwindSafe;
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Whether this thread runs a simulated process, whose paths name no real files.
-pub(in crate::driver) fn is_simulated() -> bool {
-    if_simulated!(|_process| true);
-    false
+use super::directory::Access;
+use super::files::{self, File};
+#[cfg(feature = "testing")]
+use super::simulated;
+
+/// Whether a database finds the same files as this module. In a simulation, a real database does not.
+pub(in crate::driver) fn admits_databases() -> bool {
+    if_simulated!(|process| process.world.admits_databases.load(core::sync::atomic::Ordering::Relaxed));
+    true
 }
 
-/// Whether `path` names a real file or directory.
+/// Whether `path` names a file or a directory.
 pub(in crate::driver) fn exists(path: &Path) -> bool {
-    !is_simulated() && path.symlink_metadata().is_ok()
+    if_simulated!(|process| simulated::tree::exists(&process, path));
+    path.symlink_metadata().is_ok()
 }
 
 /// Creates a directory that only its owner can enter.
 pub(in crate::driver) fn create_directory(path: &Path) -> io::Result<()> {
+    if_simulated!(|process| simulated::tree::create_directory(process, path).map_err(at(path)));
     #[cfg_attr(not(unix), allow(unused_mut, reason = "only Unix has modes"))]
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -26,49 +35,64 @@ pub(in crate::driver) fn create_directory(path: &Path) -> io::Result<()> {
 
 /// Makes the names in a directory durable. Only Unix can open one.
 pub(in crate::driver) fn sync_directory(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path).and_then(|it| it.sync_all()).map_err(at(path)) } else { Ok(()) }
+    if_simulated!(|process| simulated::Directory::open(process, path, Access::Write)?
+        .sync()
+        .map_err(at(path)));
+    if cfg!(unix) { fs::File::open(path).and_then(|it| it.sync_all()).map_err(at(path)) } else { Ok(()) }
 }
 
 /// Removes a directory with its content, if it exists.
 pub(in crate::driver) fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
+    match remove_existing(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(at(path)),
     }
 }
 
+fn remove_existing(path: &Path) -> io::Result<()> {
+    if_simulated!(|process| simulated::tree::remove(&process, path));
+    fs::remove_dir_all(path)
+}
+
+/// Renames a directory inside of its parent.
 pub(in crate::driver) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    if_simulated!(|process| simulated::tree::rename(process, from, to).map_err(at(from)));
     fs::rename(from, to).map_err(at(from))
 }
 
 pub(in crate::driver) fn create_file(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).open(path).map_err(at(path))
+    if_simulated!(|process| simulated::tree::create_file(process, path)
+        .map(File::Simulated)
+        .map_err(at(path)));
+    fs::File::options().write(true).create_new(true).open(path).map(File::Real).map_err(at(path))
 }
 
 pub(in crate::driver) fn open_file(path: &Path) -> io::Result<File> {
-    File::open(path).map_err(at(path))
+    files::open(path).map_err(at(path))
 }
 
-/// An exclusive lock on a file.
-pub(in crate::driver) struct Lock(File);
+fn open_or_create(path: &Path) -> io::Result<File> {
+    if_simulated!(|process| simulated::tree::open_or_create(process, path).map(File::Simulated));
+    fs::File::options().write(true).create(true).truncate(false).open(path).map(File::Real)
+}
+
+/// An exclusive lock on a file. Public types that hold one are unwind safe, also with the feature `testing`.
+pub(in crate::driver) struct Lock(AssertUnwindSafe<File>);
 
 impl Lock {
     /// Creates the file if it is missing. `None` if it is locked already.
     pub(in crate::driver) fn take(path: &Path) -> io::Result<Option<Self>> {
-        let file = File::options().write(true).create(true).truncate(false).open(path).map_err(at(path))?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Self(file))),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(at(path)(error)),
-        }
+        let mut file = open_or_create(path).map_err(at(path))?;
+        let is_taken = file.try_lock(Access::Write).map_err(at(path))?;
+        if is_taken { Ok(Some(Self(AssertUnwindSafe(file)))) } else { Ok(None) }
     }
 }
 
 /// Whether the file exists, and has a [`Lock`]. Nothing is written.
 pub(in crate::driver) fn is_locked(path: &Path) -> bool {
-    File::open(path).is_ok_and(|file| {
-        let lock = Lock(file);
-        matches!(lock.0.try_lock_shared(), Err(TryLockError::WouldBlock))
+    files::open(path).is_ok_and(|file| {
+        let mut lock = Lock(AssertUnwindSafe(file));
+        matches!(lock.0.try_lock(Access::Read), Ok(false))
     })
 }
 
@@ -87,6 +111,7 @@ pub(in crate::driver) struct Listed {
 
 /// The content of a directory, by name. It refuses what a copy could not carry: links, devices, and names that are not UTF-8.
 pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
+    if_simulated!(|process| simulated::tree::list(process, path).map_err(at(path)));
     let mut listed = Vec::new();
     for entry in fs::read_dir(path).map_err(at(path))? {
         let entry = entry.map_err(at(path))?;
@@ -104,6 +129,7 @@ pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
 ///
 /// No file is opened: closing it would release the locks that SQLite holds in this process.
 pub(in crate::driver) fn size(path: &Path) -> u64 {
+    if_simulated!(|process| simulated::tree::size(&process, path));
     let size_of = |entry: fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => size(&entry.path()),
         found => found.map_or(0, |found| found.len()),
@@ -113,6 +139,8 @@ pub(in crate::driver) fn size(path: &Path) -> u64 {
 
 /// If root has created the tree at `path`, gives it to the owner of the directory `model`.
 pub(in crate::driver) fn adopt_owner(path: &Path, model: &Path) -> io::Result<()> {
+    // Simulated files have no owner.
+    if_simulated!(|_process| Ok(()));
     #[cfg(unix)]
     if rustix::process::geteuid().is_root() {
         use std::os::unix::fs::{MetadataExt, lchown};

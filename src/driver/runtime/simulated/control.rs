@@ -127,6 +127,55 @@ fn simulated_files_behave_as_real_ones() {
     }
 }
 
+/// A random call of `tree`. Files and directories have different names, because a simulated path may lead through a file.
+#[cfg(feature = "raft")]
+fn call_of_tree(root: &Path, dice: &Dice, locks: &mut Vec<crate::driver::runtime::tree::Lock>) -> String {
+    use crate::driver::runtime::tree;
+
+    let directory = root.join(dice.pick(&["a", "b", "a/a", "a/b", "b/a", "a/a/a"]));
+    let file = directory.join(dice.pick(&NAMES));
+    match dice.below(14) {
+        0..3 => format!("create directory {}", outcome(tree::create_directory(&directory))),
+        3 | 4 => {
+            format!("create {}", outcome(tree::create_file(&file).and_then(|mut it| it.write(b"bytes"))))
+        }
+        5 => format!("read {}", outcome(tree::open_file(&file).and_then(io::read_to_string))),
+        6 | 7 => {
+            let target = directory.with_file_name(dice.pick(&["a", "b"]));
+            format!("rename {}", outcome(tree::rename(&directory, &target)))
+        }
+        8 => format!("remove {}", outcome(tree::remove(&directory))),
+        9 => format!("sync {}", outcome(tree::sync_directory(&directory))),
+        10 => {
+            let entries = |listed: Vec<tree::Listed>| listed.into_iter().map(|it| (it.name, it.is_directory));
+            format!("list {}", outcome(tree::list(&directory).map(entries).map(Vec::from_iter)))
+        }
+        11 => {
+            format!("exists {} {} {}", tree::exists(&directory), tree::exists(&file), tree::size(&directory))
+        }
+        12 => {
+            let was_locked = tree::is_locked(&file);
+            let taken = tree::Lock::take(&file).map(|lock| lock.map(|lock| locks.push(lock)));
+            format!("lock {was_locked} {}", outcome(taken))
+        }
+        _ => format!("unlock {}", locks.pop().is_some()),
+    }
+}
+
+#[test]
+#[cfg(feature = "raft")]
+fn simulated_trees_behave_as_real_ones() {
+    for seed in 0..SCRIPTS {
+        let root = tempfile::tempdir().unwrap();
+        assert_alike(move || {
+            DirectoryHandle::create(root.path(), None).unwrap();
+            let dice = Dice::new(seed, "script");
+            let mut locks = Vec::new();
+            (0..CALLS).map(|_| call_of_tree(root.path(), &dice, &mut locks)).collect()
+        });
+    }
+}
+
 struct Server {
     address: SocketAddr,
     acceptor: Acceptor,

@@ -1,4 +1,7 @@
-//! The simulated disk of a host, and the open directories and files of its process. A new directory is durable at once.
+//! The simulated disk of a host, and the open directories and files of its process. The directory of a store is durable at once.
+
+#[cfg(feature = "raft")]
+pub(in crate::driver) mod tree;
 
 use core::future::pending;
 use core::ops::RangeInclusive;
@@ -8,6 +11,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
+use super::folders::{Folder, Folders};
 use super::media::{Content, Edit, Names};
 use super::{Crash, Dice, Fault, Process, Topic, block_for, lock, unwind_if_killed};
 use crate::driver::runtime::directory::{Access, FileStatus};
@@ -25,7 +29,7 @@ pub(in crate::driver) struct Disk {
 
 #[derive(Default)]
 struct State {
-    directories: BTreeMap<PathBuf, Names<Arc<Mutex<Inode>>>>,
+    folders: Folders<Arc<Mutex<Inode>>>,
     armed: Vec<ArmedCrash>,
     errors: u64,
     reports_of_no_room: u64,
@@ -100,7 +104,10 @@ impl Disk {
         let sector_bytes = self.dice.pick(&SECTOR_BYTES);
         let mut survives = || self.dice.below(4) < surviving_quarters;
         let mut was_unsynced = false;
-        for names in lock(&self.state).directories.values_mut() {
+        let folders = &mut lock(&self.state).folders;
+        folders.cut_power(&mut survives);
+        for number in folders.all() {
+            let names = &mut folders.get(number).files;
             let mut files = names.after_power_cut(&mut survives);
             for file in files.values_mut() {
                 was_unsynced |= !lock(file).content.is_synced();
@@ -115,7 +122,11 @@ impl Disk {
     /// Flips one bit, and describes it. Zeros are spared, because most of them are reserved space.
     pub(super) fn rot(&self) -> String {
         let mut state = lock(&self.state);
-        let files = state.directories.values().flat_map(|names| names.files().clone());
+        let files = state
+            .folders
+            .all()
+            .into_iter()
+            .flat_map(|number| state.folders.get(number).files.files().clone());
         let files: Vec<_> =
             files.filter(|(_, file)| lock(file).content.bytes().iter().any(|byte| *byte != 0)).collect();
         if files.is_empty() {
@@ -132,7 +143,9 @@ impl Disk {
 
     /// See [`Fault::ReplacedFiles`].
     pub(super) fn replace_files(&self) {
-        for names in lock(&self.state).directories.values_mut() {
+        let folders = &mut lock(&self.state).folders;
+        for number in folders.all() {
+            let names = &mut folders.get(number).files;
             for (name, file) in names.files().clone() {
                 if matches!(name.rsplit_once('.'), Some((_, "log" | "snap"))) {
                     names.change(None, Some((&name, Inode::synced(lock(&file).content.bytes().to_vec()))));
@@ -224,6 +237,7 @@ pub(in crate::driver) struct Directory {
     /// Public types that hold a directory are unwind safe, also with the feature `testing`.
     process: core::panic::AssertUnwindSafe<Arc<Process>>,
     pub(in crate::driver) path: PathBuf,
+    number: usize,
 }
 
 impl Directory {
@@ -232,14 +246,12 @@ impl Directory {
         begin(&process, Call::Lookup)?;
         let path = resolved(path);
         let mut state = lock(&process.host.disk.state);
-        if access != Access::Create && !state.directories.contains_key(&path) {
-            return Err(ErrorKind::NotFound.into());
-        }
-        for directory in path.ancestors() {
-            state.directories.entry(directory.to_owned()).or_default();
-        }
+        let number = match access {
+            Access::Create => state.folders.find_or_create(&path),
+            Access::Read | Access::Write => state.folders.find(&path).ok_or(ErrorKind::NotFound)?,
+        };
         drop(state);
-        Ok(Self { process: core::panic::AssertUnwindSafe(process), path })
+        Ok(Self { process: core::panic::AssertUnwindSafe(process), path, number })
     }
 
     /// The directory of the file `path`, and its name there.
@@ -255,11 +267,11 @@ impl Directory {
     fn call<R>(
         &self,
         call: Call,
-        act: impl FnOnce(&mut Names<Arc<Mutex<Inode>>>) -> Option<R>,
+        act: impl FnOnce(&mut Folder<Arc<Mutex<Inode>>>) -> Option<R>,
     ) -> io::Result<R> {
         begin(&self.process, call)?;
         let mut state = lock(&self.process.host.disk.state);
-        Ok(state.directories.get_mut(&self.path).and_then(act).ok_or(ErrorKind::NotFound)?)
+        Ok(act(state.folders.get(self.number)).ok_or(ErrorKind::NotFound)?)
     }
 
     /// Whether `path` names a file or a directory.
@@ -271,16 +283,15 @@ impl Directory {
     /// As [`files`](Self::files), with the subdirectories.
     pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         let mut names = self.files()?;
-        let state = lock(&self.process.host.disk.state);
-        let below = state.directories.keys().filter(|path| path.parent() == Some(&self.path));
-        names.extend(below.filter_map(|path| Some((path.file_name()?.to_string_lossy().into_owned(), 0))));
+        let mut state = lock(&self.process.host.disk.state);
+        names.extend(state.folders.get(self.number).folders.files().keys().map(|name| (name.clone(), 0)));
         Ok(names)
     }
 
     /// The name and the length of each file.
     pub(in crate::driver) fn files(&self) -> io::Result<BTreeMap<String, u64>> {
         let length = |file: &Mutex<Inode>| lock(file).content.bytes().len() as u64;
-        self.call(Call::Lookup, |names| {
+        self.call(Call::Lookup, |Folder { files: names, .. }| {
             Some(names.files().iter().map(|(name, file)| (name.clone(), length(file))).collect())
         })
     }
@@ -290,8 +301,8 @@ impl Directory {
         if self.process.is_dead() {
             return Err(io::Error::other("the simulated process has ended"));
         }
-        let state = lock(&self.process.host.disk.state);
-        let inode = state.directories.get(&self.path).and_then(|names| names.files().get(name));
+        let mut state = lock(&self.process.host.disk.state);
+        let inode = state.folders.get(self.number).files.files().get(name);
         Ok(Inode::status(inode.ok_or(ErrorKind::NotFound)?))
     }
 
@@ -302,18 +313,21 @@ impl Directory {
             return Err(host.disk.error(io::Error::from_raw_os_error(EMFILE)));
         }
         let may_create = access == Access::Create;
-        let inode = self.call(if may_create { Call::Change } else { Call::Lookup }, |names| {
-            if may_create && !names.files().contains_key(name) {
-                names.change(None, Some((name, Arc::default())));
-            }
-            names.files().get(name).cloned()
-        })?;
+        let inode = self.call(
+            if may_create { Call::Change } else { Call::Lookup },
+            |Folder { files: names, .. }| {
+                if may_create && !names.files().contains_key(name) {
+                    names.change(None, Some((name, Arc::default())));
+                }
+                names.files().get(name).cloned()
+            },
+        )?;
         Ok(File { process: Arc::clone(&self.process), inode, access, position: 0, lock: None })
     }
 
     /// As a tool outside of the process: durably deletes a file, or gives its name to a new one with the bytes of `successor`.
     pub(in crate::driver) fn displace(&self, name: &str, successor: Option<Vec<u8>>) -> io::Result<()> {
-        self.call(Call::Lookup, |names| {
+        self.call(Call::Lookup, |Folder { files: names, .. }| {
             names.files().get(name)?;
             names.change(Some(name), successor.map(|bytes| (name, Inode::synced(bytes))));
             names.sync();
@@ -324,7 +338,7 @@ impl Directory {
     }
 
     pub(in crate::driver) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.call(Call::Change, |names| {
+        self.call(Call::Change, |Folder { files: names, .. }| {
             let file = names.files().get(from).cloned()?;
             names.change(Some(from), Some((to, file)));
             Some(())
@@ -332,14 +346,15 @@ impl Directory {
     }
 
     pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
-        self.call(Call::Change, |names| {
+        self.call(Call::Change, |Folder { files: names, .. }| {
             names.files().contains_key(name).then(|| names.change(Some(name), None))
         })
     }
 
     pub(in crate::driver) fn sync(&self) -> io::Result<()> {
-        self.call(Call::Sync, |names| {
-            names.sync();
+        self.call(Call::Sync, |folder| {
+            folder.files.sync();
+            folder.folders.sync();
             Some(())
         })
     }

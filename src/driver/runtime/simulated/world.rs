@@ -41,6 +41,8 @@ pub(in crate::driver) struct World {
     pub(in crate::driver) delays: Dice,
     pub(in crate::driver) tolerates_panics: AtomicBool,
     pub(in crate::driver) tolerates_node_errors: AtomicBool,
+    /// Whether the databases of this run are those of a test, and use only simulated files.
+    pub(in crate::driver) admits_databases: AtomicBool,
     pub(in crate::driver) is_drawing_faults: AtomicBool,
     pub(super) scheduler: Scheduler,
     pub(super) timers: Timers,
@@ -96,6 +98,7 @@ impl World {
             delays: Dice::new(seed, "delays"),
             tolerates_panics: AtomicBool::new(false),
             tolerates_node_errors: AtomicBool::new(false),
+            admits_databases: AtomicBool::new(false),
             is_drawing_faults: AtomicBool::new(false),
             scheduler: Scheduler::new(seed),
             timers: Timers::default(),

@@ -1,9 +1,9 @@
 //! A directory becomes the parts of a copy, and these become a directory again. One part is in memory at a time.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use crate::driver::runtime::files::File;
 use crate::driver::runtime::tree;
 use crate::internal::replicated::disk::FilePart;
 
@@ -57,9 +57,9 @@ impl Packer {
         Ok(())
     }
 
-    fn read(&mut self, path: String, file: File) -> io::Result<FilePart> {
+    fn read(&mut self, path: String, mut file: File) -> io::Result<FilePart> {
         let mut data = Vec::with_capacity(FilePart::MAX_BYTES);
-        (&file).take(FilePart::MAX_BYTES as u64).read_to_end(&mut data)?;
+        (&mut file).take(FilePart::MAX_BYTES as u64).read_to_end(&mut data)?;
         if data.len() == FilePart::MAX_BYTES {
             self.open = Some((path.clone(), file));
         }

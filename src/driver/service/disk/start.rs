@@ -78,7 +78,7 @@ impl Setup {
 /// The files of a database are real, and would outlive a simulated power cut.
 pub(super) fn refuse_simulation() -> Result<(), ConfigError> {
     require!(
-        !tree::is_simulated(),
+        tree::admits_databases(),
         "directory",
         "is simulated, but a database needs real files: test it outside of a simulation"
     );
