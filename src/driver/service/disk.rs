@@ -166,7 +166,8 @@ impl<D: DiskStateMachine> DiskService<D> {
         self.service.joining_store()
     }
 
-    /// As [`Service::next_event`]. A copy for a follower that fails is an [`Event::NeedsOperator`].
+    /// As [`Service::next_event`]. A copy for a follower that fails is an [`Event::NeedsOperator`]. So is a checkpoint for one that
+    /// has lasted a minute.
     #[must_use]
     pub fn next_event(&self) -> Option<Event> {
         self.service.next_event()

@@ -52,6 +52,9 @@ pub struct Health {
     pub is_certificate_expired: bool,
     /// Why the TLS files on the disk are refused. Meanwhile the node uses the last valid ones, and trusts their authorities.
     pub tls_refusal: Option<String>,
+    /// With a state on disk: for how long the [checkpoint](super::DiskStateMachine::checkpoint) for a follower has lasted, while one is
+    /// being made.
+    pub checkpoint_busy_for: Option<Duration>,
     disk_timeout: Duration,
 }
 
@@ -75,6 +78,7 @@ impl Health {
             peers: Vec::new(),
             is_certificate_expired: false,
             tls_refusal: None,
+            checkpoint_busy_for: None,
             disk_timeout: vitals.disk_timeout,
         }
     }
@@ -152,6 +156,9 @@ impl fmt::Display for Health {
                 f,
                 "\nits TLS files are refused, so the old ones and their authorities remain in use: {refusal}"
             )?;
+        }
+        if let Some(time) = self.checkpoint_busy_for {
+            write!(f, "\nits checkpoint for a follower has lasted {time:.1?}")?;
         }
         self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
         self.members.iter().try_for_each(|member| write!(f, "\n{member}"))?;

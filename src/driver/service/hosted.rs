@@ -280,6 +280,9 @@ impl Machine for Hosted {
         if let Input::Message { from, message } = &input {
             self.watch.on_message(*from, message, self.replica.raft(), cx.now());
         }
+        if let (Input::Timer(Timer::Clock), Some(disk)) = (&input, &self.disk) {
+            disk.workers.watch_checkpoint(&self.state);
+        }
         let is_start = matches!(input, Input::Start);
         // Most steps of a host are heartbeats, and their cost is that of the memory that they touch.
         if !(is_request || is_start || self.is_shared_heartbeat(&input)) {

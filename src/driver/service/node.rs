@@ -116,6 +116,9 @@ impl Node {
         if self.state.group.get().is_none() {
             health.peers = answered_connections(&*self.handle.shared.peers);
         }
+        if let Some(workers) = self.state.workers.get() {
+            health.checkpoint_busy_for = workers.checkpoint_busy_for();
+        }
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.state.tls.as_ref());
         health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())

@@ -1,11 +1,15 @@
 //! A state on disk under scripted faults.
 
 use quorate::driver::link::MemoryNetwork;
-use quorate::driver::service::Setup;
+use quorate::driver::service::{Event, Health, Setup};
 use quorate::id::{ClusterId, NodeId};
-use quorate::testing::simulation::{DatabaseFiles, Sim};
+use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
-use super::table::{Options, Table};
+use super::fixture::{Node, SECOND, cluster};
+use super::table::{Options, Table, Trouble};
+
+/// The log of the [`cluster`] is shorter than this many writes.
+const WRITES: usize = 24;
 
 #[track_caller]
 fn scripted(test: impl AsyncFn(Sim, Options) + Send + Sync + 'static) {
@@ -16,6 +20,41 @@ fn scripted(test: impl AsyncFn(Sim, Options) + Send + Sync + 'static) {
 fn alone(cluster: u64) -> Setup {
     let link = MemoryNetwork::new().link(NodeId(1));
     Setup::new(ClusterId(cluster), NodeId(1), [(NodeId(1), "n1:1")]).with_link(link)
+}
+
+async fn write(nodes: &SimNodes<Node>, count: usize) {
+    for _ in 0..count {
+        nodes.retry(async |Node(service)| service.write(1).await).await;
+    }
+}
+
+async fn health(node: &SimNode<Node>) -> Health {
+    node.call(async |Node(service)| service.health()).await.unwrap()
+}
+
+async fn count_rows(node: &SimNode<Node>) -> usize {
+    node.call(async |Node(service)| service.local_reader().await.unwrap().rows().len()).await.unwrap()
+}
+
+/// The nodes of a new cluster, after one write. The leader comes first.
+async fn elected(nodes: &SimNodes<Node>) -> [SimNode<Node>; 3] {
+    write(nodes, 1).await;
+    let leader = nodes.retry(async |Node(service)| service.health().status.leader.ok_or("no leader")).await;
+    let mut all = nodes.all();
+    all.sort_by_key(|node| node.id() != leader);
+    all.try_into().unwrap()
+}
+
+/// Lets a follower miss so many writes that it needs a copy.
+async fn outrun(sim: Sim, leader: &SimNode<Node>, follower: &SimNode<Node>) {
+    sim.inject(Fault::Isolate(follower.host()));
+    // The leader retains no entries for a follower that is silent.
+    sim.sleep(2 * SECOND).await;
+    for _ in 0..WRITES {
+        leader.call(async |Node(service)| service.write(1).await).await.unwrap().unwrap();
+    }
+    sim.inject(Fault::Reset(follower.host()));
+    sim.heal_all();
 }
 
 #[test]
@@ -29,5 +68,36 @@ fn a_simulation_refuses_a_database_on_real_files() {
         alone(1).create("/data").unwrap();
         let refusal = alone(1).start_on_disk::<Table>("/data", admitted.get().unwrap().clone()).unwrap_err();
         assert!(refusal.to_string().contains("a database needs real files"), "{refusal}");
+    });
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_checkpoint_that_hangs_is_reported_once() {
+    scripted(async |sim, options| {
+        let [leader, _, lagging] = elected(&cluster(sim, &options)).await;
+        options.set(Some(Trouble::CheckpointHangs));
+        outrun(sim, &leader, &lagging).await;
+        let count_reports = async |Node(service): &Node| {
+            let mut count = 0;
+            while let Some(Some(event)) = sim.timeout(SECOND / 10, service.next_event_async()).await {
+                if let Event::NeedsOperator { description, .. } = event {
+                    assert!(description.contains("`checkpoint` has not returned"), "{description}");
+                    count += 1;
+                }
+            }
+            count
+        };
+        sim.sleep(10 * SECOND).await;
+        let busy = health(&leader).await;
+        assert!(busy.checkpoint_busy_for > Some(SECOND) && busy.to_string().contains("checkpoint"), "{busy}");
+        assert_eq!(leader.call(&count_reports).await, Ok(0));
+        sim.sleep(60 * SECOND).await;
+        assert_eq!(leader.call(&count_reports).await, Ok(1));
+
+        options.set(None);
+        sim.sleep(3 * SECOND).await;
+        assert_eq!(health(&leader).await.checkpoint_busy_for, None);
+        assert_eq!(count_rows(&lagging).await, 1 + WRITES);
     });
 }

@@ -12,9 +12,11 @@ use std::sync::{Arc, Mutex};
 
 use quorate::driver::service::{Batch, DiskStateMachine, Fallible};
 use quorate::raft::Index;
-use quorate::testing::simulation::DatabaseFiles;
+use quorate::testing::simulation::{DatabaseFiles, Sim};
 use quorate::wire::{decode_with_checksum, encode_with_checksum};
 use serde::{Deserialize, Serialize};
+
+use super::fixture::SECOND;
 
 const SEGMENTS: &str = "segments";
 const NEXT_SEGMENT: &str = "next";
@@ -55,11 +57,33 @@ impl Segment {
 #[derive(Clone)]
 pub struct Options {
     pub files: DatabaseFiles,
+    trouble: Arc<Mutex<Option<Trouble>>>,
+}
+
+/// What goes wrong in all databases of a test.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Trouble {
+    CheckpointHangs,
 }
 
 impl Options {
-    pub const fn new(files: DatabaseFiles) -> Self {
-        Self { files }
+    pub fn new(files: DatabaseFiles) -> Self {
+        Self { files, trouble: Arc::default() }
+    }
+
+    pub fn set(&self, trouble: Option<Trouble>) {
+        *self.trouble.lock().unwrap() = trouble;
+    }
+
+    fn has(&self, trouble: Trouble) -> bool {
+        *self.trouble.lock().unwrap() == Some(trouble)
+    }
+
+    fn hang_during(&self, trouble: Trouble) {
+        let sim = Sim::current().unwrap();
+        while self.has(trouble) {
+            sim.block_on(sim.sleep(SECOND));
+        }
     }
 }
 
@@ -152,6 +176,7 @@ impl DiskStateMachine for Table {
     }
 
     fn checkpoint(reader: &Reader, directory: &Path) -> Fallible {
+        reader.options.hang_during(Trouble::CheckpointHangs);
         let files = reader.options.files;
         let folder = directory.join(SEGMENTS);
         files.create_directory(&folder)?;

@@ -1,6 +1,7 @@
 //! The two threads of a database: one changes it, and the other copies it. The event loop never waits for either.
 
-use core::mem::take;
+use core::fmt::Display;
+use core::mem::{replace, take};
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +15,7 @@ use super::home::{BACKUP, Current, Home, OUTGOING, OpenState};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::{Inbox, Stop};
 use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
-use crate::driver::runtime::{Stopwatch, catch_unwind, lock, spawn_thread, tree};
+use crate::driver::runtime::{Moment, Stopwatch, catch_unwind, lock, spawn_thread, tree};
 use crate::driver::service::Event;
 use crate::driver::service::erased::Erased;
 use crate::driver::service::hosted::Hosted;
@@ -27,6 +28,8 @@ use crate::replicated::{Replica, Request};
 /// While batches are applied, the size of the database is measured this often.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+/// A call of `checkpoint` for a follower is reported once it has lasted this long.
+const SLOW_CHECKPOINT: Duration = Duration::from_secs(60);
 /// The key of the event that reports a failed copy.
 const COPY_KEY: &str = "copy";
 
@@ -63,6 +66,12 @@ struct Order {
     state: Arc<State>,
 }
 
+/// A checkpoint for a follower, while it is being made.
+struct Copying {
+    since: Moment,
+    is_reported: bool,
+}
+
 /// What the threads share with the event loop and the handles.
 pub(in crate::driver::service) struct Workers {
     pub(super) kind: Arc<dyn Kind>,
@@ -77,6 +86,7 @@ pub(in crate::driver::service) struct Workers {
     stamped: AtomicU64,
     /// The names of the checkpoints on the disk.
     checkpoints: Monitor<BTreeSet<&'static str>>,
+    copying: Mutex<Option<Copying>>,
     is_closed: AtomicBool,
     running: Monitor<usize>,
     failure: Mutex<Option<StateError>>,
@@ -94,6 +104,7 @@ impl Workers {
             state_bytes: AtomicU64::new(state.bytes()),
             stamped: AtomicU64::new(index_of(stamp)),
             checkpoints: Monitor::default(),
+            copying: Mutex::default(),
             is_closed: AtomicBool::new(false),
             running: Monitor::default(),
             failure: Mutex::default(),
@@ -128,7 +139,7 @@ impl Workers {
             let problem = format!(
                 "it needs {needed_bytes} bytes, and {free_bytes} are free: enlarge the disk, or delete data"
             );
-            return report(state, &StateError::new("a copy for a follower", problem));
+            return report(state, StateError::new("a copy for a follower", problem));
         }
         let queue = if job.is_copying() { &self.copies } else { &self.changes };
         queue.push(Order { job, inbox: Arc::clone(inbox), state: Arc::clone(state) }, usize::MAX);
@@ -159,6 +170,22 @@ impl Workers {
 
     pub(in crate::driver::service) fn state_bytes(&self) -> u64 {
         self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    /// For how long the checkpoint for a follower has lasted, while one is being made.
+    pub(in crate::driver::service) fn checkpoint_busy_for(&self) -> Option<Duration> {
+        lock(&self.copying).as_ref().map(|copying| copying.since.elapsed())
+    }
+
+    /// Reports a slow checkpoint, once. Only an operator can tell it from one that hangs, and another leader would begin anew.
+    pub(in crate::driver::service) fn watch_checkpoint(&self, state: &State) {
+        let is_news = lock(&self.copying).as_mut().is_some_and(|copying| {
+            copying.since.elapsed() >= SLOW_CHECKPOINT && !replace(&mut copying.is_reported, true)
+        });
+        if is_news {
+            let remedy = "if it hangs, move the leadership, and then kill and start this node";
+            report(state, format_args!("`checkpoint` has not returned for {SLOW_CHECKPOINT:?}: {remedy}"));
+        }
     }
 
     /// The thread that changes the database.
@@ -220,7 +247,7 @@ impl Workers {
 
     /// Dropping the old reader may delete its directory, so that happens outside of the lock.
     fn publish(&self, current: Option<Current>) {
-        let old = core::mem::replace(&mut *lock(&self.current), current);
+        let old = replace(&mut *lock(&self.current), current);
         drop(old);
     }
 
@@ -230,7 +257,10 @@ impl Workers {
         while let Some(Order { job, inbox, state }) = block_on(self.next_order(&self.copies)) {
             let result = match (job, &mut copy) {
                 (Job::Checkpoint, None) => {
-                    self.checkpoint(OUTGOING).map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
+                    *lock(&self.copying) = Some(Copying { since: Moment::now(), is_reported: false });
+                    let made = self.checkpoint(OUTGOING);
+                    *lock(&self.copying) = None;
+                    made.map(|made| JobResult::Copied(copy.insert(made).stamp.clone()))
                 }
                 (Job::ReadCopy, Some(copy)) => copy.next_part().map(JobResult::CopyPart),
                 _ => {
@@ -239,7 +269,7 @@ impl Workers {
                 }
             };
             let result = result.unwrap_or_else(|error| {
-                report(&state, &error);
+                report(&state, error);
                 JobResult::CopyFailed
             });
             self.finish(result, &inbox);
@@ -329,7 +359,7 @@ fn index_of(stamp: Option<&[u8]>) -> u64 {
     stamp.and_then(|bytes| Stamp::decode(bytes).ok()).map_or(0, |stamp| stamp.last.index.0)
 }
 
-fn report(state: &State, error: &StateError) {
-    let description = format!("a follower waits for a copy of the state, but {error}");
+fn report(state: &State, problem: impl Display) {
+    let description = format!("a follower waits for a copy of the state, but {problem}");
     state.report(Event::NeedsOperator { key: COPY_KEY.to_owned(), description });
 }
