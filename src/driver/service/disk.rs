@@ -134,6 +134,13 @@ impl<D: DiskStateMachine> DiskService<D> {
 /// Requests and views of operators.
 impl<D: DiskStateMachine> DiskService<D> {
     /// As [`Service::change_members`].
+    ///
+    /// A new node is promoted once it has stored the copy and the entries after it, which may be before its database has opened that
+    /// copy. No write depends on that: the node votes and stores entries meanwhile, and after a crash it installs the copy from its own
+    /// disk. It is like any voter that has just restarted: requests at it wait, and so do all requests if it becomes the leader.
+    ///
+    /// If the installation fails, the node stops, and the cluster has lost one voter. So wait until it is ready before you stop another
+    /// node. To replace a healthy node without that risk, `Promote` the new one only once it is ready.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
         self.service.change_members(changes)
     }

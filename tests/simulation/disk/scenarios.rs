@@ -5,7 +5,7 @@ use quorate::driver::service::{Event, Health, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
-use super::fixture::{Node, SECOND, cluster};
+use super::fixture::{Node, SECOND, cluster, enrol};
 use super::table::{Options, Table, Trouble};
 
 /// The log of the [`cluster`] is shorter than this many writes.
@@ -99,5 +99,28 @@ fn a_checkpoint_that_hangs_is_reported_once() {
         sim.sleep(3 * SECOND).await;
         assert_eq!(health(&leader).await.checkpoint_busy_for, None);
         assert_eq!(count_rows(&lagging).await, 1 + WRITES);
+    });
+}
+
+#[test]
+fn a_voter_that_has_not_opened_its_copy_retains_writes() {
+    scripted(async |sim, options| {
+        let nodes = cluster(sim, &options);
+        let [leader, follower, replaced] = elected(&nodes).await;
+        write(&nodes, WRITES).await;
+        options.set(Some(Trouble::InstallationHangs));
+        replaced.destroy();
+        let joiner = enrol(sim, &nodes, Some(replaced.id())).await;
+
+        // Only the new voter completes the majority.
+        follower.destroy();
+        leader.call(async |Node(service)| service.write(1).await).await.unwrap().unwrap();
+        assert!(!health(&joiner).await.is_ready());
+        sim.inject(Fault::Blackout);
+        options.set(None);
+        sim.heal_all();
+        write(&nodes, 1).await;
+        sim.sleep(SECOND).await;
+        assert_eq!(count_rows(&joiner).await, WRITES + 3);
     });
 }

@@ -64,6 +64,8 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Trouble {
     CheckpointHangs,
+    /// It spares the first database of a node, and checkpoints.
+    InstallationHangs,
 }
 
 impl Options {
@@ -127,6 +129,9 @@ impl DiskStateMachine for Table {
     type Options = Options;
 
     fn open(directory: &Path, options: &Options) -> Fallible<(Self, Reader, Option<Vec<u8>>)> {
+        if directory.ends_with("2") {
+            options.hang_during(Trouble::InstallationHangs);
+        }
         let files = options.files;
         let folder = directory.join(SEGMENTS);
         if !files.exists(&folder) {
