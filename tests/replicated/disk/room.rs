@@ -1,5 +1,6 @@
 //! The quota, and full disks.
 
+use quorate::id::NodeId;
 use quorate::replicated::{Cause, Error};
 
 use super::fixture::{Fixture, KIB, MIB};
@@ -134,4 +135,49 @@ fn a_short_disk_saves_one_marker_for_a_long_log() {
     }
     fixture.report_space(follower, 7 * MIB, 25 * MIB);
     assert_eq!(fixture.count(follower, &Job::Sync), 1);
+}
+
+/// The last node has declined one copy, which markers have replaced since. Its quota has room, but its disk has none for that copy.
+fn after_a_declined_copy() -> (Fixture, [NodeId; 3]) {
+    let (mut fixture, nodes @ [leader, _, lagging]) = Fixture::lagging(|config| {
+        config.raft.max_chunk_bytes = 1024;
+        config.raft.max_command_bytes = 256;
+    });
+    fixture.set_state_bytes(leader, 100);
+    fixture.write_many(leader, 600);
+    fixture.report_space(lagging, 0, 4 * KIB);
+    assert!(fixture.host(lagging).replica.room().unwrap().1 > 256);
+    fixture.event(lagging, Event::Isolate(false));
+    for _ in 0..4 {
+        fixture.wait(6);
+        fixture.write_many(leader, 15);
+    }
+    assert_eq!((fixture.count(leader, &Job::Checkpoint), fixture.rows(lagging)), (1, 0));
+    assert!(!fixture.host(leader).stores_copy());
+    (fixture, nodes)
+}
+
+#[test]
+fn a_declined_copy_is_repeated_once_the_follower_has_room() {
+    let (mut fixture, [leader, _, lagging]) = after_a_declined_copy();
+    fixture.report_space(lagging, 0, 100 * MIB);
+    fixture.wait(5);
+    assert_eq!((fixture.count(leader, &Job::Checkpoint), fixture.rows(lagging)), (2, fixture.rows(leader)));
+}
+
+#[test]
+fn a_declined_copy_is_repeated_once_the_state_has_shrunk() {
+    let (mut fixture, [leader, ..]) = after_a_declined_copy();
+    fixture.set_state_bytes(leader, 50);
+    fixture.write_many(leader, 1);
+    fixture.wait(2);
+    assert_eq!(fixture.count(leader, &Job::Checkpoint), 2);
+}
+
+#[test]
+fn a_declined_copy_is_repeated_for_a_needed_follower() {
+    let (mut fixture, [leader, follower, _]) = after_a_declined_copy();
+    fixture.event(follower, Event::Isolate(true));
+    fixture.wait(6);
+    assert_eq!(fixture.count(leader, &Job::Checkpoint), 2);
 }

@@ -11,6 +11,9 @@
 //! Each also needs the consent of [Raft's one rule](crate::raft::Raft::may_snapshot). So a marker waits while a follower receives the
 //! copy or catches up after it. One snapshot is saved at a time, so it waits during the checkpoint as well.
 //!
+//! A copy that only full followers have left unread is not repeated, until one of them has room, the quorum needs one, or the state has
+//! shrunk.
+//!
 //! Either kind may replace the other at the same index. A leader must not wait for a new entry: its commit may need the very follower
 //! that waits for the copy. A leader whose copies keep failing hands over, for the same reason.
 
@@ -54,6 +57,9 @@ pub(super) struct Saver<E> {
     pub(super) is_backing_up: bool,
     /// Whether the latest attempt has produced a copy.
     has_copied: bool,
+    /// The size of the state in the latest copy, and whether a marker has replaced that copy while only full followers waited for it.
+    copied_bytes: u64,
+    is_declined: bool,
     /// What the store and the database may still take of the disk.
     free_bytes: u64,
     /// Their share of the disk, as of the latest report without the temporary files of a copy.
@@ -110,6 +116,8 @@ impl<E> Default for Saver<E> {
             full_intervals: 0,
             is_backing_up: false,
             has_copied: false,
+            copied_bytes: 0,
+            is_declined: false,
             free_bytes: u64::MAX,
             capacity_bytes: 0,
         }
@@ -166,6 +174,7 @@ impl<S: Application> OnDisk<S> {
         if !has_reader {
             self.saver.until_copy = 0;
             self.saver.copy_pause = 0;
+            self.saver.is_declined = false;
         }
         let lacks_room = replica.applier.needs_marker() || replica.applier.is_disk_full;
         let is_useless =
@@ -205,11 +214,19 @@ impl<S: Application> OnDisk<S> {
         if (frees_copy || may_shrink || applier.is_snapshot_due()) && is_permitted(SnapshotReason::Growth) {
             return Some(Kind::Marker);
         }
-        let wants_copy = !applier.has_copy() && awaits_snapshot(replica, now);
+        let wants_copy = !applier.has_copy()
+            && waiting_followers(replica, now).any(|slot| self.may_accept_copy(replica, slot));
         let is_ready = self.saver.copier == Copier::Idle && self.saver.until_copy == 0;
         // A state that may be wrong must not replace that of a follower.
         let is_trusted = replica.digests.diverged().is_none();
         (wants_copy && is_ready && is_trusted && is_permitted(SnapshotReason::Follower)).then_some(Kind::Copy)
+    }
+
+    /// Whether a new copy has a chance at the follower in `slot`. A follower that the quorum needs uses up its reserve.
+    fn may_accept_copy(&self, replica: &Replica<S>, slot: usize) -> bool {
+        let is_repetition =
+            self.saver.is_declined && replica.applier.external_bytes() >= self.saver.copied_bytes;
+        !is_repetition || !replica.is_full(slot) || replica.needs_full_members()
     }
 
     /// A marker may use the reserve of a full disk: nothing else frees the log, or the chunks of a copy.
@@ -250,6 +267,11 @@ impl<S: Application> OnDisk<S> {
     fn begin_save(&mut self, replica: &mut Replica<S>, kind: Kind, now: Time) {
         if kind == Kind::Marker {
             self.saver.full_intervals = 0;
+            if replica.applier.has_copy() {
+                let mut waiting = waiting_followers(replica, now).peekable();
+                self.saver.is_declined =
+                    waiting.peek().is_some() && waiting.all(|slot| replica.is_full(slot));
+            }
             self.begin_work(Job::Sync, None, Release::Immediate, now);
         } else {
             self.saver.copy_pause = self.saver.copy_pause.saturating_mul(2).clamp(1, MAX_PAUSE_INTERVALS);
@@ -312,6 +334,7 @@ impl<S: Application> OnDisk<S> {
             replica.applier.on_snapshot_replaced((kind == Kind::Copy).then_some(index));
             if kind == Kind::Copy {
                 self.saver.has_copied = true;
+                self.saver.copied_bytes = replica.applier.external_bytes();
                 replica.applier.raft.end_withholding(cx.now());
             }
             replica.applier.saved = replica.applier.saved.saturating_add(1);
@@ -378,9 +401,12 @@ fn needs_snapshot<S: Application>(replica: &Replica<S>) -> bool {
     replica.raft().peers().iter().any(|peer| matches!(peer.mode, Mode::Snapshot(_)))
 }
 
-/// Whether a follower needs a snapshot, and replies. A transfer also begins to a peer that is down.
-fn awaits_snapshot<S: Application>(replica: &Replica<S>, now: Time) -> bool {
+/// The slots of the followers that need a snapshot, and reply. A transfer also begins to a peer that is down.
+fn waiting_followers<S: Application>(replica: &Replica<S>, now: Time) -> impl Iterator<Item = usize> {
     let timeout = replica.config.raft.election_timeout.max;
-    let mut waiting = replica.raft().peers().iter().filter(|peer| matches!(peer.mode, Mode::Snapshot(_)));
-    waiting.any(|peer| peer.last_reply().is_some_and(|at| now.since(at) <= timeout))
+    let peers = replica.raft().peers().iter().enumerate();
+    let waiting = peers.filter(|(_, peer)| matches!(peer.mode, Mode::Snapshot(_)));
+    waiting
+        .filter(move |(_, peer)| peer.last_reply().is_some_and(|at| now.since(at) <= timeout))
+        .map(|(slot, _)| slot)
 }

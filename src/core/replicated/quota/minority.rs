@@ -28,6 +28,9 @@ pub(super) struct Minority {
     declining: u8,
     /// Counts up to [`SHORT_INTERVALS`].
     short: u8,
+    /// The size of the copy of a database that this node has declined last. It counts as full until that would fit. Otherwise it would
+    /// report room whenever its leader has no copy, and so cause the next one.
+    declined_copy: Option<u64>,
 }
 
 impl Minority {
@@ -74,14 +77,18 @@ impl<S: Application> Replica<S> {
         let is_short = self.config.enforce_quota
             && room < self.largest_command()
             && self.is_quorum(self.peers_with_room(self.largest_command().saturating_mul(2)));
+        let declined = self.quota.disk.zip(self.quota.minority.declined_copy);
+        let lacks_room =
+            declined.is_some_and(|(disk, whole)| !self.fits_snapshot(&disk, whole, whole.saturating_mul(2)));
         let minority = &mut self.quota.minority;
         minority.short = if is_short { SHORT_INTERVALS.min(minority.short + 1) } else { 0 };
-        minority.declining = minority.declining.saturating_sub(1);
+        minority.declining = minority.declining.saturating_sub(1).max(lacks_room.into());
     }
 
     /// Whether this node drops `message` for lack of room.
     pub(in crate::replicated) fn declines(&mut self, message: &raft::Message<Operation>) -> bool {
         let Some(disk) = self.quota.disk.filter(|_| self.config.enforce_quota) else { return false };
+        let mut copy_bytes = None;
         // The bytes that the message carries, and those that must fit for it to be of use.
         let (carried, needed, is_too_much) = match message {
             _ if self.raft().is_leader() => return false,
@@ -97,6 +104,7 @@ impl<S: Application> Replica<S> {
                 let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
                 // The files of a copy are unpacked beside its chunks. A node that lacks the room for them halts at every start.
                 let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
+                copy_bytes = self.applier.external.as_ref().map(|_| whole);
                 (bytes, rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
@@ -111,6 +119,10 @@ impl<S: Application> Replica<S> {
         let overflows = needed > 0 && needed.saturating_add(disk.unmeasured) > usable;
         let declines =
             overflows || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
+        // The probe of a transfer has no data, and so no size.
+        if copy_bytes != Some(0) {
+            self.quota.minority.declined_copy = copy_bytes.filter(|_| declines);
+        }
         if declines {
             self.quota.minority.declining = DECLINE_INTERVALS;
         } else if disk.free < AMPLE_BYTES {

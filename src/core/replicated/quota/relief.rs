@@ -34,11 +34,16 @@ impl<S: Application> Replica<S> {
         full
     }
 
-    fn is_full(&self, slot: usize) -> bool {
+    pub(in crate::replicated) fn is_full(&self, slot: usize) -> bool {
         let Some(member) = self.raft().membership().members().get(slot) else { return false };
         let room =
             if member.node == self.raft().id() { self.own_room() } else { self.reported_room(member.node) };
         room.is_some_and(|room| room < self.largest_command())
+    }
+
+    /// Whether this node and the peers that have room are no quorum.
+    pub(in crate::replicated) fn needs_full_members(&self) -> bool {
+        !self.is_quorum(self.peers_with_room(self.largest_command()).chain([self.raft().id()]))
     }
 
     pub(super) fn relieve_full_followers(&mut self, now: Time) {
@@ -59,8 +64,7 @@ impl<S: Application> Replica<S> {
             return;
         }
         // A follower that the quorum needs uses up its reserve, which may hold a few entries but no snapshot.
-        let is_needed =
-            !self.is_quorum(self.peers_with_room(self.largest_command()).chain([self.raft().id()]));
+        let is_needed = self.needs_full_members();
         for slot in waiting {
             self.applier.raft.prefer_snapshot(slot, is_needed);
         }
