@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::path::PathBuf;
 
 use super::{Condition, MemberHealth};
 use crate::driver::event_loop::disk::{DiskState, StoreDamage};
@@ -55,6 +56,8 @@ pub struct Health {
     /// With a state on disk: for how long the [checkpoint](super::DiskStateMachine::checkpoint) for a follower has lasted, while one is
     /// being made.
     pub checkpoint_busy_for: Option<Duration>,
+    /// With a state on disk: the databases that a copy has replaced, and that an old [guard](super::ReadGuard) or a checkpoint retains.
+    pub retained_directories: Vec<PathBuf>,
     disk_timeout: Duration,
 }
 
@@ -79,6 +82,7 @@ impl Health {
             is_certificate_expired: false,
             tls_refusal: None,
             checkpoint_busy_for: None,
+            retained_directories: Vec::new(),
             disk_timeout: vitals.disk_timeout,
         }
     }
@@ -159,6 +163,13 @@ impl fmt::Display for Health {
         }
         if let Some(time) = self.checkpoint_busy_for {
             write!(f, "\nits checkpoint for a follower has lasted {time:.1?}")?;
+        }
+        for directory in &self.retained_directories {
+            write!(
+                f,
+                "\nan old reader retains the replaced database {}: drop its guard",
+                directory.display()
+            )?;
         }
         self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
         self.members.iter().try_for_each(|member| write!(f, "\n{member}"))?;

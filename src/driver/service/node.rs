@@ -118,6 +118,7 @@ impl Node {
         }
         if let Some(workers) = self.state.workers.get() {
             health.checkpoint_busy_for = workers.checkpoint_busy_for();
+            health.retained_directories = workers.retained_directories();
         }
         #[cfg(feature = "driver-tls")]
         let health = health.with_tls(self.state.tls.as_ref());

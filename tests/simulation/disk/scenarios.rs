@@ -1,11 +1,14 @@
 //! A state on disk under scripted faults.
 
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
 use quorate::driver::link::MemoryNetwork;
 use quorate::driver::service::{Event, Health, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::testing::simulation::{DatabaseFiles, Fault, Sim, SimNode, SimNodes};
 
-use super::fixture::{Node, SECOND, cluster, enrol};
+use super::fixture::{HOME, Node, SECOND, cluster, enrol};
 use super::table::{Options, Table, Trouble};
 
 /// The log of the [`cluster`] is shorter than this many writes.
@@ -59,8 +62,8 @@ async fn outrun(sim: Sim, leader: &SimNode<Node>, follower: &SimNode<Node>) {
 
 #[test]
 fn a_simulation_refuses_a_database_on_real_files() {
-    let admitted = std::sync::Arc::new(std::sync::OnceLock::new());
-    let sender = std::sync::Arc::clone(&admitted);
+    let admitted = Arc::new(OnceLock::new());
+    let sender = Arc::clone(&admitted);
     scripted(async move |_, options| _ = sender.set(options));
 
     // Nothing admits a database to this run.
@@ -122,5 +125,24 @@ fn a_voter_that_has_not_opened_its_copy_retains_writes() {
         write(&nodes, 1).await;
         sim.sleep(SECOND).await;
         assert_eq!(count_rows(&joiner).await, WRITES + 3);
+    });
+}
+
+#[test]
+fn the_health_names_a_directory_that_a_guard_retains() {
+    scripted(async |sim, options| {
+        let [leader, _, lagging] = elected(&cluster(sim, &options)).await;
+        let guard = lagging.call(async |Node(service)| service.reader().await).await.unwrap().unwrap();
+        assert!(health(&lagging).await.retained_directories.is_empty());
+        outrun(sim, &leader, &lagging).await;
+        sim.sleep(3 * SECOND).await;
+        assert_eq!((guard.rows().len(), count_rows(&lagging).await), (1, 1 + WRITES));
+        let old = Path::new(HOME).join("1");
+        let retaining = health(&lagging).await;
+        assert!(retaining.to_string().contains(old.to_str().unwrap()), "{retaining}");
+        assert_eq!(retaining.retained_directories, [old.as_path()]);
+
+        lagging.call(async |_| drop(guard)).await.unwrap();
+        assert!(health(&lagging).await.retained_directories.is_empty() && lagging.files(old).is_err());
     });
 }

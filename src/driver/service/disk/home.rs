@@ -13,13 +13,14 @@
 
 use core::fmt;
 use core::ops::Deref;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::erased::{AnyDatabase, AnyReader, Kind, Opened, StateError, call};
 use super::files::Unpacker;
+use crate::driver::runtime::lock;
 use crate::driver::runtime::tree::{self, Lock};
 use crate::internal::replicated::disk::{EncodedBatch, FilePart, JobResult};
 
@@ -33,6 +34,8 @@ pub(super) const BACKUP: &str = "backup";
 /// The directory [`HOME`], while it is locked.
 pub(super) struct Home {
     path: PathBuf,
+    /// The numbers of the databases that a copy has replaced, and that still have a reader.
+    retired: Mutex<BTreeSet<u64>>,
     _lock: Lock,
 }
 
@@ -45,7 +48,7 @@ impl Home {
             tree::create_directory(&path)?;
         }
         tree::sync_directory(directory)?;
-        Ok(Lock::take(&path.join(LOCK))?.map(|lock| Self { path, _lock: lock }))
+        Ok(Lock::take(&path.join(LOCK))?.map(|lock| Self { path, retired: Mutex::default(), _lock: lock }))
     }
 
     /// Whether a call or a reader of the node in `directory` still uses its database.
@@ -55,6 +58,10 @@ impl Home {
 
     pub(super) fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
+    }
+
+    pub(super) fn retired_directories(&self) -> Vec<PathBuf> {
+        lock(&self.retired).iter().map(|number| self.numbered(*number)).collect()
     }
 
     /// Deletes the temporary directories of earlier runs. Returns the number of the current database, and the older directories.
@@ -93,14 +100,13 @@ fn numbers_in(home: &Path) -> io::Result<Vec<u64>> {
 /// One numbered directory, for as long as anybody may read it.
 pub(super) struct Directory {
     number: u64,
-    /// Whether a copy has replaced it.
-    is_retired: AtomicBool,
     home: Arc<Home>,
 }
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        if *self.is_retired.get_mut() {
+        let is_retired = lock(&self.home.retired).remove(&self.number);
+        if is_retired {
             // After a failure, the next start deletes it.
             let _ = tree::remove(&self.home.numbered(self.number));
         }
@@ -123,7 +129,7 @@ impl Current {
 /// The [reader](super::DiskStateMachine::Reader) of a node's data, for one read.
 ///
 /// When the node installs a copy from its leader, the data of an older guard stop changing, and stay on the disk until that guard is
-/// dropped. So ask for a new guard for each read.
+/// dropped. So ask for a new guard for each read. The [health](crate::driver::service::Health::retained_directories) names such data.
 pub struct ReadGuard<R> {
     reader: Arc<R>,
     _directory: Arc<Directory>,
@@ -177,7 +183,7 @@ impl OpenState {
             call(|| format!("`open` of {}", path.display()), || kind.open(&path))?;
         // A database that has just created its files may not have synced their names.
         tree::sync_directory(&path).map_err(|error| StateError::new("opening the state", error))?;
-        let directory = Arc::new(Directory { number, is_retired: AtomicBool::new(false), home });
+        let directory = Arc::new(Directory { number, home });
         let current = Current { reader, directory };
         Ok((Self { database, unpacker: None, leftovers: Vec::new(), current, kind }, stamp))
     }
@@ -221,7 +227,7 @@ impl OpenState {
         let renamed = unpacker.finish().and_then(|unpacked| tree::rename(&unpacked, &home.numbered(number)));
         renamed.and_then(|()| tree::sync_directory(&home.path)).map_err(failed)?;
         let (installed, stamp) = Self::open_numbered(Arc::clone(&self.kind), home, number)?;
-        self.current.directory.is_retired.store(true, Ordering::Relaxed);
+        lock(&self.current.home().retired).insert(self.current.directory.number);
         *self = Self { leftovers: core::mem::take(&mut self.leftovers), ..installed };
         Ok(stamp)
     }

@@ -6,6 +6,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::io;
 use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -170,6 +171,12 @@ impl Workers {
 
     pub(in crate::driver::service) fn state_bytes(&self) -> u64 {
         self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The directories that a copy has replaced, and that a reader retains.
+    pub(in crate::driver::service) fn retained_directories(&self) -> Vec<PathBuf> {
+        // A clone of the reader could become the last one, and the caller would then delete a directory.
+        lock(&self.current).as_ref().map(|current| current.home().retired_directories()).unwrap_or_default()
     }
 
     /// For how long the checkpoint for a follower has lasted, while one is being made.
