@@ -340,6 +340,16 @@ impl<V, E> WalStore<V, E> {
         Ok(Self { checks_values: false, ..store })
     }
 
+    /// Deletes the files of this store, and no others. It is for a new store whose creator has failed to complete it.
+    /// It refuses if its path leads elsewhere.
+    #[cfg(feature = "raft")]
+    pub(in crate::driver) fn delete(mut self) -> Result<(), StoreError> {
+        self.wal.check_claim()?;
+        // Otherwise the store would restore its newest segment when it is closed.
+        self.wal.names.is_writable = false;
+        installation::delete(&*self.wal.volume).map_err(failed("deleting the store"))
+    }
+
     const fn view(&self) -> GroupView<'_, V, E> {
         GroupView::new(&self.wal, PLAIN)
     }

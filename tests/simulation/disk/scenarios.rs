@@ -146,3 +146,32 @@ fn the_health_names_a_directory_that_a_guard_retains() {
         assert!(health(&lagging).await.retained_directories.is_empty() && lagging.files(old).is_err());
     });
 }
+
+#[test]
+fn a_failed_recovery_leaves_an_empty_directory() {
+    scripted(async |_, options| {
+        alone(1).create("/old").unwrap();
+        let old = alone(1).start_on_disk::<Table>("/old", options.clone()).unwrap();
+        old.write(7).await.unwrap();
+        old.shutdown();
+        old.join().unwrap();
+        let recover = || alone(2).recover_on_disk::<Table>("/old", "/new", options.clone(), |_, _| {});
+        let names = || options.files.list(Path::new("/new")).unwrap();
+        // These are the first call of the database, and the last one.
+        for trouble in [Trouble::OpenFails, Trouble::SyncFails] {
+            options.set(Some(trouble));
+            let failure = recover().unwrap_err();
+            assert!(failure.to_string().contains("asked for a failure"), "{failure}");
+            assert_eq!(names(), [""; 0]);
+        }
+
+        // A directory that is refused loses nothing.
+        options.set(None);
+        _ = recover().unwrap();
+        let complete = names();
+        assert!(recover().is_err());
+        assert_eq!(names(), complete);
+        let new = alone(2).start_on_disk::<Table>("/new", options.clone()).unwrap();
+        assert_eq!(Vec::from_iter(new.reader().await.unwrap().rows().iter().map(|row| row.value)), [7]);
+    });
+}

@@ -66,6 +66,8 @@ pub enum Trouble {
     CheckpointHangs,
     /// It spares the first database of a node, and checkpoints.
     InstallationHangs,
+    OpenFails,
+    SyncFails,
 }
 
 impl Options {
@@ -79,6 +81,10 @@ impl Options {
 
     fn has(&self, trouble: Trouble) -> bool {
         *self.trouble.lock().unwrap() == Some(trouble)
+    }
+
+    fn fail_during(&self, trouble: Trouble) -> Fallible {
+        if self.has(trouble) { Err("the test has asked for a failure".into()) } else { Ok(()) }
     }
 
     fn hang_during(&self, trouble: Trouble) {
@@ -129,6 +135,7 @@ impl DiskStateMachine for Table {
     type Options = Options;
 
     fn open(directory: &Path, options: &Options) -> Fallible<(Self, Reader, Option<Vec<u8>>)> {
+        options.fail_during(Trouble::OpenFails)?;
         if directory.ends_with("2") {
             options.hang_during(Trouble::InstallationHangs);
         }
@@ -167,6 +174,7 @@ impl DiskStateMachine for Table {
     }
 
     fn sync(&mut self) -> Fallible {
+        self.reader.options.fail_during(Trouble::SyncFails)?;
         let files = self.reader.options.files;
         let folder = self.directory.join(SEGMENTS);
         let data = self.reader.data();

@@ -71,7 +71,8 @@ impl Setup {
     /// [`start_on_disk`](Self::start_on_disk).
     ///
     /// # Errors
-    /// As for `restore`, and for the backup of a service in memory.
+    /// As for `restore`, and for the backup of a service in memory. A call that fails deletes the store that it has begun, if the disk
+    /// allows that, so it can be repeated. After a crash, empty `directory`.
     pub fn restore_on_disk<D: DiskStateMachine>(
         &self,
         backup: impl AsRef<Path>,
@@ -88,7 +89,8 @@ impl Setup {
     /// database is copied, and the rest of its log is applied to that copy.
     ///
     /// # Errors
-    /// As for `recover`, and if that database is older than its log. After a failure, empty `directory`.
+    /// As for `recover`, and if that database is older than its log. A failure leaves what that of
+    /// [`restore_on_disk`](Self::restore_on_disk) does.
     pub fn recover_on_disk<D: DiskStateMachine>(
         &self,
         survivor: impl AsRef<Path>,
@@ -153,8 +155,9 @@ struct Target<'a> {
     permissions: Option<Permissions>,
     kind: Arc<dyn Kind>,
     survivor: Option<&'a Path>,
-    /// `None` until the first records.
-    created: Option<(WalStore<Cell, Stored>, OpenState)>,
+    /// Both are `None` until the first records.
+    store: Option<WalStore<Cell, Stored>>,
+    state: Option<OpenState>,
     progress: Reporter<'a>,
     unpacked_bytes: u64,
     replayed_commands: u64,
@@ -168,7 +171,8 @@ impl<'a> Target<'a> {
             permissions: None,
             kind,
             survivor: None,
-            created: None,
+            store: None,
+            state: None,
             progress,
             unpacked_bytes: 0,
             replayed_commands: 0,
@@ -186,41 +190,46 @@ impl<'a> Target<'a> {
         let application = self.kind.application();
         let mut buffer = vec![0; BUFFER_BYTES];
         let read = || Ok(read_some(&mut file, &mut buffer)?.to_vec());
-        let restored = Rebuild::new(cluster, &mut self).restore(application, read)?;
-        self.close().map(|()| restored)
+        let restored = Rebuild::new(cluster, &mut self).restore(application, read);
+        self.close(restored)
     }
 
     fn recover(mut self, cluster: NewCluster, survivor: &'a Path) -> Result<Restored, BackupError> {
         let store = open_survivor(survivor)?;
         self.permissions = open_directory(survivor, HEAD).map_err(BackupError::Store)?.permissions();
         self.survivor = Some(survivor);
-        let restored = Rebuild::new(cluster, &mut self).recover(&store)?;
-        self.close().map(|()| restored)
+        let restored = Rebuild::new(cluster, &mut self).recover(&store);
+        self.close(restored)
     }
 
-    /// Closes the database, whose files then get the owner of the store.
-    fn close(mut self) -> Result<(), BackupError> {
-        self.created = None;
-        Ok(tree::adopt_owner(&self.directory.join(HOME), &self.directory.join(HEAD))?)
+    /// Closes the database, whose files then get the owner of the store. After a failure, it deletes both.
+    fn close(mut self, result: Result<Restored, BackupError>) -> Result<Restored, BackupError> {
+        self.state = None;
+        let home = self.directory.join(HOME);
+        if result.is_ok() {
+            tree::adopt_owner(&home, &self.directory.join(HEAD))?;
+        } else if self.store.take().is_some_and(|store| store.delete().is_ok()) {
+            // A store is created only in an empty directory, so these files are of this call. The first error is the one to report.
+            let _ = tree::remove(&home);
+        }
+        result
     }
 
-    fn create(
-        &self,
-        records: &[Record<Cell, Stored>],
-    ) -> Result<(WalStore<Cell, Stored>, OpenState), BackupError> {
+    fn create(&mut self, records: &[Record<Cell, Stored>]) -> Result<(), BackupError> {
         let store = create_directory(self.directory, self.permissions)
             .and_then(|directory| WalStore::create_in(directory, self.identity, records))
             .and_then(|()| WalStore::open(self.directory, self.identity))
             .map_err(BackupError::Store)?;
+        self.store = Some(store);
         let locked = || BackupError::Store(StoreError::Locked { path: self.directory.join(HOME) });
         let (state, _) =
             OpenState::open(Arc::clone(&self.kind), Home::lock(self.directory)?.ok_or_else(locked)?)?;
-        Ok((store, state))
+        self.state = Some(state);
+        Ok(())
     }
 
     fn state(&mut self) -> Result<&mut OpenState, StateError> {
-        let created = self.created.as_mut().map(|(_, state)| state);
-        created.ok_or_else(|| StateError::new("the restore", "the store is not created"))
+        self.state.as_mut().ok_or_else(|| StateError::new("the restore", "the store is not created"))
     }
 }
 
@@ -228,11 +237,10 @@ impl Database for Target<'_> {
     type Error = BackupError;
 
     fn write(&mut self, records: &[Record<Cell, Stored>]) -> Result<(), BackupError> {
-        match &mut self.created {
-            Some((store, _)) => store.write(records).map_err(BackupError::Store)?,
-            None => self.created = Some(self.create(records)?),
+        match &mut self.store {
+            Some(store) => store.write(records).map_err(BackupError::Store),
+            None => self.create(records),
         }
-        Ok(())
     }
 
     fn adopt_survivor(&mut self) -> Result<Option<Vec<u8>>, BackupError> {

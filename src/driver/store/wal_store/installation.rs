@@ -146,6 +146,15 @@ pub(super) fn discard(volume: &dyn Volume) -> io::Result<()> {
     volume.sync()
 }
 
+/// Deletes all files of a live store. After a crash, the rest does not open.
+#[cfg(feature = "raft")]
+pub(super) fn delete(volume: &dyn Volume) -> io::Result<()> {
+    discard(volume)?;
+    volume.remove(DATABASE)?;
+    volume.remove(head::NAME)?;
+    volume.sync()
+}
+
 /// Writes the first segment. `index` has no values.
 pub(super) fn begin(
     volume: Box<dyn Volume>,
