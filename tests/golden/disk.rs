@@ -48,7 +48,9 @@ fn a_backup() {
 #[test]
 fn a_marker_and_a_copy() {
     let [me, follower, lagging] = NODES;
-    let (id, term, store) = (RequestId(1), Term(1), StoreId::default());
+    let id = RequestId(1);
+    let term = Term(1);
+    let store = StoreId::default();
     let mut leader = Leader::new(me);
     leader.step(Input::Start);
     leader.step(Input::Timer(Timer::Raft(raft::Timer::Election)));
@@ -87,9 +89,11 @@ struct Leader {
 impl Leader {
     fn new(me: NodeId) -> Self {
         let mut config = Config::new(raft::Config::new(ClusterId(1), NODES));
-        (config.max_level, config.compact_after_bytes) = (0, 80);
-        (config.raft.pre_vote, config.raft.trailing_entries, config.raft.max_gathered_entries) =
-            (false, 0, 1);
+        config.max_level = 0;
+        config.compact_after_bytes = 80;
+        config.raft.pre_vote = false;
+        config.raft.trailing_entries = 0;
+        config.raft.max_gathered_entries = 1;
         let mut store = Image::default();
         let records: [Record<_, _>; 2] = config.raft_member(me).registered_records();
         records.into_iter().for_each(|record| store.apply(record).unwrap());

@@ -19,6 +19,8 @@ use crate::machine::Context;
 #[cfg(feature = "wire")]
 pub(crate) use losses::Gap;
 pub(super) use losses::GapReports;
+#[cfg(feature = "wire")]
+pub(crate) use retention::BUDGET_FACTOR;
 pub(crate) use retention::SnapshotReason;
 
 /// What a peer has acknowledged: its last entry, and its chunks if it receives a snapshot.

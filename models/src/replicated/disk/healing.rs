@@ -34,7 +34,8 @@ pub(super) fn commits_again(world: &World<DiskSpec>) -> bool {
         }
         let nodes = connected().map(|host| host.replica.raft());
         let Some(best) = nodes.max_by_key(|raft| (raft.last(), raft.is_leader())) else { return false };
-        let (node, is_leader) = (best.id(), best.is_leader());
+        let node = best.id();
+        let is_leader = best.is_leader();
         if !is_leader {
             run(&mut hosts, node, Event::Expire(Timer::Raft(Election)));
         }

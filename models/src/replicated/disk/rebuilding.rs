@@ -36,7 +36,8 @@ struct Target {
 
 /// A backup of the database of `host`.
 pub(super) fn back_up(host: &Host) -> Result<Vec<u8>, BackupFault> {
-    let (raft, data) = (host.replica.raft(), &host.database.current);
+    let raft = host.replica.raft();
+    let data = &host.database.current;
     let source = Identity { cluster: raft.config().cluster, node: raft.id() };
     let mut writer = CopyWriter::new(source, APPLICATION, data.stamp.as_deref(), UNIX_TIME)?;
     let mut file = Vec::new();

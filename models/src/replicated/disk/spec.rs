@@ -91,10 +91,13 @@ pub(super) struct History {
 impl DiskSpec {
     pub(super) fn new(nodes: u64, prepared: &[(u64, Step)], steps: &[(u64, Step)], goals: &[Goal]) -> Self {
         let mut raft = raft::Config::new(ClusterId(1), (0..nodes).map(NodeId));
-        (raft.pre_vote, raft.check_quorum) = (false, false);
-        (raft.max_gathered_entries, raft.trailing_entries) = (1, 0);
+        raft.pre_vote = false;
+        raft.check_quorum = false;
+        raft.max_gathered_entries = 1;
+        raft.trailing_entries = 0;
         let mut config = Config::new(raft);
-        (config.max_version, config.max_level) = (0, 0);
+        config.max_version = 0;
+        config.max_level = 0;
         config.request_timeout = Duration::from_secs(60);
         Self {
             config: Arc::new(config),
@@ -193,7 +196,8 @@ impl Spec for DiskSpec {
         let reports: Vec<_> = reports.collect();
         let reached = self.goals.iter().filter(|goal| goal.is_reached(seen, &reports, &history.judge));
         history.reached.extend(reached);
-        let (before, after) = (seen.before, seen.after);
+        let before = seen.before;
+        let after = seen.after;
         if self.checks_recovery && (before.store != after.store || before.database != after.database) {
             check_recovery(&history.judge, after)?;
         }
@@ -290,8 +294,10 @@ fn check_recovery(judge: &Judge, survivor: &Host) -> Checked {
 
 impl Goal {
     fn is_reached(self, seen: &Observation<'_, DiskSpec>, reports: &[&Report], judge: &Judge) -> bool {
-        let (before, after) = (seen.before, seen.after);
-        let (old, new) = (before.replica.status(), after.replica.status());
+        let before = seen.before;
+        let after = seen.after;
+        let old = before.replica.status();
+        let new = after.replica.status();
         let stamped = after.database.current.last();
         let has_saved = new.snapshots_saved > old.snapshots_saved;
         match self {

@@ -79,8 +79,10 @@ fn marker(level: Level) -> Bounded {
         [(0, ELECT), (0, Open), (0, hold(Writer)), (0, Numbered), (0, Write), (0, Write), (0, Write)];
     let prepared = [&prepared[..], &[(0, hold(Store))]].concat();
     let spec = DiskSpec::new(1, &prepared, &[(0, Numbered)], &[Goal::MarkerBehindData]).with_markers();
-    let spec =
-        spec.configured(|config| (config.raft.max_cached_entries, config.raft.max_append_entries) = (1, 1));
+    let spec = spec.configured(|config| {
+        config.raft.max_cached_entries = 1;
+        config.raft.max_append_entries = 1;
+    });
     spec.with_faults(by_level(level, 1, 2, 2), &[(0, Restart(PowerCut))]).alone().bounded()
 }
 

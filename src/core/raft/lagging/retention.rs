@@ -25,7 +25,7 @@ use crate::time::Time;
 
 /// The budget is this multiple of its base. After a fresh snapshot, that suffices for a follower whose link is a quarter faster than
 /// the writes.
-const BUDGET_FACTOR: u64 = 4;
+pub(crate) const BUDGET_FACTOR: u64 = 4;
 
 /// Why a snapshot is wanted: a column of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -268,7 +268,8 @@ impl<'a, D: Database> Rebuild<'a, D> {
             if queue.len == 0 {
                 return Ok(());
             }
-            let (cluster, identity) = (raft.config().cluster, raft.cluster_identity());
+            let cluster = raft.config().cluster;
+            let identity = raft.cluster_identity();
             let target = Target { cluster, identity, stamped: self.stamped(), takes_digest: false };
             if let (_, Some(batch)) = planner.plan(&mut queue, target).map_err(BackupFault::Incompatible)? {
                 self.stamp = Some(batch.stamp);

@@ -21,7 +21,7 @@ use super::contents::Content;
 use super::external::SAVE;
 use super::{Job, JobResult, OnDisk, Stamp};
 use crate::machine::{Context, Release};
-use crate::raft::lagging::SnapshotReason;
+use crate::raft::lagging::{BUDGET_FACTOR, SnapshotReason};
 use crate::raft::{Index, Mode, Request};
 use crate::replicated::application::Application;
 use crate::replicated::codec::Encoder;
@@ -30,8 +30,6 @@ use crate::replicated::{Message, Notice, Replica};
 use crate::time::Time;
 use crate::wire::Encoding;
 
-/// While a copy is made, the log may grow by this multiple of the state, or of `compact_after_bytes`.
-const BUDGET_FACTOR: u64 = 4;
 /// The longest pause between two copies, in intervals of the clock.
 const MAX_PAUSE_INTERVALS: u8 = 64;
 /// A node without room syncs after this many intervals. A database may free space only then, for example that of its own log.
@@ -199,7 +197,8 @@ impl<S: Application> OnDisk<S> {
 
     /// The table in the header of this module.
     fn due_snapshot(&self, replica: &Replica<S>, now: Time) -> Option<Kind> {
-        let (raft, applier) = (replica.raft(), &replica.applier);
+        let raft = replica.raft();
+        let applier = &replica.applier;
         let is_able = self.is_between_batches(replica) && !raft.is_restoring();
         if !is_able || self.saver.is_resting || !self.fits_marker(replica) {
             return None;

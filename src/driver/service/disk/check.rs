@@ -277,7 +277,8 @@ impl Check<'_> {
         }
         let equal = found.lines().zip(expected.lines()).take_while(|(one, other)| one == other).count();
         let [found, expected] = [&found, &expected].map(|text| text.lines().nth(equal).unwrap_or_default());
-        let (applied, line) = (instance.applied, equal + 1);
+        let applied = instance.applied;
+        let line = equal + 1;
         Err(format!("{rule}, the stamp names {applied} commands, but line {line} of the dump is {found:?}, and not {expected:?}").into())
     }
 

@@ -107,7 +107,8 @@ impl<D: DiskStateMachine> AnyDatabase for D {
         let commands = decoded.collect::<Result<_, _>>()?;
         let responses =
             DiskStateMachine::apply(self, Batch::new(commands, batch.stamp.encode(), batch.version))?;
-        let (found, expected) = (responses.len(), batch.commands.len());
+        let found = responses.len();
+        let expected = batch.commands.len();
         if found != expected {
             return Err(format!(
                 "it has returned {found} responses for {expected} commands: return one for each"
