@@ -232,7 +232,7 @@ impl<D: DiskStateMachine> DiskService<D> {
     }
 
     /// Blocks until the node has stopped, and has closed its sockets, its store and its database. The directory stays locked for as
-    /// long as a [`ReadGuard`] exists.
+    /// long as a [`ReadGuard`] exists, or a [`backup`](Self::backup) runs.
     ///
     /// # Errors
     /// As [`Service::join`]. After an error or a panic of the database, [`NodeError::Halted`] has its text.
