@@ -10,6 +10,8 @@ mod judge;
 mod rebuilding;
 
 mod batches;
+#[cfg(feature = "std")]
+mod check;
 mod copies;
 mod fixture;
 mod room;

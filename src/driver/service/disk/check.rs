@@ -46,6 +46,7 @@ const KILLED: &str = "killed";
 /// | a stamp that is not stored or not returned | opening the database again, also after an empty batch |
 /// | an inconsistent or old copy | making checkpoints while batches are applied |
 /// | a stamp outside the transaction | killing a child process during its batches |
+/// | a digest that is only in memory | comparing it after those kills |
 ///
 /// **It cannot see a missing [`sync`](DiskStateMachine::sync)**: the operating system retains the writes of a killed process.
 /// Copies and kills happen at random times, so a fault that lasts for a tiny part of a batch may escape one run.
@@ -209,13 +210,18 @@ impl Check<'_> {
         drop(self.create(KILLED)?);
         for _ in 0..KILLS {
             self.parent.run_child()?;
-            let survivor = self.subject.open(&self.path(KILLED))?;
+            let mut survivor = self.subject.open(&self.path(KILLED))?;
             if survivor.applied <= reference.applied {
                 return Err("a kill has lost a batch that `sync` had made durable".into());
             }
             reference.advance(survivor.applied, LONGEST)?;
             let rule = "store the stamp and the whole batch in one transaction. After a kill";
             self.compare(&survivor, &reference, rule)?;
+            if survivor.digest()? != reference.digest()? {
+                return Err(
+                    "the same data have another digest after a restart: store it with the data".into()
+                );
+            }
         }
         Ok(())
     }
