@@ -134,6 +134,13 @@ impl<D: DiskStateMachine> DiskService<D> {
 /// Requests and views of operators.
 impl<D: DiskStateMachine> DiskService<D> {
     /// As [`Service::change_members`].
+    ///
+    /// A new node is promoted once it has stored the copy and the entries after it, which may be before its database has opened that
+    /// copy. No write depends on that: the node votes and stores entries meanwhile, and after a crash it installs the copy from its own
+    /// disk. It is like any voter that has just restarted: requests at it wait, and so do all requests if it becomes the leader.
+    ///
+    /// If the installation fails, the node stops, and the cluster has lost one voter. So wait until it is ready before you stop another
+    /// node. To replace a healthy node without that risk, `Promote` the new one only once it is ready.
     pub fn change_members(&self, changes: impl IntoIterator<Item = MemberChange>) -> Reply<()> {
         self.service.change_members(changes)
     }
@@ -166,7 +173,8 @@ impl<D: DiskStateMachine> DiskService<D> {
         self.service.joining_store()
     }
 
-    /// As [`Service::next_event`]. A copy for a follower that fails is an [`Event::NeedsOperator`].
+    /// As [`Service::next_event`]. A copy for a follower that fails is an [`Event::NeedsOperator`]. So is a checkpoint for one that
+    /// has lasted a minute.
     #[must_use]
     pub fn next_event(&self) -> Option<Event> {
         self.service.next_event()
@@ -224,7 +232,7 @@ impl<D: DiskStateMachine> DiskService<D> {
     }
 
     /// Blocks until the node has stopped, and has closed its sockets, its store and its database. The directory stays locked for as
-    /// long as a [`ReadGuard`] exists.
+    /// long as a [`ReadGuard`] exists, or a [`backup`](Self::backup) runs.
     ///
     /// # Errors
     /// As [`Service::join`]. After an error or a panic of the database, [`NodeError::Halted`] has its text.

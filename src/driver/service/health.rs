@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::path::PathBuf;
 
 use super::{Condition, MemberHealth};
 use crate::driver::event_loop::disk::{DiskState, StoreDamage};
@@ -52,6 +53,11 @@ pub struct Health {
     pub is_certificate_expired: bool,
     /// Why the TLS files on the disk are refused. Meanwhile the node uses the last valid ones, and trusts their authorities.
     pub tls_refusal: Option<String>,
+    /// With a state on disk: for how long the [checkpoint](super::DiskStateMachine::checkpoint) for a follower has lasted, while one is
+    /// being made.
+    pub checkpoint_busy_for: Option<Duration>,
+    /// With a state on disk: the databases that a copy has replaced, and that an old [guard](super::ReadGuard) or a checkpoint retains.
+    pub retained_directories: Vec<PathBuf>,
     disk_timeout: Duration,
 }
 
@@ -75,6 +81,8 @@ impl Health {
             peers: Vec::new(),
             is_certificate_expired: false,
             tls_refusal: None,
+            checkpoint_busy_for: None,
+            retained_directories: Vec::new(),
             disk_timeout: vitals.disk_timeout,
         }
     }
@@ -151,6 +159,16 @@ impl fmt::Display for Health {
             write!(
                 f,
                 "\nits TLS files are refused, so the old ones and their authorities remain in use: {refusal}"
+            )?;
+        }
+        if let Some(time) = self.checkpoint_busy_for {
+            write!(f, "\nits checkpoint for a follower has lasted {time:.1?}")?;
+        }
+        for directory in &self.retained_directories {
+            write!(
+                f,
+                "\nan old reader retains the replaced database {}: drop its guard",
+                directory.display()
             )?;
         }
         self.damage.iter().try_for_each(|damage| write!(f, "\n{damage}"))?;
