@@ -2,18 +2,20 @@
 
 #[path = "../../models/src/replicated/disk/database.rs"]
 mod database;
+#[path = "../../models/src/generated/replicated/disk/fixture.rs"]
+mod fixture;
 #[path = "../../models/src/replicated/disk/host.rs"]
 mod host;
+#[allow(dead_code, reason = "the worlds and the generated runs use other parts")]
 #[path = "../../models/src/replicated/disk/judge.rs"]
 mod judge;
+#[allow(dead_code, reason = "the worlds and the generated runs use other parts")]
 #[path = "../../models/src/replicated/disk/rebuilding.rs"]
 mod rebuilding;
 
 mod batches;
 mod copies;
-mod fixture;
 mod room;
-mod simulation;
 mod starts;
 
 use quorate_core::internal;

@@ -24,5 +24,4 @@ mod tier;
 mod time;
 mod values;
 mod versions;
-mod workload;
 mod writes;

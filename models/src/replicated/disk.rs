@@ -10,14 +10,14 @@
 // | `disk/healing.rs` | a run without faults from any state |
 // | `disk/worlds.rs` | all worlds, and the bounds of each |
 //
-// `tests/replicated/disk.rs` includes the first four, for scenarios and a simulation.
+// `generated/replicated/disk.rs` and `tests/replicated/disk.rs` include the first four.
 
 mod database;
 mod healing;
 mod host;
-#[allow(dead_code, reason = "only the tests run a restored cluster")]
+#[allow(dead_code, reason = "no world runs a restored cluster")]
 mod judge;
-#[allow(dead_code, reason = "only the tests make backups")]
+#[allow(dead_code, reason = "no world makes backups")]
 mod rebuilding;
 mod spec;
 pub(super) mod worlds;

@@ -1,76 +1,101 @@
-//! A state machine of constant size that uses every hook of a running replica.
+//! A state machine that uses every hook of a replica. Its size changes only on request.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate::Payload;
 use quorate::raft::Index;
-use quorate::replicated::{ActiveLevel, StateMachine};
+use quorate::replicated::{ActiveLevel, Encoded, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use super::{Dice, ms};
+use super::ms;
+use crate::generated::dice::Dice;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Command {
-    pub id: u64,
+pub(super) struct Command {
+    pub(super) id: u64,
     /// It lengthens the response and the page too.
-    pub padding: String,
-    pub seals: bool,
-    pub sets_deadline: bool,
-    pub version: u32,
+    pub(super) padding: String,
+    pub(super) seals: bool,
+    pub(super) sets_deadline: bool,
+    pub(super) version: u32,
+    /// The new number of further bytes in each snapshot.
+    pub(super) ballast: Option<u32>,
 }
 
 impl Command {
-    pub fn random(id: u64, dice: &mut Dice) -> Self {
+    /// A command of this many bytes, or of one less if no padding fits exactly.
+    pub(super) fn of_size(bytes: usize) -> Self {
+        let mut command = Self { padding: "x".repeat(bytes), ..Self::default() };
+        command.padding.truncate(bytes - (command.size() - bytes));
+        command
+    }
+
+    pub(super) fn size(&self) -> usize {
+        Encoded::new(self).expect("a command encodes").size_bytes()
+    }
+
+    pub(super) fn random(id: u64, dice: &mut Dice) -> Self {
         Self {
             id,
             padding: "x".repeat(dice.pick(&[0, 0, 1, 5, 20, 60])),
             seals: dice.one_in(5),
             sets_deadline: dice.one_in(16),
             version: dice.one_in(16).into(),
+            ballast: None,
         }
     }
 }
 
 /// All that the entries have done to a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Summary {
-    pub writes: u64,
-    pub hash: u64,
-    pub pages: u64,
-    pub clock: Duration,
-    pub deadline: Option<Duration>,
+pub(super) struct Summary {
+    pub(super) writes: u64,
+    pub(super) hash: u64,
+    pub(super) pages: u64,
+    pub(super) page_bytes: u64,
+    pub(super) ballast: u32,
+    /// By how much a restore has raised the indices.
+    pub(super) jump: u64,
+    pub(super) clock: Duration,
+    pub(super) deadline: Option<Duration>,
 }
 
 impl Summary {
-    pub fn write(&mut self, index: Index, command: &Command) -> String {
+    pub(super) fn write(&mut self, index: Index, command: &Command) -> String {
         self.writes += 1;
         self.hash = self.hash.rotate_left(7) ^ command.id ^ (index.0 << 16);
         self.pages += u64::from(command.seals);
         if command.sets_deadline {
             self.deadline = Some(self.clock + ms(150));
         }
-        format!("{}{}", self.writes, command.padding)
+        self.ballast = command.ballast.unwrap_or(self.ballast);
+        let response = format!("{}{}", self.writes, command.padding);
+        self.page_bytes += if command.seals { response.len() as u64 } else { 0 };
+        response
     }
 
-    pub fn advance(&mut self, elapsed: Duration) {
+    pub(super) fn advance(&mut self, elapsed: Duration) {
         self.clock += elapsed;
         self.deadline.take_if(|deadline| *deadline <= self.clock);
     }
 }
 
 #[derive(Default)]
-pub struct Tally {
-    pub summary: Summary,
-    pub version: u32,
-    pub id_offset: u64,
+pub(super) struct Tally {
+    pub(super) summary: Summary,
+    pub(super) version: u32,
+    pub(super) id_offset: u64,
     /// Shared with the states that snapshots restore.
-    pub copying: Rc<Cell<Copying>>,
+    pub(super) copying: Rc<Cell<Copying>>,
+    /// Unless it is 0, the digest and the pages differ from those of other replicas.
+    pub(super) bias: Cell<u64>,
     page: Option<String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
-pub enum Copying {
+pub(super) enum Copying {
     #[default]
     Quick,
     /// The next snapshot hangs.
@@ -83,12 +108,15 @@ impl StateMachine for Tally {
     type Response = String;
     type Query = ();
     type Answer = Summary;
-    type Snapshot = [Summary; 1];
+    type Snapshot = [(Summary, String); 1];
     const VERSION: u32 = 1;
+    const APPLICATION: &'static str = "tally";
 
     fn apply(&mut self, index: Index, command: Command) -> String {
         let response = self.summary.write(index, &command);
-        self.page = command.seals.then(|| response.clone());
+        self.page = command
+            .seals
+            .then(|| if self.bias.get() == 0 { response.clone() } else { format!("{response}!") });
         response
     }
 
@@ -97,14 +125,14 @@ impl StateMachine for Tally {
         self.summary
     }
 
-    fn snapshot(&self) -> [Summary; 1] {
+    fn snapshot(&self) -> [(Summary, String); 1] {
         if self.copying.get() == Copying::Slow {
             self.copying.set(Copying::Hung);
         }
-        [self.summary]
+        [(self.summary, "x".repeat(self.summary.ballast as usize))]
     }
 
-    fn restore(&mut self, summary: Summary) {
+    fn restore(&mut self, (summary, _): (Summary, String)) {
         self.summary = summary;
     }
 
@@ -140,8 +168,12 @@ impl StateMachine for Tally {
         !command.padding.is_empty()
     }
 
+    fn index_jumped(&mut self, from: Index, to: Index) {
+        self.summary.jump = to.0 - from.0;
+    }
+
     fn digest(&self) -> Option<u64> {
-        Some(self.summary.hash)
+        Some(self.summary.hash ^ self.bias.get())
     }
 
     fn is_copying_snapshot(&self) -> bool {

@@ -5,24 +5,31 @@ use std::time::Duration;
 
 use quorate::durable::Recover;
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::replicated::Vitals;
 use quorate::machine::{Input, InputOf, Machine};
 use quorate::raft::Index;
-use quorate::replicated::{Member, Message};
+use quorate::replicated::{Member, Message, Timer};
 use quorate::testing::{Cluster, Node};
 use quorate::time::Time;
+use quorate_check::simulate::to_u32;
 
 use super::consensus::{Consensus, Moment};
+use super::elections::Elections;
+use super::health::Monitor;
+use super::replication::Replication;
+use super::step::Step;
 use super::tally::Copying;
 use super::verdicts::Verdicts;
 use super::{Dice, NODES, Raft, Replica, Request, ms, options};
 
-pub struct Fixture {
-    pub cluster: Cluster<Replica>,
-    pub dice: Dice,
-    consensus: Consensus,
-    pub verdicts: Verdicts,
+pub(super) struct Fixture {
+    pub(super) cluster: Cluster<Replica>,
+    pub(super) dice: Dice,
+    pub(super) consensus: Consensus,
+    judges: BTreeMap<NodeId, Judges>,
+    pub(super) verdicts: Verdicts,
     /// A founder with an earlier release. It is upgraded at one of its restarts.
-    pub outdated: Option<(NodeId, u32)>,
+    pub(super) outdated: Option<(NodeId, u32)>,
     founders: Vec<NodeId>,
     /// By their time, and then in the order of their creation.
     events: BTreeMap<(Time, u64), (NodeId, Event)>,
@@ -33,6 +40,24 @@ pub struct Fixture {
     is_lossy: bool,
     /// Whether one node at a time fails for longer than sessions and logs last, but not for as long as its requests wait.
     has_long_outages: bool,
+}
+
+/// The judges of one run of a node.
+struct Judges {
+    elections: Elections,
+    replication: Replication,
+    /// Health takes as long as the step itself, so only some runs publish it.
+    monitor: Option<Monitor>,
+    /// The end of the last fault that has delayed its disk.
+    hangs_until: Time,
+}
+
+/// What has caused a step.
+#[derive(Clone, Copy)]
+enum Trigger<'a> {
+    Arrival(&'a Packet),
+    Expiry(Timer),
+    Other,
 }
 
 enum Event {
@@ -73,15 +98,16 @@ enum Fault {
 }
 
 impl Fixture {
-    pub fn new(seed: u32) -> Self {
-        let mut dice = Dice::new(seed);
+    pub(super) fn new(mut dice: Dice) -> Self {
         let founders: &[u64] = dice.pick(&[&[2, 3, 5][..], &[2, 3, 5], &[3, 4, 5], &[1, 2, 3, 4, 5], &[3]]);
         let founders: Vec<_> = founders.iter().copied().map(NodeId).collect();
         let mut fixture = Self {
-            cluster: Cluster::new(seed),
+            cluster: Cluster::new(to_u32(dice.below(1 << 32))),
             outdated: dice.one_in(3).then(|| (dice.pick(&founders), dice.pick(&[0, 1]))),
+            has_long_outages: dice.one_in(3),
             dice,
             consensus: Consensus::default(),
+            judges: BTreeMap::new(),
             verdicts: Verdicts::default(),
             founders,
             events: BTreeMap::new(),
@@ -89,7 +115,6 @@ impl Fixture {
             steps: 1,
             faults: BTreeMap::new(),
             is_lossy: false,
-            has_long_outages: seed % 3 == 2,
         };
         for id in NODES {
             let mut node = Node::new(id, fixture.member(id));
@@ -97,8 +122,8 @@ impl Fixture {
             node.loads_wait = true;
             fixture.cluster.add_node(node);
             fixture.cluster.node_mut(id).disk_works = false;
-            fixture.verdicts.on_start(id, fixture.moment());
-            fixture.end_step(id, None);
+            fixture.begin_run(id);
+            fixture.end_step(id, Trigger::Other);
         }
         fixture.run_for(ms(300));
         fixture.is_lossy = true;
@@ -106,22 +131,26 @@ impl Fixture {
     }
 
     /// The running leader with the latest term.
-    pub fn leader(&self) -> Option<&Raft> {
+    pub(super) fn leader(&self) -> Option<&Raft> {
         let running = self.cluster.nodes.values().filter(|node| node.is_up()).map(|node| node.machine.raft());
         running.filter(|raft| raft.is_leader()).max_by_key(|raft| raft.term())
     }
 
+    pub(super) fn vitals(&self, node: NodeId) -> Option<&Vitals> {
+        self.judges[&node].monitor.as_ref().map(|monitor| &monitor.vitals)
+    }
+
     /// Sends a request that has an answer.
-    pub fn ask(&mut self, node: NodeId, id: RequestId, request: Request) {
+    pub(super) fn ask(&mut self, node: NodeId, id: RequestId, request: Request) {
         self.verdicts.on_request(node, id, request.clone(), self.moment());
         self.send(node, request);
     }
 
-    pub fn send(&mut self, node: NodeId, request: Request) {
+    pub(super) fn send(&mut self, node: NodeId, request: Request) {
         self.step(node, Input::Request(request));
     }
 
-    pub fn run_for(&mut self, duration: Duration) {
+    pub(super) fn run_for(&mut self, duration: Duration) {
         let end = self.cluster.now.after(duration);
         loop {
             let timers = self.cluster.nodes.values().filter_map(|it| Some((it.ledger.next_due()?, it.id())));
@@ -131,9 +160,12 @@ impl Fixture {
                 let ((due, _), (node, event)) = first.remove_entry();
                 self.cluster.now = due;
                 self.handle(node, event);
-            } else if let Some((_, node)) = timer {
-                self.cluster.expire_next();
-                self.end_step(node, None);
+            } else if let Some((due, node)) = timer {
+                self.cluster.now = due;
+                self.cluster.node_mut(node).now = due;
+                let timer = self.cluster.node(node).due_timer().expect("a timer is due");
+                self.cluster.fire(node, timer);
+                self.end_step(node, Trigger::Expiry(timer));
             } else {
                 self.cluster.now = end;
                 return;
@@ -147,27 +179,68 @@ impl Fixture {
             _ if !self.cluster.node(node).is_up() => {}
             Event::Sync => self.sync(node),
             Event::Loaded(input) => self.step(node, *input),
-            Event::Arrival(packet) => {
+            Event::Arrival(packet) if self.cluster.network.is_connected(packet.from, node) => {
+                if let Some(Judges { monitor: Some(monitor), .. }) = self.judges.get_mut(&node) {
+                    let raft = self.cluster.machine(node).raft();
+                    monitor.on_message(packet.from, &packet.message, raft, self.cluster.now);
+                }
                 self.cluster.network.push_back((packet.from, node, packet.message.clone()));
                 self.cluster.deliver_one();
-                self.cluster.delivered.clear();
-                self.end_step(node, Some(&packet));
+                let is_admitted = self.cluster.delivered.pop().is_some();
+                self.end_step(node, if is_admitted { Trigger::Arrival(&packet) } else { Trigger::Other });
             }
+            Event::Arrival(_) => {}
         }
+    }
+
+    fn begin_run(&mut self, id: NodeId) {
+        let (replica, now) = (self.cluster.machine(id), self.cluster.now);
+        let judges = Judges {
+            elections: Elections::new(replica.raft(), now),
+            replication: Replication::default(),
+            monitor: self.dice.one_in(2).then(|| Monitor::new(replica, now)),
+            hangs_until: Time::ZERO,
+        };
+        self.judges.insert(id, judges);
+        self.verdicts.on_start(id, self.moment());
     }
 
     fn step(&mut self, node: NodeId, input: InputOf<Replica>) {
         if self.cluster.node(node).is_up() {
             self.cluster.step(node, input);
-            self.end_step(node, None);
+            self.end_step(node, Trigger::Other);
         }
     }
 
     /// Judges the step that `id` has taken, and schedules its effects.
-    fn end_step(&mut self, id: NodeId, received: Option<&Packet>) {
+    fn end_step(&mut self, id: NodeId, trigger: Trigger<'_>) {
         let now = self.moment();
         self.steps += 1;
+        let received = if let Trigger::Arrival(packet) = trigger { Some(packet) } else { None };
         let notices = self.cluster.take_notices(id);
+        let sent: Vec<_> = self.cluster.network.drain(..).collect();
+        let step = Step {
+            node: self.cluster.node(id),
+            received: received.map(|packet| (packet.from, &packet.message)),
+            expired: if let Trigger::Expiry(timer) = trigger { Some(timer) } else { None },
+            sent: &sent,
+            now: now.time,
+        };
+        let hang = self.time_left(id, Fault::HungWrites) + self.time_left(id, Fault::HungLoads);
+        let judges = self.judges.get_mut(&id).expect("a started node");
+        if !hang.is_zero() {
+            // The delayed sync or load itself takes a few milliseconds.
+            judges.hangs_until = now.time.after(hang + ms(4));
+        }
+        judges.elections.on_step(&step, now.time <= judges.hangs_until);
+        judges.replication.on_step(&step);
+        if let Some(monitor) = &mut judges.monitor {
+            monitor.on_step(&step.node.machine, &notices, now.time);
+            if self.steps.is_multiple_of(16) {
+                monitor.check_reader(&step.node.machine, &self.consensus.committed, &mut self.dice);
+            }
+        }
+
         let replica = self.cluster.machine(id);
         let mut of_raft = None;
         if let Some(Packet { from, message: Message::Raft(message), asked, .. }) = received {
@@ -177,12 +250,16 @@ impl Fixture {
         self.consensus.on_step(replica.raft(), of_raft, now.time);
         self.verdicts.on_step(replica, notices, &self.consensus, now.time);
 
-        while let Some((from, to, message)) = self.cluster.network.pop_front() {
+        for (from, to, message) in sent {
             if let Message::Raft(message) = &message {
                 self.consensus.on_sent(self.cluster.machine(id).raft(), to, message, now);
             }
             self.transmit(to, Packet { from, message, sent: now, asked: received.map_or(now, |it| it.sent) });
         }
+        self.schedule_disk(id);
+    }
+
+    fn schedule_disk(&mut self, id: NodeId) {
         for (log, from, upto) in std::mem::take(&mut self.cluster.node_mut(id).loads) {
             let most = self.dice.pick(&[1, 4, usize::MAX]);
             let entries = self.cluster.disk(id).range(log, from..=upto).take(most).cloned().collect();
@@ -212,7 +289,7 @@ impl Fixture {
         }
         self.cluster.node_mut(id).now = self.cluster.now;
         self.cluster.carry_out(id);
-        self.end_step(id, None);
+        self.end_step(id, Trigger::Other);
     }
 
     fn schedule(&mut self, node: NodeId, delay: Duration, event: Event) {
@@ -232,7 +309,7 @@ impl Fixture {
 /// Faults.
 impl Fixture {
     /// Sometimes selects the node for the next fault, often the leader.
-    pub fn next_victim(&mut self) -> Option<NodeId> {
+    pub(super) fn next_victim(&mut self) -> Option<NodeId> {
         let any = self.dice.pick(&NODES);
         let leader = self.leader().map_or(any, Raft::id);
         let id = self.dice.pick(&[leader, any, any]);
@@ -240,7 +317,7 @@ impl Fixture {
         (self.dice.one_in(6) && self.faults.len() < most && !self.faults.contains_key(&id)).then_some(id)
     }
 
-    pub fn disturb(&mut self, id: NodeId) {
+    pub(super) fn disturb(&mut self, id: NodeId) {
         use Fault::{
             Congested, Deaf, Down, FullDisk, HungCopy, HungLoads, HungWrites, Isolated, Late, LateForwards,
             TornWrite,
@@ -271,7 +348,7 @@ impl Fixture {
     }
 
     /// Waits for the end of all faults.
-    pub fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.is_lossy = false;
         while !self.faults.is_empty() {
             self.run_for(ms(100));
@@ -298,7 +375,7 @@ impl Fixture {
         node.disk_works = false;
         self.consensus.check_log(node.machine.raft());
         self.consensus.on_restart(id);
-        self.verdicts.on_start(id, self.moment());
+        self.begin_run(id);
         self.step(id, Input::Start);
     }
 

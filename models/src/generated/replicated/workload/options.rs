@@ -7,7 +7,7 @@ use quorate::time::Delay;
 
 use super::{Dice, ms};
 
-pub fn config(me: NodeId, founders: &[NodeId], dice: &mut Dice) -> Config {
+pub(super) fn config(me: NodeId, founders: &[NodeId], dice: &mut Dice) -> Config {
     let voters = if founders.contains(&me) { founders } else { &[] };
     let mut config = Config::new(raft_config(voters, dice));
     config.request_timeout = ms(dice.pick(&[150, 500, 1500]));
@@ -25,7 +25,7 @@ pub fn config(me: NodeId, founders: &[NodeId], dice: &mut Dice) -> Config {
     config
 }
 
-pub fn session_limits(dice: &mut Dice) -> SessionLimits {
+pub(super) fn session_limits(dice: &mut Dice) -> SessionLimits {
     SessionLimits {
         timeout_ms: dice.pick(&[300, 1000, 3000]),
         max_responses: dice.pick(&[1, 3, 64]),

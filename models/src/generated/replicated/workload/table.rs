@@ -1,21 +1,25 @@
 //! The sessions without a cluster: any operations in any order, with snapshots in between.
 
 use quorate::id::NodeId;
+use quorate::internal::replicated::{SessionTable, TableReply};
 use quorate::raft::Index;
 use quorate::replicated::{CommandNumber, Encoded, Operation, Rules, SessionId};
-use quorate_core::internal::replicated::{SessionTable, TableReply};
 
 use super::reference::{Outcome, Reference};
 use super::tally::{Command, Tally};
-use super::{Dice, options, tier};
+use super::{Dice, options};
+use crate::generated::generator::Run;
 
-#[test]
-fn sessions_equal_the_reference_across_snapshots() {
-    for seed in 0..tier::cases(1600) {
-        let mut dice = Dice::new(seed);
+const TABLES: u64 = 4;
+const ENTRIES: u64 = 300;
+
+pub(super) fn run(run: &mut Run) {
+    let mut dice = run.dice();
+    for _ in 0..TABLES {
         let mut table = SessionTable::new(Tally::default());
         let mut reference = Reference::default();
-        for index in (1..300).map(Index) {
+        for index in (1..=ENTRIES).map(Index) {
+            run.count_events(1);
             let operation = operation(index, &reference, &mut dice);
             let outcome = match table.apply(index, operation.clone()) {
                 TableReply::Written(response) => Outcome::Written(response),
@@ -23,14 +27,14 @@ fn sessions_equal_the_reference_across_snapshots() {
                 TableReply::Failed(cause) => Outcome::Failed(cause),
                 TableReply::Done => Outcome::Done,
             };
-            assert_eq!(outcome, reference.apply(index, &operation), "seed {seed}, {index}: {operation:?}");
+            assert_eq!(outcome, reference.apply(index, &operation), "{index}: {operation:?}");
             if dice.one_in(12) {
                 let parts = table.snapshot();
                 table = SessionTable::new(Tally::default());
-                assert!(parts.iter().all(|part| table.restore(part)), "seed {seed}, {index}");
+                assert!(parts.iter().all(|part| table.restore(part)), "the snapshot at {index} is restored");
             }
             let state = table.application();
-            assert_eq!((state.summary, state.version), (reference.summary, reference.version), "seed {seed}");
+            assert_eq!((state.summary, state.version), (reference.summary, reference.version), "{index}");
         }
     }
 }

@@ -15,21 +15,22 @@ use quorate::raft::{
 use quorate::replicated::Operation;
 use quorate::time::Time;
 
+use super::step::is_quorum;
 use super::{Entry, Raft, to_usize};
 
 /// The beginning of a step.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Moment {
-    pub step: u64,
-    pub time: Time,
+pub(super) struct Moment {
+    pub(super) step: u64,
+    pub(super) time: Time,
     /// The last index that any node had committed.
-    pub commit: Index,
+    pub(super) commit: Index,
 }
 
 #[derive(Default)]
-pub struct Consensus {
-    pub committed: Vec<Entry>,
-    pub leaderships: BTreeMap<Term, Leadership>,
+pub(super) struct Consensus {
+    pub(super) committed: Vec<Entry>,
+    pub(super) leaderships: BTreeMap<Term, Leadership>,
     nodes: BTreeMap<NodeId, NodeHistory>,
     /// When each batch of reads was first forwarded.
     batches: BTreeMap<(NodeId, BatchId), Moment>,
@@ -49,9 +50,9 @@ struct NodeHistory {
     latest_batch: Option<(BatchId, NodeId, Term)>,
 }
 
-pub struct Leadership {
+pub(super) struct Leadership {
     leader: NodeId,
-    pub began: Time,
+    pub(super) began: Time,
     /// For each peer, the step that sent the latest heartbeat that it has answered.
     answered: BTreeMap<NodeId, u64>,
     /// For each peer, how long the leader may rely on its promises.
@@ -61,11 +62,11 @@ pub struct Leadership {
 
 /// Logs.
 impl Consensus {
-    pub fn on_restart(&mut self, node: NodeId) {
+    pub(super) fn on_restart(&mut self, node: NodeId) {
         self.nodes.entry(node).or_default().latest_batch = None;
     }
 
-    pub fn on_durable(&mut self, node: NodeId, record: Record<Cell, Entry>) {
+    pub(super) fn on_durable(&mut self, node: NodeId, record: Record<Cell, Entry>) {
         let log = &mut self.nodes.entry(node).or_default().log;
         match record {
             Record::Append { log: LOG, index, entries } => {
@@ -85,8 +86,13 @@ impl Consensus {
         }
     }
 
+    /// With the entries that snapshots have replaced.
+    pub(super) fn durable_log(&self, node: NodeId) -> &[Entry] {
+        &self.nodes[&node].log
+    }
+
     /// For a node whose records are all durable.
-    pub fn check_log(&self, raft: &Raft) {
+    pub(super) fn check_log(&self, raft: &Raft) {
         let log = &self.nodes[&raft.id()].log;
         assert_eq!(to_usize(raft.last().index.0), log.len(), "the end of the log");
         if let Some(members) = members_in(log) {
@@ -97,7 +103,7 @@ impl Consensus {
         }
     }
 
-    pub fn on_step(&mut self, raft: &Raft, received: Option<&Message<Operation>>, now: Time) {
+    pub(super) fn on_step(&mut self, raft: &Raft, received: Option<&Message<Operation>>, now: Time) {
         let node = self.nodes.entry(raft.id()).or_default();
         node.members = [Arc::clone(&node.members[1]), Arc::clone(raft.membership())];
 
@@ -133,21 +139,14 @@ impl Consensus {
     }
 
     fn is_quorum(&self, at: NodeId, counts: impl Fn(NodeId) -> bool) -> bool {
-        let old = [Status::Voter, Status::Demoting, Status::Leaving];
-        let new = [Status::Voter, Status::Joining];
-        self.nodes[&at].members.iter().any(|members| {
-            [&old[..], &new].iter().all(|side| {
-                let voters = members.members().iter().filter(|member| side.contains(&member.status));
-                voters.map(|voter| if counts(voter.node) { 1 } else { -1 }).sum::<i32>() > 0
-            })
-        })
+        self.nodes[&at].members.iter().any(|members| is_quorum(members, &counts))
     }
 }
 
 /// Reads and leases.
 impl Consensus {
     /// Whether `raft` has the proof that it needs for a read that arrived at `since`.
-    pub fn is_confirmed(&self, raft: &Raft, since: Moment, now: Time) -> bool {
+    pub(super) fn is_confirmed(&self, raft: &Raft, since: Moment, now: Time) -> bool {
         self.nodes[&raft.id()].answered_batch >= since.step || self.has_led(raft, since, now)
     }
 
@@ -177,7 +176,13 @@ impl Consensus {
     }
 
     /// `raft` receives `message`, which answers one that was sent at `asked`.
-    pub fn on_received(&mut self, raft: &Raft, from: NodeId, message: &Message<Operation>, asked: Moment) {
+    pub(super) fn on_received(
+        &mut self,
+        raft: &Raft,
+        from: NodeId,
+        message: &Message<Operation>,
+        asked: Moment,
+    ) {
         match *message {
             Message::HeartbeatReply { term, promise, .. } => {
                 let own = self.leaderships.get_mut(&term).filter(|it| it.leader == raft.id());
@@ -194,7 +199,7 @@ impl Consensus {
         }
     }
 
-    pub fn on_sent(&mut self, raft: &Raft, to: NodeId, message: &Message<Operation>, now: Moment) {
+    pub(super) fn on_sent(&mut self, raft: &Raft, to: NodeId, message: &Message<Operation>, now: Moment) {
         match *message {
             Message::HeartbeatReply { promise, .. } => {
                 raise(&mut self.nodes.entry(raft.id()).or_default().promised_until, now.time.after(promise));

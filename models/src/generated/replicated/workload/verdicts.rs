@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate::Payload;
 use quorate::id::{NodeId, RequestId};
 use quorate::raft::{self, EntryPayload, Index, Refusal, Term};
 use quorate::replicated::{Cause, CommandNumber, Encoded, Error, Operation, SessionId};
@@ -12,11 +11,11 @@ use quorate::time::Time;
 use super::consensus::{Consensus, Moment};
 use super::reference::{Outcome, Reference};
 use super::tally::{Command, Summary};
-use super::{Entry, Notice, Replica, Request, ms, to_usize};
+use super::{Entry, NODES, Notice, Replica, Request, ms, to_usize};
 
 #[derive(Default)]
-pub struct Verdicts {
-    pub reference: Reference,
+pub(super) struct Verdicts {
+    pub(super) reference: Reference,
     /// The state after each committed entry.
     states: Vec<State>,
     /// The unanswered requests of each node.
@@ -28,9 +27,9 @@ pub struct Verdicts {
     /// The sessions that no client has received, with their nodes and entries.
     unclaimed: BTreeMap<SessionId, (NodeId, Index)>,
     /// The sessions of clients.
-    pub sessions: Vec<SessionId>,
+    pub(super) sessions: Vec<SessionId>,
     log_time: BTreeMap<Term, Duration>,
-    pub succeeded: BTreeSet<RequestId>,
+    pub(super) succeeded: BTreeSet<RequestId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -62,12 +61,12 @@ struct Change {
 }
 
 impl Verdicts {
-    pub fn on_start(&mut self, node: NodeId, now: Moment) {
+    pub(super) fn on_start(&mut self, node: NodeId, now: Moment) {
         self.open.insert(node, BTreeMap::new());
         self.starts.insert(node, now.commit);
     }
 
-    pub fn on_request(&mut self, node: NodeId, id: RequestId, request: Request, began: Moment) {
+    pub(super) fn on_request(&mut self, node: NodeId, id: RequestId, request: Request, began: Moment) {
         match &request {
             Request::Write { command, number, .. } => self.change(command.id).number = *number,
             Request::WriteInTerm { command, term, .. } => self.change(command.id).term = Some(*term),
@@ -76,11 +75,17 @@ impl Verdicts {
         self.open.entry(node).or_default().insert(id, Call { request, began, is_confirmed: false });
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.open.values().all(BTreeMap::is_empty)
     }
 
-    pub fn on_step(&mut self, replica: &Replica, notices: Vec<Notice>, consensus: &Consensus, now: Time) {
+    pub(super) fn on_step(
+        &mut self,
+        replica: &Replica,
+        notices: Vec<Notice>,
+        consensus: &Consensus,
+        now: Time,
+    ) {
         while let Some(entry) = consensus.committed.get(self.states.len()) {
             self.on_committed(entry, now.since(consensus.leaderships[&entry.term].began));
         }
@@ -95,6 +100,9 @@ impl Verdicts {
         }
         for notice in notices {
             let call = notice.request().map(|id| open.remove(&id).expect("a request is answered once"));
+            if let (Some(call), Notice::Failed { error, .. }) = (&call, &notice) {
+                check_backpressure(replica, call, *error, &open);
+            }
             match (call, notice) {
                 (Some(call), Notice::Failed { error, .. }) => self.check_failure(replica, &call, error, now),
                 (Some(call), notice) => self.check_success(replica, &call, notice),
@@ -102,6 +110,9 @@ impl Verdicts {
             }
         }
         assert_eq!(replica.status().pending, open.len(), "{open:?}");
+        let longest = replica.config().request_timeout + replica.config().retry_interval * 2;
+        let oldest = open.values().next();
+        assert!(oldest.is_none_or(|call| now.since(call.began.time) <= longest), "{oldest:?} must time out");
         self.open.insert(node, open);
     }
 
@@ -241,7 +252,7 @@ impl Verdicts {
             (
                 Request::Write { command, .. } | Request::WriteInTerm { command, .. },
                 Cause::Refused(Refusal::TooLarge { .. }),
-            ) => Encoded::new(command).unwrap().size_bytes() > config.raft.max_command_bytes,
+            ) => command.size() > config.raft.max_command_bytes,
             (Request::Write { command, .. }, Cause::SessionExpired | Cause::ResponseNotRetained)
             | (Request::Write { command, number: Some(_), .. }, Cause::SessionFull | Cause::Acknowledged) => {
                 self.change(command.id).failures.contains(&cause)
@@ -277,6 +288,25 @@ impl Change {
         assert!(!self.is_denied, "a request runs after NotApplied");
         self.is_committed = true;
     }
+}
+
+/// A request is refused as `Full` only if the `others` use up a limit.
+fn check_backpressure(replica: &Replica, call: &Call, error: Error, others: &BTreeMap<RequestId, Call>) {
+    if !matches!(error, Error::NotApplied(Cause::Full) | Error::Unknown(Cause::Full)) {
+        return;
+    }
+    let bytes_of = |call: &Call| match &call.request {
+        Request::Write { command, .. } | Request::WriteInTerm { command, .. } => command.size(),
+        _ => 0,
+    };
+    let held: usize = others.values().map(bytes_of).sum();
+    let bytes = held + bytes_of(call);
+    let exceeds_share = replica.room().is_some_and(|(_, room)| (bytes * NODES.len()) as u64 > room);
+    let is_full = others.len() >= replica.config().max_pending_requests
+        || (held > 0 && (bytes > replica.config().max_pending_bytes || exceeds_share))
+        // The load of a page outlasts its reader.
+        || matches!(call.request, Request::ReadPage { .. });
+    assert!(is_full, "{call:?} fits beside {others:?}");
 }
 
 /// Whether correct nodes with intact disks can cause `notice`.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate::id::{NodeId, RequestId};
+use quorate::internal::replicated::set_share;
 use quorate::machine::Machine;
 use quorate::raft::{CHUNKS, LOG, MemberChange, Status, StoreId, Term};
 use quorate::replicated::{CommandNumber, SessionId};
@@ -11,7 +12,7 @@ use super::faults::Fixture;
 use super::tally::Command;
 use super::{Dice, NODES, Raft, Request};
 
-pub struct Clients {
+pub(super) struct Clients {
     dice: Dice,
     last_id: u64,
     /// The commands of each session, by number.
@@ -21,12 +22,12 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(seed: u32) -> Self {
-        Self { dice: Dice::new(!seed), last_id: 0, numbered: BTreeMap::new(), probes: BTreeMap::new() }
+    pub(super) fn new(dice: Dice) -> Self {
+        Self { dice, last_id: 0, numbered: BTreeMap::new(), probes: BTreeMap::new() }
     }
 
     /// Sends a burst of requests to one node.
-    pub fn act(&mut self, fixture: &mut Fixture) {
+    pub(super) fn act(&mut self, fixture: &mut Fixture) {
         let any = self.dice.pick(&NODES);
         // A deposed leader counts too.
         let mut leaders = NODES.to_vec();
@@ -51,7 +52,7 @@ impl Clients {
     }
 
     /// Whether all requests are answered, and each member has served a new write and a new read. Otherwise sends these.
-    pub fn are_served(&mut self, fixture: &mut Fixture) -> bool {
+    pub(super) fn are_served(&mut self, fixture: &mut Fixture) -> bool {
         let is_stable = |raft: &&Raft| !raft.is_changing_members() && raft.commit() == raft.last().index;
         let Some(members) = fixture.leader().filter(is_stable).map(|raft| raft.membership().clone()) else {
             return false;
@@ -82,7 +83,7 @@ impl Clients {
         are_served && reference.summary.deadline.is_none() && is_upgraded == fixture.outdated.is_none()
     }
 
-    pub fn write(&mut self, fixture: &mut Fixture, node: NodeId) -> RequestId {
+    pub(super) fn write(&mut self, fixture: &mut Fixture, node: NodeId) -> RequestId {
         let id = self.next_id();
         let command = Command { id: id.0, padding: "x".to_owned(), ..Command::default() };
         fixture.ask(node, id, Request::Write { id, command, number: None });
@@ -130,13 +131,12 @@ impl Clients {
             (1, Some(session)) => Request::ReleaseSession(session),
             (2, _) => Request::Damaged { log: LOG, index: replica.applied().0 },
             (3, _) if is_restored => Request::Damaged { log: self.dice.pick(&CHUNKS), index: 1 },
-            #[cfg(feature = "std")]
             (4, _) => {
                 let replica = &mut fixture.cluster.node_mut(node).machine;
                 let entries = self.dice.pick(&[1, 8]);
                 let bytes = self.dice.pick(&[20, 1000]);
                 let is_paced = self.dice.one_in(2);
-                return quorate_core::internal::replicated::set_share(replica, entries, bytes, is_paced);
+                return set_share(replica, entries, bytes, is_paced);
             }
             _ => Request::CatchUp,
         };

@@ -11,6 +11,7 @@ use quorate::id::{ClusterId, NodeId};
 use quorate::machine::Machine;
 use quorate::raft::{MemberChange, Status, StoreId};
 use quorate::replicated::{CommandNumber, Config, Halt, Member, Request};
+use quorate_check::simulate::to_u32;
 
 use super::database::{Database, command};
 use super::fixture::{Fixture, KIB, MIB, config};
@@ -18,15 +19,21 @@ use super::host::{Event, Outage, PARTS, Part};
 use super::internal::replicated::disk::Job;
 use super::judge::Judge;
 use super::rebuilding::{Founded, back_up, check_recovered, recover, restore};
-use crate::tier;
+use crate::generated::generator::Run;
 
-const SEEDS: u64 = 60;
+const FAILED_JOB: &str = "a node restarts after a failed job";
+const INSTALLATION: &str = "a follower installs a copy of the database";
+const RECOVERY: &str = "a database is recovered from a survivor";
+const REPLACEMENT: &str = "a node with a database is replaced";
+const RESTORE: &str = "a database is restored from a backup";
+pub(super) const STATES: [&str; 5] = [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE];
+
 /// The random events of one cluster.
 const EVENTS: usize = 500;
 /// For how many rounds of 200 ms a cluster may heal.
 const HEALING_ROUNDS: usize = 150;
 
-struct Run {
+struct Simulation {
     fixture: Fixture,
     /// That of a node that joins.
     config: Config,
@@ -40,30 +47,18 @@ struct Run {
     reached: BTreeSet<&'static str>,
 }
 
-#[test]
-fn a_database_under_faults_replacements_and_restores() {
-    let seeds = std::env::var("QUORATE_SEEDS").ok().map(|seeds| {
-        let (first, end) = seeds.split_once("..").expect("QUORATE_SEEDS is a range, such as 0..50");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
-    let is_thorough = tier::IS_DEEP && seeds.is_none();
-    let mut reached = BTreeSet::new();
-    for seed in seeds.unwrap_or(tier::seeds(0..SEEDS)) {
-        println!("QUORATE_SEEDS={seed}..{}", seed + 1);
-        let mut run = Run::new(seed.try_into().unwrap());
-        for _ in 0..3 {
-            (0..EVENTS).for_each(|_| run.random_event());
-            run.heal();
-            run.found_successor();
-        }
-        reached.append(&mut run.reached);
+pub(super) fn run(run: &mut Run) {
+    let mut simulation = Simulation::new(to_u32(run.dice().below(1 << 32)));
+    for _ in 0..3 {
+        (0..EVENTS).for_each(|_| simulation.random_event());
+        run.count_events(EVENTS as u64);
+        simulation.heal();
+        simulation.found_successor();
     }
-    println!("reached: {reached:?}");
-    let all = ["failed job", "installation", "no room", "recovery", "replacement", "restore"];
-    assert!(reached.contains("installation") && (!is_thorough || reached == all.into()), "{reached:?}");
+    simulation.reached.into_iter().for_each(|state| run.reach(state));
 }
 
-impl Run {
+impl Simulation {
     fn new(seed: u32) -> Self {
         let nodes = [1, 2, 3].map(NodeId);
         let mut run = Self {
@@ -185,7 +180,7 @@ impl Run {
 
     fn restart(&mut self, node: NodeId, outage: Outage) {
         if self.fixture.host(node).has_failed {
-            self.reached.insert("failed job");
+            self.reached.insert(FAILED_JOB);
         }
         self.fixture.event(node, Event::Restart(outage));
     }
@@ -200,13 +195,13 @@ impl Run {
             0 if self.can_lose_node() => {
                 self.fixture.cluster.nodes.remove(&node);
                 self.add_newcomer(Some(node));
-                self.reached.insert("replacement");
+                self.reached.insert(REPLACEMENT);
             }
             1 if host.database.current.stamp.is_some() => {
                 let (founded, _) = restore(&back_up(&host).unwrap(), founder).unwrap();
                 assert_eq!(founded.data.rows, host.database.current.rows);
                 self.successor = Some(founded);
-                self.reached.insert("restore");
+                self.reached.insert(RESTORE);
             }
             2 if host.database.current.stamp.is_some()
                 && host.store.last_index(quorate::raft::LOG) > Some(0) =>
@@ -214,7 +209,7 @@ impl Run {
                 let (founded, _) = recover(&host, founder).unwrap();
                 assert_eq!(check_recovered(self.judge(), &host, &founded.data.rows), Ok(()));
                 self.successor = Some(founded);
-                self.reached.insert("recovery");
+                self.reached.insert(RECOVERY);
             }
             _ => {
                 let Some(leader) = self.fixture.leader() else { return };
@@ -290,9 +285,7 @@ impl Run {
         }
         for node in nodes {
             assert_eq!(self.fixture.read(node), Ok(self.judge().rows.len()), "{node}");
-            let has_job = |wanted: fn(&Job) -> bool| self.fixture.jobs(node).any(wanted);
-            self.reached.extend(has_job(|job| *job == Job::Install).then_some("installation"));
-            self.reached.extend(has_job(|job| matches!(job, Job::ReportNoRoom { .. })).then_some("no room"));
+            self.reached.extend((self.fixture.count(node, &Job::Install) > 0).then_some(INSTALLATION));
         }
         self.fixture.check();
     }

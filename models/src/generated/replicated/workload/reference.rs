@@ -8,29 +8,29 @@ use quorate::replicated::{Cause, CommandNumber, Encoded, Operation, Rules, Sessi
 use super::tally::{Command, Summary};
 
 #[derive(Default)]
-pub struct Reference {
-    pub summary: Summary,
-    pub version: u32,
-    pub rules: Rules,
-    pub id_offset: u64,
-    pub sessions: BTreeMap<SessionId, Session>,
+pub(super) struct Reference {
+    pub(super) summary: Summary,
+    pub(super) version: u32,
+    pub(super) rules: Rules,
+    pub(super) id_offset: u64,
+    pub(super) sessions: BTreeMap<SessionId, Session>,
     /// The response of each command that has run, by its id.
-    pub responses: BTreeMap<u64, String>,
-    pub pages: Vec<String>,
+    pub(super) responses: BTreeMap<u64, String>,
+    pub(super) pages: Vec<String>,
 }
 
-pub struct Session {
+pub(super) struct Session {
     limits: SessionLimits,
     /// The advances of log time since its last use.
     advances: Vec<u32>,
-    pub acknowledged: u64,
+    pub(super) acknowledged: u64,
     /// The unacknowledged numbers that have run.
     responses: BTreeMap<u64, Option<String>>,
     is_released: bool,
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Outcome {
+pub(super) enum Outcome {
     Written(String),
     Opened(SessionId),
     Failed(Cause),
@@ -38,7 +38,7 @@ pub enum Outcome {
 }
 
 impl Reference {
-    pub fn apply(&mut self, index: Index, operation: &Operation) -> Outcome {
+    pub(super) fn apply(&mut self, index: Index, operation: &Operation) -> Outcome {
         match *operation {
             Operation::Write { ref command, number: None } => {
                 return Outcome::Written(self.run(index, command));
@@ -67,7 +67,7 @@ impl Reference {
         Outcome::Done
     }
 
-    pub fn response_bytes(&self) -> u64 {
+    pub(super) fn response_bytes(&self) -> u64 {
         self.sessions.values().map(Session::bytes).sum()
     }
 

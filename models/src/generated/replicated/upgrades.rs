@@ -1,0 +1,188 @@
+//! Rolling upgrades: the version and the level are the highest ones that all members support, and no peer receives more than it can read.
+
+use quorate::id::{GroupId, NodeId};
+use quorate::internal::replicated::{ASK_LEVEL, CAPABILITIES, Content, Letter, Parcels};
+use quorate::internal::versions::{DISPUTES, LEVEL_1, LEVEL_2, PAGES, ROOM, VERSION_REPLY};
+use quorate::machine::{Capabilities, Machine};
+use quorate::raft::{EntryPayload, Index, LOG, MemberChange, Position, Status, Term};
+use quorate::replicated::backup::{BackupFault, BackupWriter};
+use quorate::replicated::{Cause, Error, Halt, Message, Operation, PageOffset, Rules, SessionId};
+
+use super::group::{ELECTION, Group, INTERVAL, LEADER, SECOND, THIRD};
+use super::{Command, Entry, Notice, RaftMessage, Replica, Request, ms};
+use crate::generated::dice::Dice;
+use crate::generated::generator::{Generator, Run};
+
+const NODES: [NodeId; 3] = [LEADER, SECOND, THIRD];
+
+pub(super) const UPGRADES: Generator =
+    Generator { claim: "a version or a level begins once all members support it", must_reach: &[], run };
+
+fn run(run: &mut Run) {
+    let mut dice = run.dice();
+    if dice.one_in(3) {
+        outdated_learner(&mut dice);
+    } else {
+        rolling_upgrade(&mut dice);
+    }
+    (0..4).for_each(|_| check_messages(&mut dice));
+    run.count_events(5);
+}
+
+fn rolling_upgrade(dice: &mut Dice) {
+    let first_level = dice.roll(0..=2);
+    let mut group = Group::new(dice, 3, &|config| {
+        config.max_level = first_level;
+        config.request_timeout = ms(500);
+    });
+    let mut supported = NODES.map(|_| (0, first_level));
+    let mut order = [0, 1, 2];
+    dice.shuffle(&mut order);
+    let new_command = || Command { version: 1, ..Command::default() };
+    let mut active = (0, first_level);
+    for slot in order {
+        let (version, level) = (u32::from(!dice.one_in(8)), dice.pick(&[first_level.max(1), 2, 2]));
+        supported[slot] = (version, level);
+        group.restart_with(NODES[slot], &|config| {
+            config.max_version = version;
+            config.max_level = level;
+        });
+        group.await_catching_up(NODES[slot], ELECTION * 10);
+        group.run_for(INTERVAL * 3);
+        active = supported.into_iter().fold((1, 2), |least, one| (least.0.min(one.0), least.1.min(one.1)));
+        for node in NODES {
+            let status = group.replica(node).status();
+            assert_eq!((status.version, status.level), active, "the version and the level for {supported:?}");
+        }
+        let expected = if active.0 == 1 { Ok(()) } else { Err(Error::NotApplied(Cause::NeedsVersion(1))) };
+        assert_eq!(group.try_write(dice.pick(&NODES), new_command()), expected);
+    }
+    downgrade(&mut group, active, dice);
+}
+
+/// A release that lacks the active version or level halts, and loses nothing.
+fn downgrade(group: &mut Group, (version, level): (u32, u32), dice: &mut Dice) {
+    let node = NODES.into_iter().find(|node| group.leader() != Some(*node)).expect("a follower");
+    if dice.one_in(2) {
+        // The repair of an entry moves the version and the level into a snapshot.
+        group.cluster.request(node, Request::Damaged { log: LOG, index: 1 });
+    }
+    let lacks_version = version > 0 && dice.one_in(2);
+    let halt = if lacks_version { Halt::UnsupportedVersion(version) } else { Halt::UnsupportedLevel(level) };
+    group.restart_with(node, &|config| {
+        config.max_version = version - u32::from(lacks_version);
+        config.max_level = level - u32::from(!lacks_version);
+    });
+    group.require("a downgraded replica halts", ELECTION, &|group| group.replica(node).halt() == Some(halt));
+    assert_eq!(group.count_notices(node, &Notice::Halted(halt)), 1);
+    assert_eq!(group.try_write(node, Command::default()), Err(Error::NotApplied(Cause::Stopped)));
+    assert_eq!(BackupWriter::new(group.replica(node), ms(0)).err(), Some(BackupFault::Halted(halt)));
+    let records = group.cluster.node(node).records_written;
+    group.write(group.leader().expect("a leader"), Command::default());
+    assert_eq!(
+        group.cluster.node(node).records_written,
+        records,
+        "a halted replica leaves its disk as it is"
+    );
+
+    group.restart_with(node, &|config| {
+        config.max_version = version;
+        config.max_level = level;
+    });
+    group.await_catching_up(node, ELECTION);
+}
+
+/// A learner that lacks the active level is reported once, receives nothing of that level, and gets no vote.
+fn outdated_learner(dice: &mut Dice) {
+    let node = NodeId(4);
+    let mut group = Group::new(dice, 3, &|config| config.raft.trailing_entries = 0);
+    if dice.one_in(2) {
+        group.cluster.request(LEADER, Request::Damaged { log: LOG, index: 1 });
+    }
+    let add = group.start_joiner(node, &|config| config.max_level = 1);
+    let capabilities = dice.pick(&[LEVEL_1, Capabilities::NONE]);
+    group.cluster.node_mut(node).capabilities = capabilities;
+    let id = group.change(LEADER, vec![add, MemberChange::Promote { node, replaces: None }]);
+    assert_eq!(group.result(LEADER, id), Ok(()));
+    group.run_for(INTERVAL * 4);
+    if capabilities == Capabilities::NONE {
+        // The first release answers the question for its level with its version.
+        group.cluster.deliver_to(LEADER, node, Message::Supports(0));
+    }
+    assert_eq!(group.count_notices(LEADER, &Notice::Outdated { peer: node, level: 2 }), 1);
+    assert_eq!((group.replica(node).halt(), group.replica(node).status().level), (None, 0));
+    assert!(matches!(group.status_of(node, LEADER), Some(Status::Promoting { .. })), "the learner waits");
+
+    group.cluster.node_mut(node).capabilities = CAPABILITIES;
+    group.restart_with(node, &|config| config.max_level = 2);
+    group.require("an upgraded learner votes", ms(2000), &|group| {
+        group.status_of(node, node) == Some(Status::Voter)
+    });
+}
+
+/// Each message arrives unchanged, in an older form, or not at all.
+fn check_messages(dice: &mut Dice) {
+    let all = [LEVEL_1, LEVEL_2, ROOM, PAGES, DISPUTES, VERSION_REPLY];
+    let peer = all.into_iter().filter(|_| !dice.one_in(3)).fold(Capabilities::NONE, Capabilities::union);
+    let mut parcels = Parcels::default();
+    let mut readable = Vec::new();
+    for (message, needed, older) in messages() {
+        let expected = if peer.contains(needed) { Some(message.clone()) } else { older };
+        assert_eq!(Replica::for_peer(message.clone(), peer), expected, "{message:?} for {peer:?}");
+        parcels.add(SECOND, Letter { group: GroupId(1), origin: None, message }, true);
+        readable.extend(expected);
+    }
+    let parcel = parcels.pop().and_then(|(_, mut parcels, _)| parcels.pop()?.for_peer(peer));
+    let Some(Content::Letters(letters)) = parcel.map(|parcel| parcel.1) else { panic!("no letters") };
+    assert!(letters.into_iter().map(|letter| letter.message).eq(readable), "a parcel adapts each letter");
+}
+
+/// Messages, each with the capabilities that it needs, and with its form for a peer without them.
+fn messages() -> Vec<(Message, Capabilities, Option<Message>)> {
+    let (index, digest, start) = (Index(1), 1, PageOffset::default());
+    let both_levels = LEVEL_1.union(LEVEL_2);
+    let inner = || RaftMessage::TimeoutNow { term: Term(1) };
+    let mut messages = vec![
+        (ASK_LEVEL, LEVEL_1, Some(Message::AskVersion)),
+        (Message::SupportsVersion(3), VERSION_REPLY, Some(Message::Supports(3))),
+        (Message::AskVersion, Capabilities::NONE, None),
+        (Message::SupportsLevel(1), LEVEL_1, None),
+        (Message::Snapshot(inner()), LEVEL_1, None),
+        (Message::LeveledSnapshot { level: 2, pages: 0, message: inner() }, both_levels, None),
+        (Message::CoveringSnapshot { pages: 1, message: inner() }, PAGES, None),
+        (Message::FetchPages(start), PAGES, None),
+        (Message::Pages { start, pages: Vec::new(), is_cut: false }, PAGES, None),
+        (Message::Room(1), ROOM, None),
+        (Message::DisputeDigest { index, digest }, DISPUTES, None),
+        (Message::ReportDigest { index, digest }, DISPUTES, None),
+        (Message::AskComparison, DISPUTES, None),
+    ];
+    let rules = |level| {
+        let mut rules = Rules::default();
+        rules.level = level;
+        rules
+    };
+    let operations = [
+        (Operation::Close(SessionId(1)), Capabilities::NONE),
+        (Operation::SetVersion(1), Capabilities::NONE),
+        (Operation::Release(SessionId(1)), LEVEL_1),
+        (Operation::TakeDigest, LEVEL_1),
+        (Operation::CompareDigest { node: LEADER, index, digest }, LEVEL_1),
+        (Operation::SetRules(rules(1)), LEVEL_1),
+        (Operation::SetRules(rules(2)), both_levels),
+        (Operation::Upgrade { rules: rules(2), id_offset: 1 }, both_levels),
+    ];
+    for (operation, needed) in operations {
+        let payloads = [EntryPayload::Noop, EntryPayload::Command(operation.clone())];
+        let entries = payloads.into_iter().map(|payload| Entry { term: Term(1), payload }).collect();
+        let append = RaftMessage::AppendEntries {
+            term: Term(1),
+            session: 0,
+            prev: Position::default(),
+            entries,
+            commit: index,
+        };
+        messages.extend([(Message::Forward(operation), needed, None), (Message::Raft(append), needed, None)]);
+    }
+    messages
+}
