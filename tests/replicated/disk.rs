@@ -2,10 +2,14 @@
 
 #[path = "../../models/src/replicated/disk/database.rs"]
 mod database;
+#[path = "../../models/src/generated/replicated/disk/fixture.rs"]
+mod fixture;
 #[path = "../../models/src/replicated/disk/host.rs"]
 mod host;
+#[allow(dead_code, reason = "the worlds and the generated runs use other parts")]
 #[path = "../../models/src/replicated/disk/judge.rs"]
 mod judge;
+#[allow(dead_code, reason = "the worlds and the generated runs use other parts")]
 #[path = "../../models/src/replicated/disk/rebuilding.rs"]
 mod rebuilding;
 
@@ -13,10 +17,8 @@ mod batches;
 #[cfg(feature = "std")]
 mod check;
 mod copies;
-mod fixture;
 mod loading;
 mod room;
-mod simulation;
 mod starts;
 
 use quorate_core::internal;
