@@ -125,9 +125,9 @@ impl<'a> Download<'a> {
         let count = buffer.len().min(usize::try_from(announced).unwrap_or(usize::MAX));
         let piece = &mut buffer[..count];
         let read = self.call.0.read_exact(piece).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => {
-                io::Error::other("it has closed the connection: check that it runs, and read the output without long pauses")
-            }
+            io::ErrorKind::UnexpectedEof => io::Error::other(
+                "it has closed the connection: check that it runs, and read the output without long pauses",
+            ),
             _ => error,
         });
         read.map_err(cannot("read the backup from the node"))?;

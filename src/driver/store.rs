@@ -306,7 +306,9 @@ impl StoreError {
             Self::Damaged { path, found } => {
                 write!(f, "{} is damaged ({found}): {remedy}", path.display())
             }
-            Self::Locked { path } => write!(f, "{} is open in another process", path.display()),
+            Self::Locked { path } => {
+                write!(f, "{} is open in another process, or still in use in this one", path.display())
+            }
             Self::NotAStore { path } => {
                 write!(f, "{} is not a store of this crate, or its first bytes are damaged", path.display())
             }

@@ -36,7 +36,7 @@ pub struct Progress {
     pub promised_until: Time,
     /// Whether the peer is removed and receives nothing any more.
     #[cfg_attr(feature = "serde", serde(default))]
-    pub(super) is_retired: bool,
+    pub(crate) is_retired: bool,
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) contact: Contact,
     /// Whether the peer has installed a snapshot, and has not kept up since.

@@ -64,6 +64,22 @@ fn a_follower_is_not_ready_while_it_waits_for_a_copy() {
 }
 
 #[test]
+fn a_copy_is_freed_once_its_dead_reader_is_removed() {
+    let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
+    begin_copy(&mut fixture, leader, lagging);
+    fixture.event(lagging, Event::Isolate(true));
+    fixture.event(leader, Event::Resume(Part::Copier));
+    fixture.wait(5);
+    assert!(fixture.host(leader).stores_copy());
+
+    let id = fixture.next_id();
+    let changes = vec![raft::MemberChange::Remove { node: lagging }];
+    fixture.event(leader, Event::Call(Request::ChangeMembers { id, changes }));
+    fixture.wait(5);
+    assert!(!fixture.host(leader).stores_copy());
+}
+
+#[test]
 fn markers_wait_for_a_follower_under_steady_writes() {
     let (mut fixture, [leader, _, lagging]) = Fixture::lagging(|_| {});
     // The follower has been silent for so long that it counts as stalled.

@@ -395,9 +395,9 @@ impl<S: Application> OnDisk<S> {
     }
 }
 
-/// Whether any follower needs a snapshot, even a silent one.
+/// Whether any follower needs a snapshot, even a silent one. A removed member that gets no further messages does not.
 fn needs_snapshot<S: Application>(replica: &Replica<S>) -> bool {
-    replica.raft().peers().iter().any(|peer| matches!(peer.mode, Mode::Snapshot(_)))
+    replica.raft().peers().iter().any(|peer| matches!(peer.mode, Mode::Snapshot(_)) && !peer.is_retired)
 }
 
 /// The slots of the followers that need a snapshot, and reply. A transfer also begins to a peer that is down.

@@ -3,6 +3,7 @@
 //! The reference is another database of the same type, which is never interrupted. The index in a stamp counts the commands that
 //! the data must have. The commands repeat without end, so a copy or a kill always meets a running batch.
 
+use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,6 +28,8 @@ use crate::wire;
 const LENGTHS: [u64; 3] = [2, 3, LONGEST];
 const LONGEST: u64 = 1024;
 const COPIES: usize = 12;
+/// The length of the batches beside those copies.
+const WRITER_LENGTH: u64 = 2;
 const KILLS: usize = 32;
 /// A child is killed within the time of this many batches.
 const BATCHES_UNTIL_KILL: u32 = 4;
@@ -44,9 +47,9 @@ const KILLED: &str = "killed";
 /// | results that depend on the bounds of batches | comparing responses, data and digests for batches of several lengths |
 /// | a response that callers would never receive | decoding it |
 /// | a stamp that is not stored or not returned | opening the database again, also after an empty batch |
-/// | an inconsistent or old copy | making checkpoints while batches are applied |
+/// | an inconsistent or old copy, or one that still changes | making checkpoints while batches are applied |
 /// | a stamp outside the transaction | killing a child process during its batches |
-/// | a digest that is only in memory | comparing it after those kills |
+/// | a digest or a response that depends on memory | comparing them after those kills |
 ///
 /// **It cannot see a missing [`sync`](DiskStateMachine::sync)**: the operating system retains the writes of a killed process.
 /// Copies and kills happen at random times, so a fault that lasts for a tiny part of a batch may escape one run.
@@ -223,12 +226,21 @@ impl Check<'_> {
                 );
             }
         }
+
+        let mut survivor = self.subject.open(&self.path(KILLED))?;
+        let last = reference.applied + self.subject.commands.len() as u64;
+        if survivor.advance(last, LONGEST)? != reference.advance(last, LONGEST)? {
+            return Err(
+                "the same commands have other responses after a restart: store all state with the data"
+                    .into(),
+            );
+        }
         Ok(())
     }
 
     fn copies(&self) -> Fallible {
         let mut reference = self.create("never-copied")?;
-        for (directory, returned) in self.copy_during_batches()? {
+        for (directory, possible) in self.copy_during_batches()? {
             // A node opens a checkpoint once, and then sends its files to another directory.
             drop(self.subject.open(&directory)?);
             let mut packer = Packer::new(&directory)?;
@@ -237,7 +249,10 @@ impl Check<'_> {
             tree::rename(&directory, &moved)?;
 
             let copy = self.subject.open(&moved)?;
-            if copy.applied < returned.max(reference.applied) {
+            if copy.applied > *possible.end() {
+                return Err("a copy has changed after `checkpoint` has returned: copy the files, and do not link them".into());
+            }
+            if copy.applied < reference.applied.max(*possible.start()) {
                 return Err(
                     "a copy must have the stamp of the latest batch, and has none or an older one".into()
                 );
@@ -252,8 +267,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Returns the directory of each copy, with the commands that were applied before it began.
-    fn copy_during_batches(&self) -> Fallible<Vec<(PathBuf, u64)>> {
+    /// Returns the directory of each copy, with the numbers of commands that it may have.
+    fn copy_during_batches(&self) -> Fallible<Vec<(PathBuf, RangeInclusive<u64>)>> {
         let mut instance = self.create("copied")?;
         instance.apply(1)?;
         let reader = Arc::clone(&instance.opened.reader);
@@ -266,7 +281,8 @@ impl Check<'_> {
             tree::create_directory(&directory)?;
             let returned = writer.applied.load(Ordering::SeqCst);
             call(|| "`checkpoint`".into(), || self.subject.kind.checkpoint(&reader, &directory))?;
-            Ok((directory, returned))
+            // One further batch may have committed, and not yet returned.
+            Ok((directory, returned..=writer.applied.load(Ordering::SeqCst) + WRITER_LENGTH))
         };
         let copies: Fallible<Vec<_>> = (0..COPIES).map(copy).collect();
         writer.is_stopped.store(true, Ordering::SeqCst);
@@ -310,7 +326,7 @@ impl Writer {
     fn run(&self, instance: &mut Instance) {
         let mut outcome = Ok(());
         while outcome.is_ok() && !self.is_stopped.load(Ordering::SeqCst) {
-            outcome = instance.apply(2).map(drop);
+            outcome = instance.apply(WRITER_LENGTH).map(drop);
             self.applied.store(instance.applied, Ordering::SeqCst);
         }
         self.failure.change(|failure| *failure = outcome.err());

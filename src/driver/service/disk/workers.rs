@@ -29,6 +29,8 @@ use crate::replicated::{Replica, Request};
 /// While batches are applied, the size of the database is measured this often.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_MEASURE_INTERVAL: Duration = Duration::from_secs(2);
+/// A measurement visits each file. So the next one also waits for this multiple of its time.
+const MEASURE_PAUSE_FACTOR: u32 = 20;
 /// A call of `checkpoint` for a follower is reported once it has lasted this long.
 const SLOW_CHECKPOINT: Duration = Duration::from_secs(60);
 /// The key of the event that reports a failed copy.
@@ -198,15 +200,16 @@ impl Workers {
     /// The thread that changes the database.
     fn change(&self, mut state: OpenState) {
         let mut measured = Stopwatch::start();
-        while let Some(Order { job, inbox, .. }) = self.next_change(&state) {
+        let mut pause = MEASURE_INTERVAL;
+        while let Some(Order { job, inbox, .. }) = self.next_change(&state, pause) {
             let is_batch = matches!(job, Job::Apply(_));
             // The destructor of a replaced database is code of the application too.
             let Ok(result) = catch_unwind(AssertUnwindSafe(|| self.carry_out(&mut state, job))) else {
                 inbox.stop(Stop::Failed(NodeError::Panicked("apply")));
                 continue;
             };
-            if !is_batch || measured.elapsed() >= MEASURE_INTERVAL {
-                self.state_bytes.store(state.bytes(), Ordering::Relaxed);
+            if !is_batch || measured.elapsed() >= pause {
+                pause = self.measure(&state).max(MEASURE_INTERVAL);
                 measured = Stopwatch::start();
             }
             let result = result.unwrap_or_else(|error| {
@@ -219,15 +222,20 @@ impl Workers {
     }
 
     /// Measures the database while it is idle. Its files may shrink long after a deletion, and the quota may refuse all batches until then.
-    fn next_change(&self, state: &OpenState) -> Option<Order> {
-        let mut interval = MEASURE_INTERVAL;
+    fn next_change(&self, state: &OpenState, mut interval: Duration) -> Option<Order> {
         loop {
             if let Some(order) = block_for(interval, self.next_order(&self.changes)) {
                 return order;
             }
-            self.state_bytes.store(state.bytes(), Ordering::Relaxed);
-            interval = IDLE_MEASURE_INTERVAL;
+            interval = self.measure(state).max(IDLE_MEASURE_INTERVAL);
         }
+    }
+
+    /// Publishes the size of the database. Returns the least pause before the next measurement.
+    fn measure(&self, state: &OpenState) -> Duration {
+        let stopwatch = Stopwatch::start();
+        self.state_bytes.store(state.bytes(), Ordering::Relaxed);
+        stopwatch.elapsed().saturating_mul(MEASURE_PAUSE_FACTOR)
     }
 
     fn carry_out(&self, state: &mut OpenState, job: Job) -> Result<JobResult, StateError> {

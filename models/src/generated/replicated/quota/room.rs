@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::Payload;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::replicated::{Condition, set_allowance};
-use quorate::raft::{Index, LOG};
+use quorate::raft::{Cell, EntryPayload, Index, LOG, SNAPSHOT};
 use quorate::replicated::{Cause, Error, Message, Timer};
 use quorate_check::simulate::to_usize;
 
@@ -44,7 +44,7 @@ struct Subject<'a> {
     reported: u64,
     /// The bytes of each unanswered write.
     pending: BTreeMap<RequestId, u64>,
-    /// The bytes that it has accepted from its leader, and no report of its disk has shown.
+    /// The bytes that it has accepted from its leader or saved in chunks, and no report of its disk has shown.
     unmeasured: u64,
     declined_in: Option<u64>,
     /// The successive intervals in which it alone has lacked room.
@@ -326,7 +326,8 @@ impl Subject<'_> {
             && self.interval >= interval + pause;
         let host_limit = ((bytes + log_bytes) * self.allowed_log_percent / 100).max(64 << 10);
         let is_due = may_free || log_bytes > room.max(self.reserve() / 16).min(host_limit);
-        let saves = is_due && log_bytes > 0 && self.free >= CHUNK_BYTES + self.reserve() / 8;
+        let has_room = self.free >= self.unmeasured + CHUNK_BYTES + self.reserve() / 8;
+        let saves = is_due && log_bytes > 0 && has_room;
         let last = if saves { replica.applied() } else { self.saves.last };
         assert_eq!(
             replica.status().snapshot,
@@ -337,6 +338,9 @@ impl Subject<'_> {
             return;
         }
         let bytes = replica.raft().snapshot().map_or(0, |snapshot| snapshot.chunks * CHUNK_BYTES);
+        if self.free < AMPLE_BYTES {
+            self.unmeasured += self.saved_bytes();
+        }
         let pause = if may_free { (pause * 2).min(32) } else { pause };
         self.saves = Saves { last, bytes, writes: Some(writes), interval: self.interval, pause };
         if may_free {
@@ -345,6 +349,17 @@ impl Subject<'_> {
         if self.own_room() >= self.largest_command {
             self.saves.pause = 1;
         }
+    }
+
+    /// The data in the chunks of the stored snapshot.
+    fn saved_bytes(&self) -> u64 {
+        let disk = self.group.cluster.disk(self.node);
+        let Some(Cell::Snapshot { chunks, .. }) = disk.get(SNAPSHOT) else { return 0 };
+        let bytes = |(_, entry): (u64, &Entry)| match &entry.payload {
+            EntryPayload::Chunk(chunk) => chunk.data.len() as u64,
+            _ => 0,
+        };
+        disk.log(*chunks).map(bytes).sum()
     }
 
     fn check_room(&mut self, sent: &[Message]) {
