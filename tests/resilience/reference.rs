@@ -1,8 +1,22 @@
-//! Reference models of admission control. They use the library's types for settings and results, and call none of its logic.
-//!
-//! Each one stores plain lists and counts them anew for each decision, so it has no fast path. A time is the duration since the start.
+//! The reference models that the generated runs of `models` use for the pure parts, and that of a whole call.
+#![allow(dead_code, reason = "the tests of the shared parts use only some operations")]
 
+#[path = "../../models/src/generated/resilience/reference/breaker.rs"]
 pub(crate) mod breaker;
 pub(crate) mod call;
+#[path = "../../models/src/generated/resilience/reference/load.rs"]
 pub(crate) mod load;
+#[path = "../../models/src/generated/resilience/reference/policy.rs"]
 pub(crate) mod policy;
+
+use std::time::Duration;
+
+impl policy::PolicyModel {
+    /// Serves the queue until it is empty, or until `end`. As in tokio, a timer expires at a whole millisecond.
+    pub(crate) fn serve_until(&mut self, end: Duration) {
+        while let Some(due) = self.next_change().filter(|due| *due <= end) {
+            self.now = Duration::from_millis(due.as_nanos().div_ceil(1_000_000).try_into().unwrap());
+            self.step();
+        }
+    }
+}

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tower_layer::Layer;
 use tower_service::Service;
 
+use super::draws;
 use super::policy::Shared;
 use crate::dice::{Dice, for_seeds};
 use crate::ms;
@@ -115,7 +116,7 @@ fn rules(dice: &mut Dice, tick: Duration) -> Config {
 
 fn class(dice: &mut Dice, tick: Duration, step: u32, is_crowded: bool) -> Class {
     let overloaded = Class::Overloaded { retry_after: tick * dice.pick(&[0, 1, 1, 2, 6]) };
-    match dice.outcome(step) {
+    match draws::outcome(dice, step) {
         _ if is_crowded => overloaded,
         Outcome::Succeeded => Class::Succeeded,
         Outcome::Failed => dice.pick(&[Class::Failed, Class::NotSent, overloaded]),

@@ -1,189 +1,26 @@
-//! The pure policy, and the permits of the shared one.
+//! The permits of the shared policy.
 
 use std::sync::mpsc;
 use std::time::Duration;
 
 use quorate::driver::admission::{Permit, SharedPolicy};
-use quorate::id::RequestId;
-use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
+use quorate::resilience::Outcome;
 use quorate::resilience::adaptive::Signal;
 use quorate::resilience::breaker::State;
-use quorate::resilience::policy::{Config, Notice, Policy, Refusal, Request};
-use quorate::resilience::retry::{Attempt, Budget};
-use quorate::resilience::{Outcome, Ratio, Token, bulkhead};
+use quorate::resilience::policy::Refusal;
+use quorate::resilience::retry::Attempt;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep};
 
-use super::{TICKS, at, drop_in_panic};
+use super::draws::{self, TICKS};
+use super::drop_in_panic;
 use crate::dice::{Dice, for_seeds};
-use crate::reference::breaker::BreakerModel;
 use crate::reference::load::LimitModel;
-use crate::reference::policy::{BudgetModel, Decisions, PolicyModel};
+use crate::reference::policy::PolicyModel;
 use crate::tasks::run;
 use crate::tier::cases;
 
 const STEPS: u32 = 300;
-
-/// Any parts, with any options.
-fn draw(dice: &mut Dice, tick: Duration) -> (Config, PolicyModel) {
-    let breaker = dice.breaker(tick);
-    let max_calls = breaker.max_in_flight.min(dice.roll(1..=6));
-    let bulkhead = bulkhead::Config { max_calls, max_waiting: dice.roll(0..=5) };
-    let breaker = (!dice.one_in(5)).then_some(breaker);
-    let (quota, bucket) = dice.one_in(2).then(|| dice.quota(tick)).unzip();
-    let deposit = dice.roll(1..=10);
-    let retries = dice.one_in(2).then(|| dice.roll(0..=3));
-    let budget = retries.map(|burst| Budget::new(Ratio::new(deposit, 10).unwrap(), burst));
-    let model = PolicyModel {
-        breaker: breaker.map(BreakerModel::new),
-        budget: retries.map(|burst| BudgetModel { deposit, balance: 10 * burst, most: 10 * burst }),
-        bucket,
-        limit: max_calls,
-        max_waiting: bulkhead.max_waiting as usize,
-        ..PolicyModel::default()
-    };
-    (Config { breaker, budget, bulkhead, quota }, model)
-}
-
-#[test]
-fn a_policy_agrees_with_its_reference() {
-    for_seeds(cases(1600), &mut |dice| {
-        let tick = dice.pick(&TICKS);
-        let (config, model) = draw(dice, tick);
-        let policy = Policy::new(config).unwrap();
-        let mut pure = Pure { policy, model, held: Vec::new(), decisions: Vec::new(), timer: None };
-        for step in 0..STEPS {
-            if dice.one_in(3) {
-                pure.adjust(dice, tick, config.bulkhead.max_calls);
-            }
-            let input = pure.step_model(dice, tick, step);
-            pure.step_policy(input);
-            let Pure { policy, model, decisions, timer, .. } = &pure;
-            assert_eq!((decisions, *timer), (&model.decisions, model.next_change()), "step {step}");
-            assert_eq!((policy.running(), policy.waiting()), (model.running.len(), model.waiting.len()));
-            let counts = policy.breaker().map(|it| [it.calls(), it.failures(), it.slow_calls()]);
-            assert_eq!(counts, model.breaker.as_ref().map(BreakerModel::counts), "step {step}");
-        }
-    });
-}
-
-struct Pure {
-    policy: Policy,
-    model: PolicyModel,
-    /// Some of these tokens have ended.
-    held: Vec<(Token, usize)>,
-    decisions: Decisions,
-    timer: Option<Duration>,
-}
-
-impl Pure {
-    /// Makes a change that is no step.
-    fn adjust(&mut self, dice: &mut Dice, tick: Duration, max_calls: u32) {
-        let Self { policy, model, held, .. } = self;
-        let time = tick * dice.roll(0..=5);
-        match dice.roll(0..=6) {
-            0 => {
-                policy.pause(time, at(model.now));
-                model.pause(time);
-            }
-            1 => {
-                policy.set_max_pause(time, at(model.now));
-                model.set_max_pause(time);
-            }
-            2 => {
-                let limit = dice.roll(0..=7);
-                policy.set_limit(limit);
-                model.limit = limit.clamp(1, max_calls);
-            }
-            _ if held.is_empty() => {}
-            _ => {
-                let (token, call) = &held[dice.index(held.len())];
-                policy.extend_lease(token, 3 * time);
-                if let Some((breaker, ticket)) = model.lease_of(*call) {
-                    breaker.extend_lease(ticket, 3 * time);
-                }
-            }
-        }
-    }
-
-    /// Returns the same step as an input of the policy. Its timer may be overdue by then.
-    fn step_model(&mut self, dice: &mut Dice, tick: Duration, step: u32) -> InputOf<Policy> {
-        let Self { policy, model, held, decisions, .. } = self;
-        if dice.one_in(4) {
-            model.now += tick * dice.pick(&[1, 1, 1, 2, 5]);
-        }
-        Input::Request(match dice.roll(0..=99) {
-            0..55 => {
-                let attempt = dice.pick(&[Attempt::First, Attempt::First, Attempt::Retry, Attempt::Hedge]);
-                let max_wait = tick * dice.roll(0..=9);
-                decisions.push(None);
-                Request::Acquire {
-                    id: RequestId(model.acquire(attempt, max_wait, None) as u64),
-                    attempt,
-                    max_wait,
-                }
-            }
-            55..90 if !held.is_empty() => {
-                let (token, call) = held[dice.index(held.len())].clone();
-                let outcome = dice.outcome(step);
-                if outcome == Outcome::Failed && dice.one_in(3) {
-                    policy.limit_open_time(&token, tick / 2);
-                    if let Some((breaker, ticket)) = model.lease_of(call) {
-                        breaker.limit_open_time(ticket, tick / 2);
-                    }
-                }
-                model.finish(call, outcome, Some(Signal::Unsuccessful));
-                Request::Finish { token, outcome }
-            }
-            90..92 => {
-                let mode = dice.mode();
-                model.set_mode(mode);
-                Request::SetMode(mode)
-            }
-            92..96 => {
-                let (quota, bucket) = (!dice.one_in(3)).then(|| dice.quota(tick)).unzip();
-                model.set_quota(bucket);
-                Request::SetQuota(quota)
-            }
-            _ => {
-                model.step();
-                return Input::Timer(());
-            }
-        })
-    }
-
-    fn step_policy(&mut self, input: InputOf<Policy>) {
-        let mut recorder = Recorder::new(at(self.model.now), &[]);
-        self.policy.step(input, &mut recorder);
-        for effect in recorder.effects {
-            match effect {
-                Effect::SetTimer { after, .. } => self.timer = Some(self.model.now + after.max),
-                Effect::CancelTimer(()) => self.timer = None,
-                Effect::Notify { notice, .. } => self.on_notice(notice),
-                other => panic!("{other:?}"),
-            }
-        }
-    }
-
-    fn on_notice(&mut self, notice: Notice) {
-        let newest = self.decisions.len().saturating_sub(1);
-        if let Notice::Admitted { token, .. } | Notice::Queued { token, .. } = &notice {
-            self.held.push((token.clone(), newest));
-        }
-        let call_of = |token| self.held.iter().find(|(held, _)| *held == token).unwrap().1;
-        let (call, decision) = match notice {
-            Notice::Admitted { .. } => (newest, Ok(())),
-            Notice::Refused { reason, .. } => (newest, Err(reason)),
-            Notice::Started { token } => (call_of(token), Ok(())),
-            Notice::Dismissed { token, reason } => (call_of(token), Err(reason)),
-            Notice::Finished { token, .. } | Notice::FinishRefused { token, .. } => {
-                return self.held.retain(|(held, _)| *held != token);
-            }
-            _ => return,
-        };
-        assert_eq!(self.decisions[call].replace((self.model.now, decision)), None);
-    }
-}
 
 /// A shared policy in tokio's virtual time, and its reference.
 pub(super) struct Shared {
@@ -197,9 +34,9 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(dice: &mut Dice) -> Self {
         let tick = dice.pick(&TICKS);
-        let (config, mut model) = draw(dice, tick);
+        let (config, mut model) = draws::policy(dice, tick);
         let policy = if dice.one_in(2) {
-            let adaptive = dice.adaptive(config.bulkhead.max_calls);
+            let adaptive = draws::adaptive(dice, config.bulkhead.max_calls);
             model.adaptive = Some(LimitModel::new(adaptive, config.bulkhead.max_calls));
             model.limit = adaptive.initial;
             SharedPolicy::adaptive("", config, adaptive).unwrap()
@@ -217,12 +54,12 @@ impl Shared {
         let time = *tick * dice.pick(&[0, 1, 1, 1, 2, 3, 5]);
         match dice.roll(0..=11) {
             0 => {
-                let mode = dice.mode();
+                let mode = draws::mode(dice);
                 assert_eq!(policy.set_mode(mode), model.breaker.is_some());
                 model.set_mode(mode);
             }
             1 => {
-                let (quota, bucket) = (!dice.one_in(3)).then(|| dice.quota(*tick)).unzip();
+                let (quota, bucket) = (!dice.one_in(3)).then(|| draws::quota(dice, *tick)).unzip();
                 policy.set_quota(quota);
                 model.set_quota(bucket);
             }
@@ -327,7 +164,7 @@ async fn compare_permits(dice: &mut Dice) {
 
 /// Ends a permit in any way. Returns what the breaker and the adaptive limit must count.
 fn end(permit: Permit, dice: &mut Dice, step: u32) -> (Outcome, Signal) {
-    let outcome = dice.outcome(step);
+    let outcome = draws::outcome(dice, step);
     match outcome {
         Outcome::Failed if dice.one_in(4) => {
             permit.finish_overloaded();

@@ -1,6 +1,7 @@
 //! The reference models of the adaptive limit and of load shedding.
 //!
-//! Both are heuristics, so these models pin their rules and constants. `adaptive.rs` and `overload.rs` test whether the rules work.
+//! Both are heuristics, so these models pin their rules and constants. In `tests/resilience`, `adaptive.rs` and `overload.rs`
+//! test whether the rules work.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::resilience::adaptive::Signal;
 use quorate::resilience::policy::Refusal;
 use quorate::resilience::retry::Attempt;
-use quorate::resilience::{Outcome, breaker};
+use quorate::resilience::{Outcome, breaker, rate_limit};
 
 use super::breaker::{BreakerModel, Ticket};
 use super::load::{LimitModel, ShedderModel};
@@ -28,6 +28,24 @@ impl BucketModel {
         self.full_at = self.full_at.max(now) + self.interval * cells;
     }
 
+    /// Takes `cells` if they are available within `max_wait`, and returns the wait.
+    pub(crate) fn reserve(
+        &mut self,
+        cells: u32,
+        max_wait: Duration,
+        now: Duration,
+    ) -> Result<Duration, rate_limit::Refusal> {
+        if cells > self.burst {
+            return Err(rate_limit::Refusal::ExceedsBurst);
+        }
+        let wait = self.wait(cells, now);
+        if wait > max_wait {
+            return Err(rate_limit::Refusal::Limited { retry_after: wait });
+        }
+        self.take(cells, now);
+        Ok(wait)
+    }
+
     /// The bucket `new`, with the used and the reserved cells of this one.
     pub(crate) fn moved_to(self, new: Self, now: Duration) -> Self {
         let scale = |time: Duration| {
@@ -40,6 +58,28 @@ impl BucketModel {
     }
 }
 
+/// A bucket for each key, of which at most `max_keys` are in use.
+pub(crate) struct KeyedModel {
+    pub(crate) buckets: [BucketModel; 7],
+    pub(crate) max_keys: usize,
+}
+
+impl KeyedModel {
+    pub(crate) fn check(&mut self, key: usize, cells: u32, now: Duration) -> Result<(), rate_limit::Refusal> {
+        let mut after = self.buckets;
+        after[key].reserve(cells, Duration::ZERO, now)?;
+        if after.iter().filter(|it| it.full_at > now).count() > self.max_keys {
+            return Err(rate_limit::Refusal::TooManyKeys);
+        }
+        self.buckets = after;
+        Ok(())
+    }
+
+    pub(crate) fn set_quota(&mut self, new: BucketModel, now: Duration) {
+        self.buckets = self.buckets.map(|old| old.moved_to(new, now));
+    }
+}
+
 /// A retry budget, in tenths of a retry.
 #[derive(Clone, Copy)]
 pub(crate) struct BudgetModel {
@@ -48,9 +88,11 @@ pub(crate) struct BudgetModel {
     pub(crate) most: u32,
 }
 
+#[derive(Clone, Copy)]
 pub(crate) struct Waiter {
     call: usize,
     attempt: Attempt,
+    since: Duration,
     until: Duration,
     full: Option<Duration>,
 }
@@ -74,6 +116,8 @@ pub(crate) struct PolicyModel {
     pub(crate) running: BTreeMap<usize, (Duration, Option<Ticket>)>,
     pub(crate) waiting: Vec<Waiter>,
     pub(crate) decisions: Decisions,
+    /// Each waiting call that could start: its number, the rest of its wait, and whether it had rivals.
+    pub(crate) candidates: Vec<(usize, Duration, bool)>,
 }
 
 impl PolicyModel {
@@ -91,7 +135,9 @@ impl PolicyModel {
             None if !may_wait || retry_after >= max_wait => {
                 self.refuse(call, Refusal::Limited { retry_after });
             }
-            None => self.waiting.push(Waiter { call, attempt, until: self.now + max_wait, full }),
+            None => {
+                self.waiting.push(Waiter { call, attempt, since: self.now, until: self.now + max_wait, full })
+            }
         }
         call
     }
@@ -142,18 +188,27 @@ impl PolicyModel {
     /// Ends the leases and the waits that can end now.
     pub(crate) fn step(&mut self) {
         self.breaker.iter_mut().for_each(|breaker| breaker.pass_time(self.now));
-        for waiter in std::mem::take(&mut self.waiting) {
-            let left = waiter.until.saturating_sub(self.now);
-            // Calls with a full time are made one after the other.
-            let has_rivals = false;
-            let is_hopeless = waiter.full.is_some_and(|full| self.shedder.sheds(left, full, has_rivals));
+        let waiting = std::mem::take(&mut self.waiting);
+        for (position, &waiter) in waiting.iter().enumerate() {
             match self.refusal(waiter.attempt) {
-                _ if left.is_zero() => self.refuse(waiter.call, Refusal::TimedOut),
+                _ if waiter.until <= self.now => self.refuse(waiter.call, Refusal::TimedOut),
                 Some(refusal) if self.waiting.is_empty() => self.refuse(waiter.call, refusal),
                 _ if !self.can_start() => self.waiting.push(waiter),
-                _ if is_hopeless => self.refuse(waiter.call, Refusal::TimedOut),
-                _ => self.start(waiter.call, waiter.attempt),
+                _ => self.start_or_shed(waiter, &waiting[position + 1..]),
             }
+        }
+    }
+
+    fn start_or_shed(&mut self, waiter: Waiter, behind: &[Waiter]) {
+        let waited = |waiter: &Waiter| self.now.saturating_sub(waiter.since);
+        let rivals = behind.iter().filter(|it| it.until > self.now && 2 * waited(it) < waited(&waiter));
+        let has_rivals = rivals.count() >= 2;
+        let left = waiter.until - self.now;
+        self.candidates.push((waiter.call, left, has_rivals));
+        if waiter.full.is_some_and(|full| self.shedder.sheds(left, full, has_rivals)) {
+            self.refuse(waiter.call, Refusal::TimedOut);
+        } else {
+            self.start(waiter.call, waiter.attempt);
         }
     }
 
@@ -163,14 +218,6 @@ impl PolicyModel {
         let expiry = self.breaker.as_ref().and_then(BreakerModel::next_expiry).unwrap_or(timeout);
         let cell = if self.has_place() { self.next_cell_at() } else { timeout };
         Some(timeout.min(expiry).min(cell))
-    }
-
-    /// Serves the queue until it is empty, or until `end`. As in tokio, a timer expires at a whole millisecond.
-    pub(crate) fn serve_until(&mut self, end: Duration) {
-        while let Some(due) = self.next_change().filter(|due| *due <= end) {
-            self.now = Duration::from_millis(due.as_nanos().div_ceil(1_000_000).try_into().unwrap());
-            self.step();
-        }
     }
 
     fn refusal(&self, attempt: Attempt) -> Option<Refusal> {
