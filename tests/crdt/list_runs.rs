@@ -1,8 +1,7 @@
 //! Lists as runs: their packed form, short patches, and reports with indices.
 
-use proptest::prelude::*;
 use quorate::crdt::sync::Request;
-use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, MapOp, OrMap, Replica};
+use quorate::crdt::{Crdt, Delta, List, ListFollower, ListOp, Replica};
 use quorate::machine::Input;
 use quorate::wire;
 
@@ -96,80 +95,6 @@ fn saved_changes_take_little_room_and_have_a_checksum() {
         let mut damaged = saved.clone();
         damaged[at] ^= 1;
         assert!(Text::from_saved(&damaged).is_err(), "byte {at}");
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(ProptestConfig::default().cases)))]
-
-    /// A twin of each replica merges whole states where the replica joins patches.
-    #[test]
-    fn short_patches_lose_no_removal(seed: u64) {
-        let mut draw = dice(seed);
-        let mut authors = replicas::<4>();
-        let mut states = <[Crdt<OrMap<usize, List<char>>>; 4]>::default();
-        let mut deltas = vec![Delta::default()];
-        for _ in 0..60 {
-            let [at, from, third] = [(); 3].map(|()| draw(4));
-            let mut twin = states[at].clone();
-            match draw(8) {
-                0 => states[at] = Crdt::from_saved(&twin.save().unwrap()).unwrap(),
-                1 => {
-                    let mut group = deltas[draw(deltas.len())].clone();
-                    group.join(&deltas[draw(deltas.len())]);
-                    states[at].join(&group);
-                }
-                2..=4 => {
-                    // The patch may be meant for a replica that has less.
-                    let base = twin.seen().intersection(states[third].seen());
-                    states[at].join_patch(&states[from].patch(&base));
-                    twin.merge(&states[from]);
-                    prop_assert_eq!(&states[at], &twin);
-                }
-                _ => {
-                    let ops = [(); 2].map(|()| if draw(2) == 0 { ListOp::Push('x') } else { ListOp::Remove(0) });
-                    let ops = ops.map(|op| MapOp::Update(draw(2), op));
-                    deltas.extend(states[at].apply_all(&mut authors[at], ops));
-                }
-            }
-        }
-    }
-}
-
-#[test]
-fn long_runs_split_and_converge_in_any_order() {
-    for seed in crate::tier::seeds(0..8) {
-        let mut draw = dice(seed);
-        let mut authors = replicas::<3>();
-        let mut states = <[Text; 3]>::default();
-        let mut deltas = Vec::new();
-        for _ in 0..30 {
-            let at = draw(3);
-            states[at].merge(&states[draw(3)].clone());
-            let mut model: Vec<char> = states[at].iter().copied().collect();
-            let start = draw(model.len() + 1);
-            let removed = draw(40).min(model.len() - start);
-            let typed = draw(100);
-            model.splice(start..start + removed, ('a'..='z').cycle().take(typed));
-            let ops = vec![ListOp::Remove(start); removed].into_iter().chain(typing(start, typed));
-            deltas.push(states[at].apply_all(&mut authors[at], ops).unwrap());
-            assert!(states[at].iter().rev().eq(model.iter().rev()), "seed {seed}");
-        }
-        let mut shuffled = Text::default();
-        let mut follower = ListFollower::default();
-        let mut view = Vec::new();
-        while !deltas.is_empty() {
-            let delta = deltas.swap_remove(draw(deltas.len()));
-            let received: Delta<_> = wire::decode(&encoded(&delta.packed())).unwrap();
-            assert_eq!(encoded(&received.unpacked()), encoded(&delta));
-            shuffled.join(&received);
-            for splice in follower.follow(&shuffled) {
-                view.splice(splice.range, splice.values);
-            }
-            assert!(Text::from_saved(&shuffled.save().unwrap()).unwrap().iter().eq(&view), "seed {seed}");
-        }
-        states[0].merge(&shuffled);
-        assert!(states[0].iter().eq(&view), "seed {seed}");
     }
 }
 

@@ -1,6 +1,5 @@
 //! A replica edits a list while the others collect it: its items return to their place.
 
-use proptest::prelude::*;
 use quorate::crdt::sync::{Config, Notice, Request};
 use quorate::crdt::{Crdt, List, ListOp, LwwMap, MapOp};
 use quorate::id::{LogId, NodeId};
@@ -146,45 +145,4 @@ fn a_regular_collection_causes_no_move() {
     network.settle();
     let reader = &network.peers[1].machine;
     assert_eq!(reader.state().seen().last(reader.actor()), 0);
-}
-
-/// Turns choices into edits of `text`. Each inserted letter is new.
-fn edits(choices: &[(bool, usize)], text: &mut Vec<char>, letters: &mut impl Iterator<Item = char>) -> Edits {
-    let edit = |&(inserts, index): &(bool, usize)| {
-        if inserts || text.is_empty() {
-            let index = index % (text.len() + 1);
-            text.insert(index, letters.next().unwrap());
-            ListOp::Insert(index, text[index])
-        } else {
-            let index = index % text.len();
-            text.remove(index);
-            ListOp::Remove(index)
-        }
-    };
-    choices.iter().map(edit).collect()
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(600)))]
-
-    #[test]
-    fn both_sides_retain_their_order(
-        choices in prop::array::uniform3(prop::collection::vec((any::<bool>(), 0..99usize), 1..40)),
-        form in 0..3usize,
-        is_restored: bool,
-    ) {
-        let mut letters = 'Ā'..;
-        let mut here = Vec::new();
-        let shared = edits(&choices[0], &mut here, &mut letters);
-        let mut there = here.clone();
-        let later = edits(&choices[1], &mut here, &mut letters);
-        let mut network = collected(2, FORMS[form], is_restored, shared, later);
-        edit(&mut network, 1, edits(&choices[2], &mut there, &mut letters));
-        network.settle();
-        let merged: Vec<char> = text(&network, 0).chars().collect();
-        for side in [here, there] {
-            let positions = side.iter().filter_map(|letter| merged.iter().position(|other| other == letter));
-            prop_assert!(positions.is_sorted(), "{side:?} in {merged:?}");
-        }
-    }
 }

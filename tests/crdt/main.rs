@@ -1,4 +1,4 @@
-//! Tests of the replicated data types and the clocks.
+//! Tests of the replicated data types and the clocks. `cargo verify simulate crdt-generated` has the generated runs.
 #![cfg(feature = "crdt")]
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
@@ -36,9 +36,8 @@ mod list_upgrade;
 mod lists;
 #[cfg(feature = "wire")]
 mod members;
-#[cfg(feature = "derive")]
-mod mixed;
 #[cfg(feature = "wire")]
+#[path = "../../models/src/generated/crdt/network.rs"]
 mod network;
 mod operations;
 #[cfg(feature = "wire")]

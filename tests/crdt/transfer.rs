@@ -1,6 +1,5 @@
 //! Catching up: states above the limit of a message, and the copies that reach the network and the disk.
 
-use proptest::prelude::*;
 use quorate::crdt::sync::Request;
 use quorate::crdt::{LwwRegister, MapOp, OrMap};
 use quorate::durable::Image;
@@ -205,31 +204,6 @@ fn a_transfer_survives_each_fault_at_each_message() {
             phases += 1;
         }
         assert!(phases > 10 && source.are_equal(), "{phases} messages");
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::tier::cases(64)))]
-
-    #[test]
-    fn transfers_survive_any_faults(steps in prop::collection::vec((0..24, 0..3usize, 0..9000usize), 300)) {
-        let (mut network, mut written, mut late) = (Notes::new(3, 2000), Vec::new(), Vec::new());
-        for (action, node, number) in steps {
-            match action {
-                0 => {
-                    write(&mut network, node, written.len(), number);
-                    written.push(network.peers[node].machine.state().get(&written.len()).unwrap().clone());
-                }
-                1 if number < 3000 => network.restart(node),
-                2 => late.extend(network.queue.pop_front()),
-                3 | 4 => late.extend(network.queue.front().cloned()),
-                5..=7 => network.queue.extend(late.iter().rev().nth(number % 8).cloned()),
-                8 | 9 => network.tick(),
-                _ => network.deliver(2),
-            }
-        }
-        network.settle();
-        assert!(network.peers[0].machine.state().iter().map(|(_, note)| note).eq(&written));
     }
 }
 

@@ -1,5 +1,170 @@
-//! Generated runs.
+//! Generated runs of the replicated data types, and of their anti-entropy.
 
-use super::generator::Generator;
+// | file | concern |
+// |---|---|
+// | `network.rs`, `board.rs` | replicas on one queue of messages, and the record that most of them share |
+// | `mixed.rs` | the rules of all types, under all options and faults |
+// | `transfers.rs`, `flow.rs` | long messages in chunks; what is repeated, and what is retained |
+// | `relays.rs` | groups that are larger than the fan-out |
+// | `starts.rs`, `backups.rs` | short digests, prunings, and the changes that a pruning may drop |
+// | `members.rs` | admissions, retirements, and two processes with one id |
+// | `lists.rs` | the order of lists, their garbage and their strays |
+// | `releases.rs` | fields and variants that an older release cannot read |
 
-pub(super) const GENERATORS: &[Generator] = &[];
+mod backups;
+mod board;
+mod flow;
+mod lists;
+mod members;
+mod mixed;
+mod network;
+mod relays;
+mod releases;
+mod starts;
+mod transfers;
+
+use std::hash::{Hash, Hasher};
+
+use quorate::clock::Epoch;
+use quorate::crdt::sync::{Config, Request};
+use quorate::crdt::{DotStore, Replica};
+use quorate::id::NodeId;
+use quorate::machine::Input;
+use quorate::wire;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::dice::Dice;
+use super::generator::{Generator, Run};
+use network::{ID, Network, Peer, encoded};
+
+pub(super) const GENERATORS: &[Generator] = &[
+    mixed::STATES,
+    mixed::CLUSTERS,
+    transfers::LINKS,
+    transfers::SENDERS,
+    transfers::FAULTS,
+    flow::STREAMS,
+    flow::REPETITIONS,
+    flow::SIZES,
+    relays::RELAYS,
+    starts::DIGESTS,
+    starts::PRUNINGS,
+    backups::RETURNS,
+    backups::SOLE_MEMBERS,
+    members::DECISIONS,
+    members::COPIES,
+    lists::ORDER,
+    lists::RUNS,
+    lists::COLLECTIONS,
+    lists::CLUSTERS,
+    lists::GARBAGE,
+    lists::STRAYS,
+    releases::RELEASES,
+];
+
+/// Runs so many cases of about `steps` operations.
+fn repeat(run: &mut Run, cases: u32, steps: usize, case: fn(&mut Dice, &mut Run)) {
+    for _ in 0..cases {
+        run.count_events(steps as u64);
+        case(&mut run.dice(), run);
+    }
+}
+
+/// Runs a costly case for one in so many seeds.
+fn sometimes(run: &mut Run, one_in: u32, steps: usize, case: fn(&mut Dice, &mut Run)) {
+    let cases = run.dice().one_in(one_in).into();
+    repeat(run, cases, steps, case);
+}
+
+#[track_caller]
+fn at_most(found: usize, limit: usize, what: &str) {
+    assert!(found <= limit, "{what}: {found}, but at most {limit} are expected");
+}
+
+fn replicas<const N: usize>() -> [Replica; N] {
+    std::array::from_fn(|node| Replica::new(NodeId(node as u64), Epoch(7)))
+}
+
+fn entries(store: &impl DotStore) -> usize {
+    let mut dots = Vec::new();
+    store.dots(&mut dots);
+    dots.len()
+}
+
+/// What a peer decodes, possibly with the types of another release.
+fn received<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> T {
+    wire::decode(&encoded(value)).unwrap()
+}
+
+/// The bytes of all that a value contains, private fields included.
+fn weight(value: &impl Hash) -> usize {
+    struct Scale(usize);
+
+    impl Hasher for Scale {
+        fn write(&mut self, bytes: &[u8]) {
+            self.0 += bytes.len();
+        }
+
+        fn finish(&self) -> u64 {
+            self.0 as u64
+        }
+    }
+
+    let mut scale = Scale(0);
+    value.hash(&mut scale);
+    scale.0
+}
+
+impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
+    /// The options of the next start of a node.
+    fn options(&mut self, node: usize) -> &mut Config {
+        std::sync::Arc::make_mut(&mut self.peers[node].run.member.config)
+    }
+
+    fn change_all(&mut self, node: usize, ops: impl IntoIterator<Item = S::Op>) {
+        let ops = ops.into_iter().collect();
+        self.step(node, Input::Request(Request::ChangeAll { id: ID, wall_ms: 0, ops }));
+    }
+
+    fn retire(&mut self, at: usize, node: usize) {
+        self.step(at, Input::Request(Request::Retire { id: ID, node: NodeId(node as u64) }));
+    }
+
+    fn admit(&mut self, at: usize, node: usize) {
+        self.step(at, Input::Request(Request::Admit { id: ID, node: NodeId(node as u64) }));
+    }
+
+    /// Delivers messages until none is left.
+    #[track_caller]
+    fn drain(&mut self) {
+        self.deliver(20_000);
+        assert!(self.queue.is_empty(), "an exchange of messages ends");
+    }
+
+    /// Delivers the messages that are on their way, but not the replies to them.
+    fn hop(&mut self) {
+        self.deliver(self.queue.len());
+    }
+
+    fn pass(&mut self, intervals: usize) {
+        for _ in 0..intervals {
+            self.tick();
+            self.drain();
+        }
+    }
+
+    /// Lets intervals pass until no timer is set, and returns their number. The replicas must then be equal.
+    #[track_caller]
+    fn rest(&mut self) -> usize {
+        self.drain();
+        for intervals in 0..160 {
+            if self.peers.iter().all(Peer::is_idle) {
+                assert!(self.are_equal(), "silent replicas are equal");
+                return intervals;
+            }
+            self.pass(1);
+        }
+        panic!("the replicas do not become silent");
+    }
+}

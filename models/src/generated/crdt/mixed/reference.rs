@@ -10,31 +10,31 @@ use super::rules::Rules;
 use super::{Focus, Shop, ShopOp, State, changes_of};
 
 /// Bit `i` is change `i`.
-pub type ChangeSet = u64;
-pub type Draw<'a> = &'a mut dyn FnMut(usize) -> usize;
+pub(super) type ChangeSet = u64;
+pub(super) type Draw<'a> = &'a mut dyn FnMut(usize) -> usize;
 /// Milliseconds, and a counter within one.
 type Stamp = (u64, u64);
 
 /// How far a timestamp may be ahead of its author's wall clock.
-pub const MAX_AHEAD_MS: u64 = 60_000;
+pub(super) const MAX_AHEAD_MS: u64 = 60_000;
 const MAX_CHANGES: usize = 60;
 /// Exceeds each key too, so that no key in a path equals an id.
 const IDS_PER_CHANGE: usize = 1000;
 
 #[derive(Debug)]
-pub struct Write {
-    pub id: usize,
+pub(super) struct Write {
+    pub(super) id: usize,
     /// Fields and keys. In a record map, the id of the insertion follows the key.
     path: Vec<usize>,
     actor: Actor,
-    pub stamp: Stamp,
-    pub value: i64,
+    pub(super) stamp: Stamp,
+    pub(super) value: i64,
 }
 
 /// The writes at and below a path.
 #[derive(Debug)]
-pub struct Part {
-    pub writes: Vec<Rc<Write>>,
+pub(super) struct Part {
+    pub(super) writes: Vec<Rc<Write>>,
     path: Vec<usize>,
 }
 
@@ -43,26 +43,26 @@ impl Part {
         Self { writes: all.iter().filter(|write| write.path.starts_with(&path)).cloned().collect(), path }
     }
 
-    pub fn child(&self, key: usize) -> Self {
+    pub(super) fn child(&self, key: usize) -> Self {
         Self::at([&self.path[..], &[key]].concat(), &self.writes)
     }
 
     /// In ascending order.
-    pub fn values(&self) -> Vec<i64> {
+    pub(super) fn values(&self) -> Vec<i64> {
         sorted(self.writes.iter().map(|write| write.value))
     }
 
-    pub fn sum(&self) -> i64 {
+    pub(super) fn sum(&self) -> i64 {
         self.values().iter().sum()
     }
 
     /// The last writer: by timestamp, then by dot.
-    pub fn winner(&self) -> Option<&Rc<Write>> {
+    pub(super) fn winner(&self) -> Option<&Rc<Write>> {
         self.writes.iter().max_by_key(|write| (write.stamp, write.actor.node.0, write.actor.epoch.0))
     }
 }
 
-pub fn sorted(values: impl Iterator<Item = i64>) -> Vec<i64> {
+pub(super) fn sorted(values: impl Iterator<Item = i64>) -> Vec<i64> {
     let mut values: Vec<i64> = values.collect();
     values.sort_unstable();
     values
@@ -70,14 +70,14 @@ pub fn sorted(values: impl Iterator<Item = i64>) -> Vec<i64> {
 
 /// One run of a node.
 #[derive(Clone, Copy)]
-pub struct Author {
+pub(super) struct Author {
     actor: Actor,
-    pub wall_ms: u64,
+    pub(super) wall_ms: u64,
     clock: Stamp,
 }
 
 impl Author {
-    pub const fn new(actor: Actor) -> Self {
+    pub(super) const fn new(actor: Actor) -> Self {
         Self { actor, wall_ms: 0, clock: (0, 0) }
     }
 
@@ -95,8 +95,8 @@ impl Author {
 }
 
 /// One change while it is drawn. Each method acts on the present path.
-pub struct Editor<'a> {
-    pub focus: &'a Focus,
+pub(super) struct Editor<'a> {
+    pub(super) focus: &'a Focus,
     draw: Draw<'a>,
     author: &'a mut Author,
     writes: Vec<Rc<Write>>,
@@ -106,54 +106,54 @@ pub struct Editor<'a> {
 }
 
 impl Editor<'_> {
-    pub fn draw(&mut self, below: usize) -> usize {
+    pub(super) fn draw(&mut self, below: usize) -> usize {
         (self.draw)(below)
     }
 
-    pub fn byte(&mut self, below: u8) -> u8 {
+    pub(super) fn byte(&mut self, below: u8) -> u8 {
         self.draw(below.into()).try_into().unwrap()
     }
 
-    pub const fn actor(&self) -> Actor {
+    pub(super) const fn actor(&self) -> Actor {
         self.author.actor
     }
 
-    pub fn part(&self) -> Part {
+    pub(super) fn part(&self) -> Part {
         Part::at(self.path.clone(), &self.writes)
     }
 
-    pub fn within<R>(&mut self, key: usize, edit: impl FnOnce(&mut Self) -> R) -> R {
+    pub(super) fn within<R>(&mut self, key: usize, edit: impl FnOnce(&mut Self) -> R) -> R {
         self.path.push(key);
         let result = edit(self);
         self.path.pop();
         result
     }
 
-    pub fn refuse_if(&mut self, is_refused: bool, refusal: Refusal) {
+    pub(super) fn refuse_if(&mut self, is_refused: bool, refusal: Refusal) {
         self.refusal = self.refusal.or(is_refused.then_some(refusal));
     }
 
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.writes.retain(|write| !write.path.starts_with(&self.path));
     }
 
     /// Removes the author's own write, and returns its value, or else 0.
-    pub fn take_own(&mut self) -> i64 {
+    pub(super) fn take_own(&mut self) -> i64 {
         let at = self.writes.iter().position(|write| write.path == self.path && write.actor == self.actor());
         at.map_or(0, |at| self.writes.remove(at).value)
     }
 
-    pub fn add(&mut self, value: i64) {
+    pub(super) fn add(&mut self, value: i64) {
         self.add_stamped(value, (0, 0));
     }
 
-    pub fn replace(&mut self, value: i64) {
+    pub(super) fn replace(&mut self, value: i64) {
         self.clear();
         self.add(value);
     }
 
     /// Returns the id of the write.
-    pub fn replace_stamped(&mut self, value: i64) -> usize {
+    pub(super) fn replace_stamped(&mut self, value: i64) -> usize {
         let replaced = self.part().winner().map_or((0, 0), |write| write.stamp);
         // A change ends at its first refusal, so its later parts do not advance the clock.
         let stamp = if self.refusal.is_none() { self.author.stamp(replaced) } else { replaced };
@@ -169,7 +169,7 @@ impl Editor<'_> {
     }
 }
 
-pub struct Change {
+pub(super) struct Change {
     /// What its author had.
     past: ChangeSet,
     wall_ms: u64,
@@ -177,22 +177,22 @@ pub struct Change {
     removed: Vec<usize>,
 }
 
-pub struct Reference {
+pub(super) struct Reference {
     focus: Focus,
-    pub changes: Vec<Change>,
+    pub(super) changes: Vec<Change>,
 }
 
 impl Reference {
-    pub const fn new(focus: Focus) -> Self {
+    pub(super) const fn new(focus: Focus) -> Self {
         Self { focus, changes: Vec::new() }
     }
 
-    pub const fn is_full(&self) -> bool {
+    pub(super) const fn is_full(&self) -> bool {
         self.changes.len() == MAX_CHANGES
     }
 
     /// The bit of the next change.
-    pub const fn next_bit(&self) -> ChangeSet {
+    pub(super) const fn next_bit(&self) -> ChangeSet {
         1 << self.changes.len()
     }
 
@@ -201,7 +201,7 @@ impl Reference {
     }
 
     /// A wall time after all of `past`, so that it does not matter whether a tombstone with a timestamp is collected.
-    pub fn wall_ms_after(&self, past: ChangeSet, draw: Draw<'_>) -> u64 {
+    pub(super) fn wall_ms_after(&self, past: ChangeSet, draw: Draw<'_>) -> u64 {
         self.within(past).map(|change| change.wall_ms).max().unwrap_or(0) + 1 + draw(4) as u64
     }
 
@@ -214,7 +214,7 @@ impl Reference {
     }
 
     /// Draws the operations of the next change, and predicts their result.
-    pub fn draft(
+    pub(super) fn draft(
         &self,
         past: ChangeSet,
         author: &mut Author,
@@ -237,13 +237,13 @@ impl Reference {
         (ops, refusal.map_or(Ok(Change { past, wall_ms, written, removed }), Err))
     }
 
-    pub fn check_causes(&self, set: ChangeSet) {
+    pub(super) fn check_causes(&self, set: ChangeSet) {
         assert!(set < self.next_bit(), "{set:b} has a change that nobody made");
         assert!(self.within(set).all(|change| change.past & !set == 0), "{set:b} lacks a cause");
     }
 
     /// `state` must show exactly these changes.
-    pub fn check(&self, state: &State, set: ChangeSet) {
+    pub(super) fn check(&self, state: &State, set: ChangeSet) {
         assert_eq!(changes_of(state), set);
         Rules::check(&**state, &Part { writes: self.writes(set), path: Vec::new() });
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::mem::{swap, take};
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Notice, Request};
@@ -12,45 +11,17 @@ use quorate::id::{NodeId, RequestId};
 use quorate::machine::Input;
 use serde_json::json;
 
+use super::super::board::{Boards, add};
+use super::super::{ID, Network, received};
 use super::reference::{Author, ChangeSet, Draw, Reference};
-use super::{Focus, Shop, State, changes_of};
-use crate::lists::dice;
-use crate::network::{ID, Network};
-use crate::tier::seeds;
+use super::{Dice, Focus, Run, Shop, State, changes_of};
 
-const STEPS: usize = 150;
+pub(super) const STEPS: usize = 150;
+
+pub(super) const PRUNED: &str = "a record with all types is pruned";
+pub(super) const DOWNGRADED: &str = "a release prunes fields that it does not know";
 
 type Store = Document<Shop>;
-
-#[test]
-fn readers_notice_no_collection_and_no_pruning() {
-    for seed in seeds(0..22) {
-        run(seed, Focus::of_garbage(seed), Hazards { collects: true, retires: false, restores: false });
-    }
-}
-
-#[test]
-fn retired_replicas_lose_nothing_to_prunings() {
-    for seed in seeds(100..125) {
-        let focus = Focus::of(seed).without_tombstones();
-        run(seed, focus, Hazards { collects: true, retires: true, restores: false });
-    }
-}
-
-#[test]
-fn without_collections_a_backup_of_any_age_is_safe() {
-    for seed in seeds(202..212) {
-        run(seed, Focus::of(seed), Hazards { collects: false, retires: true, restores: true });
-    }
-}
-
-#[test]
-fn a_replica_reports_each_change_that_it_drops() {
-    for seed in seeds(300..341) {
-        let focus = Focus { shop: Vec::new(), card: Vec::new() };
-        run(seed, focus, Hazards { collects: true, retires: seed % 2 == 0, restores: true });
-    }
-}
 
 #[derive(Clone, Copy)]
 struct Hazards {
@@ -78,9 +49,26 @@ impl Hazards {
     }
 }
 
-fn run(seed: u64, focus: Focus, hazards: Hazards) {
-    println!("seed {seed}");
-    let draw: Draw<'_> = &mut dice(seed);
+fn kind(dice: &mut Dice) -> (Focus, Hazards) {
+    let collections = Hazards { collects: true, retires: false, restores: false };
+    match dice.roll(0..=9) {
+        // Readers notice no collection and no pruning.
+        0..=2 => (Focus::of_garbage(dice), collections),
+        // Retired replicas lose nothing to prunings.
+        3 | 4 => (Focus::any(dice).without_tombstones(), Hazards { retires: true, ..collections }),
+        // Without collections, a backup of any age is safe.
+        5 => (Focus::any(dice), Hazards { collects: false, retires: true, restores: true }),
+        // A replica reports each change that it drops.
+        _ => {
+            let focus = Focus { shop: Vec::new(), card: Vec::new() };
+            (focus, Hazards { retires: dice.one_in(2), restores: true, ..collections })
+        }
+    }
+}
+
+pub(super) fn run(dice: &mut Dice, run: &mut Run) {
+    let (focus, hazards) = kind(dice);
+    let draw: Draw<'_> = &mut |below| dice.index(below);
     let nodes = [2, 3, 3, 4][draw(4)];
     let network = Network::<Store>::new(nodes, [1200, usize::MAX][draw(2)]);
     let applications = network.peers.iter().map(|peer| Application::new(&peer.machine)).collect();
@@ -93,6 +81,13 @@ fn run(seed: u64, focus: Focus, hazards: Hazards) {
         (0..nodes).for_each(|node| cluster.observe(node));
     }
     cluster.heal();
+    if !cluster.network.peers[0].machine.digest().generations.is_empty() {
+        run.reach(PRUNED);
+    }
+    if !hazards.may_drop_changes() && draw(2) == 0 {
+        cluster.downgrade();
+        run.reach(DOWNGRADED);
+    }
 }
 
 /// What one run of a node has been notified of.
@@ -220,11 +215,11 @@ impl Cluster {
     }
 
     fn start(&mut self, node: usize, draw: Draw<'_>) {
-        let peer = &mut self.network.peers[node];
-        self.hazards.configure(Arc::make_mut(&mut peer.run.member.config), draw);
+        self.hazards.configure(self.network.options(node), draw);
         // An older release needs room for whole digests, and passes on no ends of epochs.
         let may_be_older =
             self.network.max_bytes == usize::MAX && !self.hazards.retires && !self.hazards.restores;
+        let peer = &mut self.network.peers[node];
         peer.is_old = may_be_older && draw(3) == 0;
         peer.is_disk_hung = false;
         self.network.restart(node);
@@ -274,11 +269,11 @@ impl Cluster {
             self.network.write(node, usize::MAX);
         }
         // An admission can lose against a retirement that its node learns of later.
+        let mut rounds = 0;
         while self.admit_all() {
-            for _ in 0..10 {
-                self.network.tick();
-                self.network.deliver(usize::MAX);
-            }
+            self.network.pass(10);
+            rounds += 1;
+            assert!(rounds < 10, "the admissions reach all nodes");
         }
         self.network.settle();
         for node in nodes {
@@ -288,10 +283,27 @@ impl Cluster {
         }
     }
 
+    /// All nodes start a release that knows none of the fields, and node 0 prunes there.
+    fn downgrade(&self) {
+        let mut older = Boards::new(self.applications.len(), usize::MAX);
+        for (node, peer) in self.network.peers.iter().enumerate() {
+            older.peers[node].disk = received(&peer.disk);
+            older.peers[node].run = peer.run.clone();
+            older.options(node).prune_after_epochs = if node == 0 { 1 } else { usize::MAX };
+            older.restart(node);
+        }
+        let before = older.prunings(1, 0);
+        older.change(0, add(1));
+        older.run(0, add(1));
+        older.settle();
+        assert!(older.prunings(1, 0) > before, "node 0 prunes after one run");
+        self.reference.check(&received(older.board(1)), changes_of(&self.applications[0].copy));
+    }
+
     /// Returns whether any node was retired.
     fn admit_all(&mut self) -> bool {
         let nodes = self.applications.len();
-        self.network.deliver(usize::MAX);
+        self.network.drain();
         let mut has_admitted = false;
         for at in 0..nodes {
             let members: Vec<NodeId> = self.network.peers[at].machine.members().collect();

@@ -1,4 +1,4 @@
-//! Replicas that exchange encoded messages through one queue.
+//! Replicas that exchange encoded messages through one queue. The tests in `tests/crdt` include this file too.
 
 use std::collections::VecDeque;
 
@@ -15,60 +15,60 @@ use quorate::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub const ID: RequestId = RequestId(0);
+pub(super) const ID: RequestId = RequestId(0);
 
-pub fn encoded(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     wire::encode(value, usize::MAX, &mut bytes).unwrap();
     bytes
 }
 
-pub fn incarnation(me: usize, nodes: usize) -> Incarnation {
+pub(super) fn incarnation(me: usize, nodes: usize) -> Incarnation {
     let config = Config::new(ClusterId(1), (0..nodes as u64).map(NodeId)).into();
     Incarnation { member: Member { me: NodeId(me as u64), config }, epoch: Epoch(1) }
 }
 
 #[derive(Clone)]
-pub struct Peer<S: DotStore> {
-    pub run: Incarnation,
+pub(super) struct Peer<S: DotStore> {
+    pub(super) run: Incarnation,
     ledger: LedgerOf<AntiEntropy<S>>,
-    pub machine: AntiEntropy<S>,
-    pub disk: Image<Cell<S>, Changes<S>>,
-    pub notices: Vec<Notice<S>>,
+    pub(super) machine: AntiEntropy<S>,
+    pub(super) disk: Image<Cell<S>, Changes<S>>,
+    pub(super) notices: Vec<Notice<S>>,
     /// An old peer neither sends nor receives chunks or short digests.
-    pub is_old: bool,
+    pub(super) is_old: bool,
     /// What it reads, unless it is old.
-    pub capabilities: Capabilities,
+    pub(super) capabilities: Capabilities,
     /// Whether its messages, and those to it, are lost.
-    pub is_cut_off: bool,
+    pub(super) is_cut_off: bool,
     /// Whether its records wait for [`Network::write`].
-    pub is_disk_hung: bool,
+    pub(super) is_disk_hung: bool,
 }
 
 impl<S: DotStore> Peer<S> {
     /// Whether no timer is set.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.ledger.next_due().is_none()
     }
 }
 
 #[derive(Clone)]
-pub struct Network<S: DotStore> {
-    pub peers: Vec<Peer<S>>,
-    pub queue: VecDeque<(usize, usize, Vec<u8>)>,
-    pub max_bytes: usize,
-    pub delivered_bytes: usize,
+pub(super) struct Network<S: DotStore> {
+    pub(super) peers: Vec<Peer<S>>,
+    pub(super) queue: VecDeque<(usize, usize, Vec<u8>)>,
+    pub(super) max_bytes: usize,
+    pub(super) delivered_bytes: usize,
     /// The number of messages.
-    pub sent: usize,
+    pub(super) sent: usize,
     now: Time,
 }
 
 impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
-    pub fn new(nodes: usize, max_bytes: usize) -> Self {
+    pub(super) fn new(nodes: usize, max_bytes: usize) -> Self {
         Self::configured(nodes, max_bytes, |_| ())
     }
 
-    pub fn configured(nodes: usize, max_bytes: usize, configure: impl Fn(&mut Config)) -> Self {
+    pub(super) fn configured(nodes: usize, max_bytes: usize, configure: impl Fn(&mut Config)) -> Self {
         let run = |me| {
             let mut run = incarnation(me, nodes);
             configure(std::sync::Arc::make_mut(&mut run.member.config));
@@ -92,7 +92,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         network
     }
 
-    pub fn restart(&mut self, node: usize) {
+    pub(super) fn restart(&mut self, node: usize) {
         let peer = &mut self.peers[node];
         AntiEntropy::<S>::renew(&mut peer.run);
         peer.machine = AntiEntropy::recover(peer.run.clone(), &peer.disk, 0).unwrap();
@@ -100,12 +100,12 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.step(node, Input::Start);
     }
 
-    pub fn change(&mut self, node: usize, op: S::Op) {
+    pub(super) fn change(&mut self, node: usize, op: S::Op) {
         self.step(node, Input::Request(Request::Change { id: ID, wall_ms: 0, op }));
     }
 
     /// Restarts a node, makes a change, and lets one interval pass.
-    pub fn run(&mut self, node: usize, op: S::Op) {
+    pub(super) fn run(&mut self, node: usize, op: S::Op) {
         self.restart(node);
         self.change(node, op);
         self.deliver(usize::MAX);
@@ -113,7 +113,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.deliver(usize::MAX);
     }
 
-    pub fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
+    pub(super) fn step(&mut self, node: usize, input: InputOf<AntiEntropy<S>>) {
         let Peer { ledger, machine, is_old, is_disk_hung, .. } = &mut self.peers[node];
         let cx = ledger.context(self.now, || 0).with_encoding_check(|message| wire::check(message).is_ok());
         machine.step(input, &mut if *is_old { cx } else { cx.with_codec(Codec::wire(self.max_bytes)) });
@@ -122,7 +122,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     /// Makes at most so many records durable, and releases the effects that no longer wait.
-    pub fn write(&mut self, node: usize, records: usize) {
+    pub(super) fn write(&mut self, node: usize, records: usize) {
         let Peer { ledger, disk, .. } = &mut self.peers[node];
         if records > 0
             && let Some(batch) = ledger.begin_batch(records)
@@ -158,7 +158,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     /// Delivers at most so many messages.
-    pub fn deliver(&mut self, messages: usize) {
+    pub(super) fn deliver(&mut self, messages: usize) {
         for _ in 0..messages {
             let Some((from, to, bytes)) = self.queue.pop_front() else { return };
             self.delivered_bytes += bytes.len();
@@ -170,7 +170,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
     }
 
     /// Lets one sync interval pass.
-    pub fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.now = self.now.after(std::time::Duration::from_secs(1));
         for node in 0..self.peers.len() {
             while let Some(timer) = self.peers[node].ledger.expire(self.now) {
@@ -179,13 +179,13 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         }
     }
 
-    pub fn are_equal(&self) -> bool {
+    pub(super) fn are_equal(&self) -> bool {
         self.peers.iter().all(|peer| peer.machine.digest() == self.peers[0].machine.digest())
     }
 
     /// All replicas must become equal within 30 intervals, and later cancel their timers.
     #[track_caller]
-    pub fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         for interval in 0..160 {
             self.deliver(100_000);
             assert!(self.queue.is_empty() && (interval < 30 || self.are_equal()));

@@ -16,7 +16,7 @@ const NODES: usize = 5;
 const EXISTS: usize = 0;
 const VALUE: usize = 1;
 
-pub trait Rules: DotStore {
+pub(super) trait Rules: DotStore {
     /// Draws an operation, and applies it to the reference.
     fn edit(editor: &mut Editor<'_>) -> Self::Op;
 
@@ -205,7 +205,7 @@ set!(TwoPhaseSet, all_enable, |editor| {
     adds
 });
 
-/// Judges which items exist. `list_order.rs` has the reference for their order.
+/// Judges which items exist. `lists/order.rs` has the reference for their order.
 impl Rules for List<u8> {
     fn edit(editor: &mut Editor<'_>) -> ListOp<u8> {
         let len = editor.part().writes.len();

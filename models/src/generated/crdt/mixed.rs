@@ -12,16 +12,27 @@ mod reference;
 mod rules;
 mod states;
 
-use std::ops::Range;
-
 use quorate::crdt::{
     AddWinsSet, BoundedCounter, Crdt, DisableWinsFlag, Document, EnableWinsFlag, Fields, GCounter, GSet,
     List, LwwMap, LwwRegister, LwwSet, MaxRegister, MinRegister, MvRegister, OrMap, PnCounter, RecordMap,
     RemoveWinsSet, TwoPhaseSet,
 };
 
+use super::{Dice, Generator, Run, sometimes};
 use reference::{Editor, Part};
 use rules::Rules;
+
+pub(super) const STATES: Generator = Generator {
+    claim: "all types follow their rules, under wrong clocks and under collections",
+    must_reach: &[],
+    run: |run| sometimes(run, 3, 60, states::run),
+};
+
+pub(super) const CLUSTERS: Generator = Generator {
+    claim: "readers see what their changes imply, under all options and faults of anti-entropy",
+    must_reach: &[cluster::PRUNED, cluster::DOWNGRADED],
+    run: |run| sometimes(run, 2, cluster::STEPS, cluster::run),
+};
 
 type State = Crdt<Document<Shop>>;
 
@@ -65,24 +76,18 @@ struct Focus {
 }
 
 impl Focus {
-    /// So many consecutive seeds cover all fields.
+    /// So many kinds of runs cover all fields.
     const KINDS: usize = 5;
 
-    /// The seeds of this tier, in whole rounds through the fields.
-    fn seeds(rounds: Range<u64>) -> Range<u64> {
-        let rounds = crate::tier::seeds(rounds);
-        rounds.start * Self::KINDS as u64..rounds.end * Self::KINDS as u64
-    }
-
-    fn of(seed: u64) -> Self {
-        let first = usize::try_from(seed).unwrap() % Self::KINDS;
+    fn any(dice: &mut Dice) -> Self {
+        let first = dice.index(Self::KINDS);
         Self { shop: (0..SHOP_FIELDS).collect(), card: (first..CARD_FIELDS).step_by(Self::KINDS).collect() }
     }
 
-    /// Two consecutive seeds cover the fields that a collection or a pruning changes.
-    fn of_garbage(seed: u64) -> Self {
-        let card = if seed.is_multiple_of(2) { vec![0, 10, 12, 14] } else { vec![11, 13] };
-        Self { card, ..Self::of(seed) }
+    /// Some of the fields that a collection or a pruning changes.
+    fn of_garbage(dice: &mut Dice) -> Self {
+        let card = if dice.one_in(2) { vec![0, 10, 12, 14] } else { vec![11, 13] };
+        Self { card, ..Self::any(dice) }
     }
 
     /// Leaves the fields in which even a retired replica cannot notice a collection.

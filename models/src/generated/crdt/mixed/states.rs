@@ -5,26 +5,11 @@ use quorate::crdt::{Crdt, Delta, Document, Fields, GCounter, Plain, Replica};
 use quorate::id::NodeId;
 use serde_json::json;
 
+use super::super::received;
 use super::reference::{Author, ChangeSet, Draw, MAX_AHEAD_MS, Reference};
-use super::{Focus, Shop, State};
-use crate::lists::dice;
-use crate::records::received;
+use super::{Dice, Focus, Run, Shop, State};
 
 const NODES: usize = 3;
-
-#[test]
-fn all_types_follow_their_rules_under_wrong_clocks() {
-    for seed in Focus::seeds(0..8) {
-        run(seed, Focus::of(seed), Hazard::ClocksAndBackups);
-    }
-}
-
-#[test]
-fn all_types_follow_their_rules_under_collections() {
-    for seed in crate::tier::seeds(100..130) {
-        run(seed, Focus::of_garbage(seed), Hazard::Collections);
-    }
-}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Hazard {
@@ -32,9 +17,10 @@ enum Hazard {
     Collections,
 }
 
-fn run(seed: u64, focus: Focus, hazard: Hazard) {
-    println!("seed {seed}");
-    let draw: Draw<'_> = &mut dice(seed);
+pub(super) fn run(dice: &mut Dice, _: &mut Run) {
+    let hazard = dice.pick(&[Hazard::ClocksAndBackups, Hazard::Collections]);
+    let focus = if hazard == Hazard::Collections { Focus::of_garbage(dice) } else { Focus::any(dice) };
+    let draw: Draw<'_> = &mut |below| dice.index(below);
     let mut group = Group {
         reference: Reference::new(focus),
         copies: Default::default(),

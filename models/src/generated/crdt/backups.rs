@@ -1,0 +1,141 @@
+//! Replicas that return after prunings: each change is retained or reported, and only a lost one is reported.
+
+use quorate::crdt::Document;
+use quorate::crdt::sync::{AntiEntropy, Notice};
+use quorate::durable::Image;
+use quorate::internal::versions::{CHUNKS, HOLDERS, RUNS, SEALS};
+use quorate::machine::Machine;
+
+use super::board::{Board, Boards, add};
+use super::{Dice, Generator, Run, repeat};
+
+const WITNESS: usize = 0;
+const AUTHOR: usize = 1;
+const ABSENT: usize = 2;
+/// An addition that the sum of all others does not reach.
+const STRANDED: u16 = 1000;
+
+const REPORTED: &str = "a returning replica reports a dropped change";
+const RETAINED: &str = "a change that only a retired replica had outlives a pruning";
+
+pub(super) const RETURNS: Generator = Generator {
+    claim: "a returning replica reports exactly the changes that a pruning drops",
+    must_reach: &[REPORTED, RETAINED],
+    run: |run| repeat(run, 2, 10, return_after_prunings),
+};
+
+pub(super) const SOLE_MEMBERS: Generator = Generator {
+    claim: "a restored sole member loses no change in its first pruning",
+    must_reach: &[],
+    run: |run| repeat(run, 1, 20, restore_sole_member),
+};
+
+fn return_after_prunings(dice: &mut Dice, run: &mut Run) {
+    let mut network = Boards::configured(3, dice.pick(&[300, usize::MAX]), |config| {
+        config.prune_after_epochs = 2;
+        config.max_message_delay = None;
+    });
+    let is_epoch_known = dice.one_in(2);
+    let is_stranded = !dice.one_in(3);
+    let prunings = dice.pick(&[1, 1, 2, 3]);
+    // Without the ends, a replica trusts only the next pruning.
+    let has_ends = !dice.one_in(4);
+    if !has_ends {
+        network.peers[WITNESS].capabilities = CHUNKS.union(HOLDERS).union(SEALS).union(RUNS);
+    }
+    let mut count = 0;
+    if is_epoch_known {
+        // A pruning retains the first epoch for the sum, and forgets the second.
+        network.change(AUTHOR, add(1));
+        network.run(AUTHOR, add(1));
+        count += 2;
+    }
+    network.rest();
+    let backup = network.peers[AUTHOR].disk.clone();
+    if is_stranded {
+        strand(&mut network);
+    }
+    network.peers[ABSENT].is_cut_off = true;
+    network.retire(WITNESS, ABSENT);
+    while network.prunings(WITNESS, AUTHOR) < prunings {
+        network.run(AUTHOR, add(1));
+        network.pass(3);
+        count += 1;
+        assert!(count < 12, "a node prunes after two runs");
+    }
+    if !is_stranded && has_ends && dice.one_in(2) {
+        // The backup was in sync, so it has nothing to report.
+        network.peers[AUTHOR].disk = backup;
+        network.restart(AUTHOR);
+        network.pass(4);
+    }
+    reunite(&mut network);
+
+    let is_retained = is_stranded && !is_epoch_known && prunings == 1;
+    assert_eq!(network.count(WITNESS), count + if is_retained { STRANDED.into() } else { 0 });
+    let is_lost = is_stranded && !is_retained;
+    let is_doubtful = (is_lost || is_epoch_known) && prunings > 1;
+    let is_reported = if has_ends { is_lost } else { is_doubtful };
+    let has_reported =
+        |node: usize| network.peers[node].notices.iter().any(|it| matches!(it, Notice::Outdated { .. }));
+    assert_eq!([WITNESS, AUTHOR, ABSENT].map(has_reported), [false, false, is_reported], "the reports");
+    if is_retained {
+        run.reach(RETAINED);
+    } else if is_reported {
+        run.reach(REPORTED);
+    }
+}
+
+/// An addition reaches only the replica that is retired next, and its author loses its disk.
+fn strand(network: &mut Boards) {
+    network.peers[WITNESS].is_cut_off = true;
+    network.change(AUTHOR, add(STRANDED.into()));
+    network.drain();
+    network.peers[WITNESS].is_cut_off = false;
+    network.peers[AUTHOR].disk = Image::default();
+    network.restart(AUTHOR);
+}
+
+/// The absent replica meets the witness first, which has the ends only from its disk.
+fn reunite(network: &mut Boards) {
+    network.peers[WITNESS].capabilities = AntiEntropy::<Document<Board>>::CAPABILITIES;
+    network.peers[AUTHOR].is_cut_off = true;
+    network.peers[ABSENT].is_cut_off = false;
+    for node in [WITNESS, ABSENT] {
+        network.options(node).prune_after_epochs = 100;
+        network.restart(node);
+    }
+    network.pass(4);
+    network.peers[AUTHOR].is_cut_off = false;
+    network.admit(WITNESS, ABSENT);
+    network.settle();
+}
+
+/// The backup is from before the admission of a second member, and has only the beginning of its last epoch.
+fn restore_sole_member(dice: &mut Dice, _: &mut Run) {
+    let period = 3 + dice.index(2);
+    let mut network = Boards::configured(2, usize::MAX, |config| config.prune_after_epochs = period);
+    let [before, together, after] = [1 + dice.index(2 * period + 1), dice.index(3), dice.index(period + 1)];
+    network.peers[1].is_cut_off = true;
+    network.retire(0, 1);
+    (0..before).for_each(|_| network.run(0, add(1)));
+    let backup = network.peers[0].disk.clone();
+
+    network.peers[1].is_cut_off = false;
+    network.admit(0, 1);
+    network.change(0, add(1));
+    (0..together).for_each(|_| network.run(0, add(1)));
+    network.settle();
+
+    network.peers[1].is_cut_off = true;
+    network.peers[0].disk = backup;
+    (0..after).for_each(|_| network.run(0, add(1)));
+    network.peers[1].is_cut_off = false;
+    network.restart(0);
+    network.settle();
+    assert_eq!(
+        network.count(1),
+        before + 1 + together + after,
+        "runs: {before}, {together}, {after} of {period}"
+    );
+}
