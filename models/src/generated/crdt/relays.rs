@@ -156,7 +156,8 @@ impl Tree {
 
         let retired = 1 + dice.index(self.nodes - 1);
         self.network.retire(writer, retired);
-        self.network.drain();
+        // A group that becomes small relays nothing, so the timer spreads the decision.
+        self.network.pass(self.nodes);
         for (node, peer) in self.network.peers.iter().enumerate().filter(|(node, _)| *node != retired) {
             let members = peer.machine.members().count();
             assert!(writer == retired || members == self.nodes - 1, "node {node} learns of a retirement");

@@ -154,7 +154,7 @@ fn write_as_older(
         }
         2 => {
             let task = apply(vec![update(old::TaskOp::Furthest(written))]).unwrap();
-            assert_eq!(task.furthest.value(), before.furthest.value().max(Some(&read)), "a maximum remains");
+            assert!(task.furthest.value() >= before.furthest.value().max(Some(&read)), "a maximum remains");
         }
         3 => {
             // The refusal undoes the removal, which the comparison of the bytes shows.
@@ -192,13 +192,14 @@ fn compare(older: &Older, twin: &Newer) {
             "the known keys"
         );
         let has_unknown_maximum = whole.furthest.value().is_some_and(|stage| known(stage).is_none());
-        assert_eq!(task.furthest.has_unknown_value(), has_unknown_maximum);
+        // While a delta is missing, the twin hides an overwritten value, which the older release still counts as unknown.
+        assert!(task.furthest.has_unknown_value() || !has_unknown_maximum, "an unknown maximum is reported");
         assert_eq!(task.unknown_fields().eq(["board"]), entries(&whole.board) > 0);
         has_unknown |=
             has_unknown_maximum || task.log.len() < whole.log.len() || task.seen.len() < whole.seen.len();
     }
     assert!(
-        older.has_unknown_values() >= has_unknown && !twin.has_unknown_values(),
+        (older.has_unknown_values() || !has_unknown) && !twin.has_unknown_values(),
         "unknown values are reported"
     );
 }

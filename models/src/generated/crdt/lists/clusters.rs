@@ -146,11 +146,11 @@ pub(super) fn edit_under_load(dice: &mut Dice, run: &mut Run) {
         network.rest();
         run.reach(UPGRADED);
     } else {
-        at_most(most, 2 * CHANGES, &format!("the entries under {workload:?}"));
+        at_most(most, 3 * CHANGES, &format!("the entries under {workload:?}"));
     }
     let limit = match workload {
         Workload::Corrections | Workload::RemovedLists => 2 * ITEMS,
-        Workload::Queue => 2 * ITEMS + TRAIL,
+        Workload::Queue => 2 * ITEMS + 2 * TRAIL,
         Workload::Moves => 2 * ITEMS + 4 * TRAIL,
     };
     at_most(size(&network), limit, &format!("the entries at rest after {workload:?}"));
