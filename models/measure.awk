@@ -7,7 +7,7 @@ BEGIN {
     module_count = split("raft replicated on_raft commit commit_on_raft saga saga_on_raft crdt resilience", modules, " ")
     for (at in modules) is_module[modules[at]] = 1
     # The fuzzer judges the encodings, and `Arbitrary` exists only for it.
-    ENCODINGS = "/(serial|packing|coding|codec|format|parcel|arbitrary_impls)(\\.rs$|/)"
+    ENCODINGS = "/(serial|packing|coding|codec|format|parcel|parts|untrusted|optional|arbitrary_impls)(\\.rs$|/)|snapshot/bytes|document/runs"
     # These traits make texts and bytes, and decide nothing.
     OMITTED_IMPL = "^ *impl.*[ :](Display|Debug|Error|Serialize|Deserialize<[^>]*>|Arbitrary<[^>]*>) for .*[^}]$"
 }
