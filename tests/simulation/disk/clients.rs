@@ -164,7 +164,7 @@ impl Clients {
         for row in rows {
             match writes.remove(&row.value) {
                 Some(Told::Applied(Some(index))) => {
-                    assert_eq!(index, row.index, "a write has a wrong response")
+                    assert_eq!(index, row.index, "a write has a wrong response");
                 }
                 Some(Told::Applied(None) | Told::Unknown) => {}
                 Some(Told::NotApplied) => panic!("{row:?} has run after NotApplied"),

@@ -189,11 +189,12 @@ impl Process {
                 self.finish(at, if dice.one_in(6) { Err(Error::Unknown(failure)) } else { Ok(()) });
             }
             (14..18, _) if self.reference.is_opening => {
-                self.open(dice.one_in(4).then(|| dice.pick(&TRANSIENT)))
+                self.open(dice.one_in(4).then(|| dice.pick(&TRANSIENT)));
             }
             (18, _) if dice.one_in(4) => self.retire(),
             _ => {
-                self.reference.now = self.reference.now.after(dice.pick(&[ms(0), ms(0), ms(1), MAX_IDLE / 2]))
+                self.reference.now =
+                    self.reference.now.after(dice.pick(&[ms(0), ms(0), ms(1), MAX_IDLE / 2]));
             }
         }
     }

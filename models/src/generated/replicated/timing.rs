@@ -41,7 +41,7 @@ fn forwarding(dice: &mut Dice) {
     while group.replica(SECOND).status().pending > 0 {
         match group.next_event(began.after(request_timeout + HEARTBEAT)).expect("a request times out") {
             Event::Arrival((.., message)) if is_forwarded_write(&message) => {
-                attempts.push(group.cluster.now.since(began))
+                attempts.push(group.cluster.now.since(began));
             }
             event => group.perform(event),
         }

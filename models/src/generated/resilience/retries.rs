@@ -76,7 +76,7 @@ fn compare_call(dice: &mut Dice, run: &mut Run) {
                 match attempt {
                     Attempt::Hedge => run.reach(HEDGED),
                     Attempt::Retry if model.has_alternative && model.quota_refusals >= 2 => {
-                        run.reach(ENFORCED)
+                        run.reach(ENFORCED);
                     }
                     _ => {}
                 }

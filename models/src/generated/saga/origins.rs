@@ -459,7 +459,7 @@ fn strangers_get_no_reply(random: &mut Dice, follower: NodeId) {
 fn large_values_stay_within_a_message(random: &mut Dice, follower: NodeId) {
     const COMMAND_BYTES: usize = 2000;
     let mut group = Group::new(&|_, config| {
-        Arc::make_mut(&mut config.member.raft.config).max_command_bytes = COMMAND_BYTES
+        Arc::make_mut(&mut config.member.raft.config).max_command_bytes = COMMAND_BYTES;
     });
     for bytes in [COMMAND_BYTES, 1100, random.pick(&[0, 900]), 1100, 1100] {
         let id = group.next_id();

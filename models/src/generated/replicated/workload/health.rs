@@ -176,9 +176,9 @@ impl Monitor {
             let first = Behind { matched: peer.matched, since: now, uses_log_since: None };
             let behind = self.behind.entry(node).or_insert(first);
             behind.uses_log_since = behind.uses_log_since.or(Some(now)).filter(|_| !gets_snapshot);
-            let is_long = |since| now.since(since) > raft.config().disk_timeout;
-            may_be_stuck = is_long(behind.since);
-            is_stuck = behind.uses_log_since.is_some_and(is_long);
+            let timeout = raft.config().disk_timeout;
+            may_be_stuck = now.since(behind.since) > timeout;
+            is_stuck = behind.uses_log_since.is_some_and(|since| now.since(since) > timeout);
         }
         let has_been_full =
             self.rooms.get(&node).is_some_and(|room| *room < raft.config().max_command_bytes as u64);

@@ -136,7 +136,13 @@ impl PolicyModel {
                 self.refuse(call, Refusal::Limited { retry_after });
             }
             None => {
-                self.waiting.push(Waiter { call, attempt, since: self.now, until: self.now + max_wait, full })
+                self.waiting.push(Waiter {
+                    call,
+                    attempt,
+                    since: self.now,
+                    until: self.now + max_wait,
+                    full,
+                });
             }
         }
         call
