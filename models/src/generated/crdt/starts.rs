@@ -68,7 +68,9 @@ fn start_often(dice: &mut Dice, _: &mut Run) {
         network.restart(0);
     }
     network.hop();
-    assert!(!network.peers[0].machine.is_in_sync(), "a replica is out of sync after a mismatch");
+    // In the shortest messages, the change may travel as a transfer, whose digest counts only at its end.
+    let may_be_offered = max_bytes == 300;
+    assert!(may_be_offered || !network.peers[0].machine.is_in_sync(), "a mismatch ends the sync");
     let lost = dice.index(12);
     let is_slow = dice.one_in(2);
     for hop in 0..12 {

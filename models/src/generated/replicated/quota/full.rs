@@ -47,6 +47,9 @@ fn equal_disks(dice: &mut Dice) {
         disks.group.result(node, id)
     };
     assert_eq!(numbered(&mut disks, 0), Ok(()));
+    // A compaction hides the growth of a disk. So after a burst of snapshots, a follower may decline for a few intervals.
+    disks.fill(LEADER);
+    disks.run_for(INTERVAL * 4);
     let refusal = disks.fill(LEADER);
     assert!(matches!(refusal, Error::NotApplied(Cause::DiskFull(_))), "{refusal:?} refuses growth");
     assert!(u64::from(disks.ballast) > DISK_BYTES / 4, "the state has only {} bytes", disks.ballast);
@@ -90,11 +93,15 @@ fn outgrown_member(dice: &mut Dice) {
     let saved = disks.group.saved(leader);
     disks.run_for(INTERVAL * 4);
     assert_eq!((saved, disks.group.saved(leader)), (1, 1), "the snapshots for a full follower");
-    for _ in 0..8 {
+    let mut attempts = Vec::new();
+    for interval in 0..8 {
+        let before = disks.group.saved(leader);
         disks.group.write(leader, Command::default());
         disks.run_for(INTERVAL);
+        attempts.extend((before..disks.group.saved(leader)).map(|_| interval));
     }
-    assert_eq!(disks.group.saved(leader), 3, "the snapshots after eight useless deletions");
+    // The pauses begin with 2 intervals, and anew whenever no member is full.
+    assert!(matches!(attempts[..], [0, 2, 6] | [0, 4]), "useless deletions cause snapshots at {attempts:?}");
     let lost = Notice::Raft(raft::Notice::LongMessagesLost { peer: small });
     assert_eq!(disks.group.count_notices(leader, &lost), 0, "a full follower is no lossy path");
 

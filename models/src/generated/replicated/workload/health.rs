@@ -22,6 +22,8 @@ pub(super) struct Monitor {
     /// The highest commit index, and the unapplied ones with the time of their arrival.
     commit: Index,
     unapplied: VecDeque<(Index, Time)>,
+    /// A heartbeat that acknowledges no entry carries no commit index. Until a later message does, a follower may be far behind.
+    may_miss_commits: bool,
     contact: Option<(NodeId, Time)>,
     has_known_leader: bool,
     has_been_current: bool,
@@ -46,6 +48,7 @@ impl Monitor {
             vitals: Watch::first_vitals(replica, now),
             commit: Index(0),
             unapplied: VecDeque::new(),
+            may_miss_commits: false,
             contact: None,
             has_known_leader: false,
             has_been_current: false,
@@ -65,8 +68,15 @@ impl Monitor {
         }
         if raft.leader() == Some(from) {
             self.contact = Some((from, now));
-            if let Message::Raft(raft::Message::AppendEntries { commit, .. }) = message {
-                self.learn(*commit, now);
+            match message {
+                Message::Raft(raft::Message::AppendEntries { commit, .. }) => {
+                    self.learn(*commit, now);
+                    self.may_miss_commits = false;
+                }
+                Message::Raft(raft::Message::Heartbeat { acknowledged, .. }) => {
+                    self.may_miss_commits = acknowledged.index == Index(0);
+                }
+                _ => {}
             }
         }
     }
@@ -136,7 +146,8 @@ impl Monitor {
                 own.is_some() && self.has_been_current && self.unapplied.front().is_none_or(is_recent)
             }
             Condition::CatchingUp(shown) => {
-                let is_ready = own.is_some() && has_own_term && self.unapplied.is_empty();
+                let has_all = self.unapplied.is_empty() && (raft.is_leader() || !self.may_miss_commits);
+                let is_ready = own.is_some() && has_own_term && has_all;
                 !is_ready && *shown == progress((replica.applied().0, self.commit.0))
             }
             _ => false,
