@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_check::check::{Check, Level, Progress, Protocol, RunOptions};
 use serde::Deserialize;
@@ -77,15 +77,20 @@ fn assert_none_is_stale(stale_mutants: impl Fn(&Protocol) -> Vec<String>) {
     let mut stale = Vec::new();
     // Three-phase commit is wrong as it is, so it has no mutants.
     let protocols = quorate_models::registry().protocols.into_iter().filter(|it| it.name != "three-phase");
-    for protocol in protocols.chain(quorate_models::generated::protocols()) {
+    // Generators need no mutants of their own: the reverts name them.
+    let generated = quorate_models::generated::protocols().into_iter().filter(|it| folder_of(it).is_dir());
+    for protocol in protocols.chain(generated) {
         stale.extend(stale_mutants(&protocol).iter().map(|why| format!("{}/{why}", protocol.name)));
     }
     assert!(stale.is_empty(), "stale mutants:\n{}", stale.join("\n"));
 }
 
+fn folder_of(protocol: &Protocol) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("mutants").join(protocol.name)
+}
+
 fn mutants_of(protocol: &Protocol) -> Vec<Mutant> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("mutants").join(protocol.name);
-    let files = fs::read_dir(folder).expect(protocol.name).map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(folder_of(protocol)).expect(protocol.name).map(|entry| entry.unwrap().path());
     let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "toml"));
     files.map(|file| toml::from_str(&fs::read_to_string(file).unwrap()).unwrap()).collect()
 }

@@ -279,8 +279,7 @@ impl StoreError {
     pub(super) fn describe(&self, f: &mut fmt::Formatter<'_>, remedy: &str) -> fmt::Result {
         match self {
             Self::Exists { path } => {
-                let path = path.display();
-                write!(f, "{path} exists: a store is created once, and in an empty directory")
+                write!(f, "{} exists: a store is created once, and in an empty directory", path.display())
             }
             Self::Missing { path } => write!(
                 f,

@@ -268,7 +268,7 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     /// Whether all other members have this replica's digest: by their latest messages or, in a [large group](self#large-groups), by
-    /// the reports of others.
+    /// the reports of others. A message that travels in chunks counts once it has arrived whole.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         !self.others().any(|peer| self.needs_digest(peer))
