@@ -279,6 +279,10 @@ where
         matches!(self.work, Work::Save { chunk: 0, .. })
     }
 
+    pub(super) const fn is_saving(&self) -> bool {
+        matches!(self.work, Work::Save { .. })
+    }
+
     pub(super) fn is_snapshot_due(&self) -> bool {
         let state_bytes = self.snapshot_bytes.max(self.external_bytes());
         let of_snapshot = state_bytes.min(SMALL_SNAPSHOT_BYTES).max(state_bytes / 2);
@@ -346,7 +350,7 @@ where
 
     /// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
     fn renew_outdated_snapshot(&mut self, now: Time) {
-        let is_saving = matches!(self.work, Work::Save { .. });
+        let is_saving = self.is_saving();
         self.is_renewing &= is_saving;
         // A log that fits into one window of appends takes only one round trip.
         let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);

@@ -63,9 +63,10 @@ struct Disk {
     capacity: u64,
     used: u64,
     free: u64,
-    /// What a follower has accepted, and the chunks of this node's own snapshot, until a measurement shows them. Both take the same
-    /// free bytes, and faster than the disk is measured.
+    /// What a follower has accepted, and no measurement has shown yet.
     unmeasured: u64,
+    /// The same for the chunks of this node's own snapshot. Both take the same free bytes, and faster than the disk is measured.
+    unmeasured_chunks: u64,
     /// What was written of an abandoned snapshot, until another one is complete.
     abandoned: u64,
     /// The room that the peers know.
@@ -88,6 +89,7 @@ impl Disk {
             used: 0,
             free: u64::MAX,
             unmeasured: 0,
+            unmeasured_chunks: 0,
             abandoned: 0,
             reported: AMPLE_BYTES,
             is_report_due: false,
@@ -96,6 +98,10 @@ impl Disk {
             pause: 1,
             was_nearly_full: false,
         }
+    }
+
+    const fn expected_growth(&self) -> u64 {
+        self.unmeasured.saturating_add(self.unmeasured_chunks)
     }
 
     fn reserve(&self) -> u64 {
@@ -224,16 +230,21 @@ impl<S: Application> Replica<S> {
     pub(super) fn on_disk_space(&mut self, used: u64, free: u64) {
         let capacity = used.saturating_add(free).min(self.config.max_disk_bytes);
         let disk = self.quota.disk.get_or_insert(Disk::new(capacity));
-        disk.unmeasured = disk.unmeasured.saturating_sub(used.saturating_sub(disk.used));
+        let growth = used.saturating_sub(disk.used);
+        disk.unmeasured = disk.unmeasured.saturating_sub(growth.saturating_sub(disk.unmeasured_chunks));
+        // A complete snapshot never shows as growth, because it frees its predecessor and the log.
+        disk.unmeasured_chunks =
+            if self.applier.is_saving() { disk.unmeasured_chunks.saturating_sub(growth) } else { 0 };
         (disk.capacity, disk.used, disk.free) = (capacity, used, free);
         self.applier.new_chunk_bytes.get_or_insert(0);
         self.check_room_for_chunk();
     }
 
-    /// `bytes` are on their way to the disk.
-    fn expect_growth(&mut self, bytes: u64) {
+    /// So many bytes of the leader's messages, and of this node's own chunks, are on their way to the disk.
+    fn expect_growth(&mut self, accepted: u64, chunks: u64) {
         if let Some(disk) = self.quota.disk.as_mut().filter(|disk| disk.free < AMPLE_BYTES) {
-            disk.unmeasured = disk.unmeasured.saturating_add(bytes);
+            disk.unmeasured = disk.unmeasured.saturating_add(accepted);
+            disk.unmeasured_chunks = disk.unmeasured_chunks.saturating_add(chunks);
             self.check_room_for_chunk();
         }
     }
@@ -241,7 +252,7 @@ impl<S: Application> Replica<S> {
     fn check_room_for_chunk(&mut self) {
         let Some(disk) = &self.quota.disk else { return };
         let needed = (self.config.raft.max_chunk_bytes as u64).saturating_add(disk.reserve() / 8);
-        self.applier.is_disk_full = disk.free.saturating_sub(disk.unmeasured) < needed;
+        self.applier.is_disk_full = disk.free.saturating_sub(disk.expected_growth()) < needed;
     }
 
     pub(super) fn on_room(&mut self, from: NodeId, bytes: u64) {
@@ -259,6 +270,7 @@ impl<S: Application> Replica<S> {
             disk.intervals = disk.intervals.saturating_add(1);
             // Duplicates never show as growth, and a compaction hides some.
             disk.unmeasured /= 2;
+            disk.unmeasured_chunks /= 2;
         }
         self.check_room_for_chunk();
     }
@@ -266,7 +278,7 @@ impl<S: Application> Replica<S> {
     /// Ends a step: reports a change of the room, and compacts the log if room is short.
     pub(super) fn watch_quota(&mut self, cx: &mut impl Context<Self>) {
         if let Some(bytes @ 1..) = self.applier.new_chunk_bytes.as_mut().map(take) {
-            self.expect_growth(bytes);
+            self.expect_growth(0, bytes);
         }
         let (Some(mut disk), Some(room), None) = (self.quota.disk, self.own_room(), self.halt) else {
             return;

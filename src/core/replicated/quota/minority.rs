@@ -116,7 +116,7 @@ impl<S: Application> Replica<S> {
         // A node that the cluster needs uses up its reserve: the next entry may be a deletion. A backlog arrives faster than the disk
         // is measured, and the margin is for the overhead of the store.
         let usable = disk.free.saturating_sub(disk.reserve() / 32).max(SMALL_BYTES);
-        let overflows = needed > 0 && needed.saturating_add(disk.unmeasured) > usable;
+        let overflows = needed > 0 && needed.saturating_add(disk.expected_growth()) > usable;
         let declines =
             overflows || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
         // The probe of a transfer has no data, and so no size.
@@ -126,7 +126,7 @@ impl<S: Application> Replica<S> {
         if declines {
             self.quota.minority.declining = DECLINE_INTERVALS;
         } else {
-            self.expect_growth(carried);
+            self.expect_growth(carried, 0);
         }
         declines
     }

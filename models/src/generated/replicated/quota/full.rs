@@ -47,9 +47,6 @@ fn equal_disks(dice: &mut Dice) {
         disks.group.result(node, id)
     };
     assert_eq!(numbered(&mut disks, 0), Ok(()));
-    // A compaction hides the growth of a disk. So after a burst of snapshots, a follower may decline for a few intervals.
-    disks.fill(LEADER);
-    disks.run_for(INTERVAL * 4);
     let refusal = disks.fill(LEADER);
     assert!(matches!(refusal, Error::NotApplied(Cause::DiskFull(_))), "{refusal:?} refuses growth");
     assert!(u64::from(disks.ballast) > DISK_BYTES / 4, "the state has only {} bytes", disks.ballast);

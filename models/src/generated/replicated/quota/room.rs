@@ -44,8 +44,10 @@ struct Subject<'a> {
     reported: u64,
     /// The bytes of each unanswered write.
     pending: BTreeMap<RequestId, u64>,
-    /// The bytes that it has accepted from its leader or saved in chunks, and no report of its disk has shown.
+    /// The bytes that it has accepted from its leader, and no report of its disk has shown.
     unmeasured: u64,
+    /// The bytes of the snapshots that it has saved since the latest report.
+    new_chunks: u64,
     declined_in: Option<u64>,
     /// The successive intervals in which it alone has lacked room.
     short_intervals: u64,
@@ -91,6 +93,7 @@ pub(super) fn run(run: &mut Run) {
         reported: AMPLE_BYTES,
         pending: BTreeMap::new(),
         unmeasured: 0,
+        new_chunks: 0,
         declined_in: None,
         short_intervals: 0,
         saves: Saves { last: Index(0), bytes: 0, writes: None, interval: 0, pause: 1 },
@@ -149,7 +152,8 @@ impl Subject<'_> {
     }
 
     fn report_disk(&mut self, used: u64, free: u64) {
-        self.unmeasured = self.unmeasured.saturating_sub(used.saturating_sub(self.used));
+        self.unmeasured = self.unmeasured.saturating_sub(used.saturating_sub(self.used + self.new_chunks));
+        self.new_chunks = 0;
         self.used = used;
         self.free = free;
         let request = Request::DiskSpace { used_bytes: used, free_bytes: free };
@@ -284,6 +288,7 @@ impl Subject<'_> {
         self.short_intervals = if is_short { self.short_intervals + 1 } else { 0 };
         self.interval += 1;
         self.unmeasured /= 2;
+        self.new_chunks /= 2;
         must_answer || self.reported < AMPLE_BYTES
     }
 
@@ -299,8 +304,9 @@ impl Subject<'_> {
             return Some(true);
         }
         let bytes: u64 = entries.iter().map(command_bytes).sum();
-        let overflows =
-            bytes > 0 && bytes + self.unmeasured > self.free.saturating_sub(self.reserve() / 32).max(4096);
+        let overflows = bytes > 0
+            && bytes + self.unmeasured + self.new_chunks
+                > self.free.saturating_sub(self.reserve() / 32).max(4096);
         let is_overdrawn =
             self.needed_bytes() - self.reserve() / 2 > self.capacity() || self.free <= self.reserve() / 8;
         let is_dispensable = self.peer_rooms().filter(|room| *room >= self.largest_command).count() == 2;
@@ -326,7 +332,7 @@ impl Subject<'_> {
             && self.interval >= interval + pause;
         let host_limit = ((bytes + log_bytes) * self.allowed_log_percent / 100).max(64 << 10);
         let is_due = may_free || log_bytes > room.max(self.reserve() / 16).min(host_limit);
-        let has_room = self.free >= self.unmeasured + CHUNK_BYTES + self.reserve() / 8;
+        let has_room = self.free >= self.unmeasured + self.new_chunks + CHUNK_BYTES + self.reserve() / 8;
         let saves = is_due && log_bytes > 0 && has_room;
         let last = if saves { replica.applied() } else { self.saves.last };
         assert_eq!(
@@ -339,7 +345,7 @@ impl Subject<'_> {
         }
         let bytes = replica.raft().snapshot().map_or(0, |snapshot| snapshot.chunks * CHUNK_BYTES);
         if self.free < AMPLE_BYTES {
-            self.unmeasured += self.saved_bytes();
+            self.new_chunks += self.saved_bytes();
         }
         let pause = if may_free { (pause * 2).min(32) } else { pause };
         self.saves = Saves { last, bytes, writes: Some(writes), interval: self.interval, pause };
