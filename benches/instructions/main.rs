@@ -1,4 +1,4 @@
-//! Counts the instructions of Raft, atomic commit, sagas, CRDTs and breakers with callgrind. See the script `run`.
+//! Counts the instructions of Raft, a service, atomic commit, sagas, CRDTs and breakers with callgrind. See the script `run`.
 //!
 //! This program is also compiled with the last release, so it can use only released items. Each case returns its fixture,
 //! so that the drop is not counted.
@@ -20,7 +20,8 @@ use quorate::config::Member;
 use quorate::crdt::sync::{self, AntiEntropy, Incarnation};
 use quorate::crdt::{AddWinsSet, SetOp};
 use quorate::id::ClusterId;
-use quorate::raft::{self, Raft};
+use quorate::raft::{self, Index, Raft};
+use quorate::replicated::{self, Replica, StateMachine};
 use quorate::resilience::Outcome;
 use quorate::resilience::breaker::{self, Breaker};
 use quorate::time::Time;
@@ -33,11 +34,46 @@ use workflow::Orders;
 const OPERATIONS: u64 = 16_000;
 
 type Logs = Nodes<Raft<Arc<[u8]>>>;
+type Counters = Nodes<Replica<Counter>>;
 type Sets = Nodes<AntiEntropy<AddWinsSet<u64>>>;
+
+#[derive(Default)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+    type Query = ();
+    type Answer = u64;
+    type Snapshot = [u64; 1];
+
+    fn apply(&mut self, _: Index, amount: u64) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+
+    fn snapshot(&self) -> [u64; 1] {
+        [self.0]
+    }
+
+    fn restore(&mut self, sum: u64) {
+        self.0 = sum;
+    }
+}
 
 fn logs() -> Logs {
     let config = Arc::new(raft::Config::new(ClusterId(1), IDS));
     Logs::new(|me| raft::Member { me, config: Arc::clone(&config) }).elected(raft::Timer::Election)
+}
+
+fn counters() -> Counters {
+    let config = Arc::new(replicated::Config::new(raft::Config::new(ClusterId(1), IDS)));
+    let nodes = Counters::new(|me| replicated::Member { me, config: Arc::clone(&config) });
+    nodes.elected(replicated::Timer::Raft(raft::Timer::Election))
 }
 
 fn sets() -> Sets {
@@ -56,6 +92,29 @@ fn raft_entries(mut logs: Logs, in_flight: u64) -> Logs {
     }
     assert!(logs.machines().all(|node| node.applying().0 > OPERATIONS));
     logs
+}
+
+#[library_benchmark]
+#[bench::one_in_flight(counters(), 0, 1)]
+#[bench::many_in_flight(counters(), 0, BATCH)]
+#[bench::at_a_follower(counters(), 1, BATCH)]
+fn service_writes(mut counters: Counters, node: usize, in_flight: u64) -> Counters {
+    let write = || replicated::Request::Write { id: ID, command: 1, number: None };
+    for _ in 0..OPERATIONS / in_flight {
+        counters.run(node, in_flight, write, |notice| matches!(notice, replicated::Notice::Applied { .. }));
+    }
+    counters
+}
+
+#[library_benchmark]
+#[bench::one_in_flight(counters(), 1)]
+#[bench::many_in_flight(counters(), BATCH)]
+fn service_reads(mut counters: Counters, in_flight: u64) -> Counters {
+    let read = || replicated::Request::Read { id: ID, query: () };
+    for _ in 0..OPERATIONS / in_flight {
+        counters.run(0, in_flight, read, |notice| matches!(notice, replicated::Notice::Answered { .. }));
+    }
+    counters
 }
 
 #[library_benchmark]
@@ -97,6 +156,7 @@ fn breaker_calls(mut breaker: Breaker) -> Breaker {
 
 library_benchmark_group!(
     name = families,
-    benchmarks = [raft_entries, transactions, sagas, crdt_changes, breaker_calls]
+    benchmarks =
+        [raft_entries, service_writes, service_reads, transactions, sagas, crdt_changes, breaker_calls]
 );
 main!(library_benchmark_groups = families);
