@@ -2,6 +2,7 @@
 //!
 //! | file | has | is durable |
 //! |---|---|---|
+//! | `copied/rows` | the rows of a checkpoint | only if the driver has synced the file and its directory |
 //! | `segments/N` | the rows between two calls of `sync` | from that call on. It never changes, and is never synced again |
 //! | `tail` | the rows after the last segment | never: a torn or outdated one counts as empty |
 //!
@@ -18,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use super::fixture::SECOND;
 
+const COPIED: &str = "copied";
+const COPIED_ROWS: &str = "rows";
 const SEGMENTS: &str = "segments";
 const NEXT_SEGMENT: &str = "next";
 const TAIL: &str = "tail";
@@ -145,6 +148,10 @@ impl DiskStateMachine for Table {
             files.create_directory(&folder)?;
         }
         let mut data = Segment::default();
+        let copied = directory.join(COPIED).join(COPIED_ROWS);
+        if files.exists(&copied) {
+            data = Segment::decode(&files.read(&copied)?, 0).ok_or("a copy is damaged")?;
+        }
         let mut segments = 0;
         while files.exists(&folder.join(segments.to_string())) {
             let bytes = files.read(&folder.join(segments.to_string()))?;
@@ -191,9 +198,9 @@ impl DiskStateMachine for Table {
     fn checkpoint(reader: &Reader, directory: &Path) -> Fallible {
         reader.options.hang_during(Trouble::CheckpointHangs);
         let files = reader.options.files;
-        let folder = directory.join(SEGMENTS);
+        let folder = directory.join(COPIED);
         files.create_directory(&folder)?;
-        Ok(files.write(&folder.join("0"), &reader.data().encode(0))?)
+        Ok(files.write(&folder.join(COPIED_ROWS), &reader.data().encode(0))?)
     }
 
     fn digest(&mut self) -> Fallible<Option<u64>> {

@@ -96,7 +96,8 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     /// Writes a copy of the data, with their stamp, into the empty `directory`, so that [`open`](Self::open) accepts it.
     ///
     /// It runs on another thread, while batches are applied. So read everything in one transaction. The copy need not be durable.
-    /// A node makes one only for a backup, or for a follower that needs entries which the log no longer has.
+    /// A node makes one only for a backup, or for a follower that needs entries which the log no longer has. One of each may run
+    /// at the same time: a follower waits for no backup, whose reader could stall.
     ///
     /// # Errors
     /// The backup fails, or the node tries again later. It does not stop.
