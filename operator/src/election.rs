@@ -28,7 +28,8 @@ impl ElectionTimeout {
     /// |---|---|
     /// | the shortest `election_timeout` | the value |
     /// | the longest one, and `heartbeat_interval` | scaled by the same factor |
-    /// | `disk_timeout` and `request_timeout` | at least twice the longest election timeout |
+    /// | `disk_timeout` | at least twice the longest election timeout |
+    /// | `request_timeout` | at least that time plus the value |
     /// | `limits.connect_timeout` | at least the value |
     ///
     /// For sagas, 150 ms is the default of a service, and so selects their own default of 1 s.
@@ -47,7 +48,8 @@ impl ElectionTimeout {
         // A request outlasts the loss of a leader: the wait for the timeout, and then the election.
         let failover = longest.saturating_mul(2);
         raft.disk_timeout = raft.disk_timeout.max(failover);
-        setup.config.request_timeout = setup.config.request_timeout.max(failover);
+        // It also outlasts `disk_timeout`, after which a removal learns which voter has not stored its entry.
+        setup.config.request_timeout = setup.config.request_timeout.max(failover.saturating_add(shortest));
 
         // An attempt to connect takes a round trip, which is shorter than an election timeout.
         let limits = &mut setup.options.limits;

@@ -32,7 +32,8 @@ pub(crate) fn setup(args: &NodeArgs, cluster: Option<ClusterId>) -> Result<Setup
     let raft = &mut setup.config.raft;
     // Long timeouts: several nodes may share a busy machine, and a slow leader must not cause elections.
     raft.election_timeout = Delay::between(Duration::from_millis(300), Duration::from_millis(600));
-    raft.disk_timeout = Duration::from_secs(6);
+    // Below `request_timeout`, so that a removal beside a hung voter is refused before its request ends.
+    raft.disk_timeout = Duration::from_secs(4);
     raft.heartbeat_interval = Duration::from_millis(60);
     raft.max_command_bytes = COMMAND_BYTES_MAX;
     // Each client has at most one entry in progress. A follower that lags further behind is served from the disk.

@@ -52,6 +52,16 @@ fn the_election_timeout_scales_the_defaults_of_kv() {
 }
 
 #[test]
+fn a_request_outlasts_the_wait_for_a_hung_voter() {
+    for option in ["", " --election-timeout 1s", " --election-timeout 2s"] {
+        let line = format!("node --id 1 --dir d --listen 127.0.0.1:1 --client 127.0.0.1:2{option}");
+        let Ok(Invocation::Node(run)) = parsed(&line) else { panic!("{line} is refused") };
+        let config = crate::setup::setup(&run.node, None).unwrap().config;
+        assert!(config.raft.disk_timeout + config.raft.heartbeat_interval < config.request_timeout, "{line}");
+    }
+}
+
+#[test]
 fn a_directory_in_use_or_of_another_node_is_refused() {
     let mut cluster = Cluster::start(1);
     let args = cluster.args(0);
