@@ -49,6 +49,7 @@ fn each_kind_of_dead_link_is_found() {
         "[a](#comment)\n```sh\n# comment\n```",
         "[`A`]\n\n[`A`]: src/missing.rs \"quorate::A\"",
         "[`A`] has no definition",
+        "[a][missing] and [`B`][b]\n\n[b]: src",
     ] {
         assert_eq!(count(dead), 1, "{dead}");
     }
@@ -56,6 +57,7 @@ fn each_kind_of_dead_link_is_found() {
         "[a](CONTRIBUTING.md#rules), [`b`](src) and [c](https://example.com/missing.md)",
         "## The `Config`, and more\n[a](#the-config-and-more)",
         "[`A`]\n\n[`A`]: src/lib.rs \"quorate::A\"",
+        "`calls[0][1]`",
         "`calls[0](missing)`\n```\ncalls[0](missing)\n```",
     ] {
         assert_eq!(count(sound), 0, "{sound}");
@@ -85,10 +87,8 @@ fn dead_links(page: &Path, text: &str) -> Vec<String> {
                 complaints.push(format!("{}: the link to {target} is dead: {reason}", page.display()));
             }
         }
-        for (label, rest) in line.split("[`").skip(1).filter_map(|rest| rest.split_once("`]")) {
-            if !rest.starts_with(['(', '[']) && !text.contains(&format!("\n[`{label}`]: ")) {
-                complaints.push(format!("{}: the link [`{label}`] has no definition", page.display()));
-            }
+        for label in labels(line).into_iter().filter(|label| !text.contains(&format!("\n[{label}]: "))) {
+            complaints.push(format!("{}: the link [{label}] has no definition", page.display()));
         }
     }
     complaints
@@ -110,6 +110,15 @@ fn targets(line: &str) -> Vec<&str> {
     let inline = outside_of_code.flat_map(|part| part.split("](").skip(1));
     let definition = line.strip_prefix('[').and_then(|rest| rest.split_once("]: ")).map(|(_, target)| target);
     inline.chain(definition).filter_map(|rest| rest.split([')', ' ']).next()).collect()
+}
+
+/// The labels in `line` that need a definition: an item in brackets, and the second brackets of `[text][label]`.
+fn labels(line: &str) -> Vec<String> {
+    let items = line.split("[`").skip(1).filter_map(|rest| rest.split_once("`]"));
+    let items = items.filter(|(_, rest)| !rest.starts_with(['(', '['])).map(|(item, _)| format!("`{item}`"));
+    let outside_of_code = line.split('`').step_by(2);
+    let named = outside_of_code.flat_map(|part| part.split("][").skip(1));
+    items.chain(named.filter_map(|rest| Some(rest.split_once(']')?.0.to_owned()))).collect()
 }
 
 fn follow(page: &Path, text: &str, target: &str) -> Result<(), &'static str> {
