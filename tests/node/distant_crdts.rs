@@ -70,6 +70,17 @@ fn a_comparison_does_not_repeat_the_pushes_on_their_way() {
 }
 
 #[test]
+fn distance_makes_no_writer_repeat_its_pushes() {
+    let [near, far] = [Path::NEAR, FAR].map(|path| {
+        let mut fixture = Fixture { writers: 3, ..Fixture::new(path, 1000) };
+        fixture.write_for(4);
+        fixture.sites.links[0][2].bytes
+    });
+    // The margin is for the digests of further comparisons.
+    assert!(far < near + 2000, "{far} bytes; between neighbours, {near}");
+}
+
+#[test]
 fn a_replica_catches_up_under_load_after_a_partition() {
     let mut fixture = Fixture::new(FAR, 1000);
     fixture.sites.set_paths_of(2, Path { loss_per_mille: 1000, ..FAR });

@@ -107,6 +107,19 @@ fn a_chunk_is_repeated_once_however_many_probes_report_it() {
 }
 
 #[test]
+fn the_window_stays_narrow_after_a_loss() {
+    let mut cluster = needing_snapshot(|_| {});
+    while cluster.network.intercept(|_, _, it| chunk_in(it) == Some(5)).is_empty() {
+        assert!(cluster.deliver_one());
+    }
+    for received in 6..=8 {
+        deliver_up_to_chunk(&mut cluster, received);
+        let travelling = cluster.network.iter().filter_map(|(.., it)| chunk_in(it)).count();
+        assert!(travelling <= 2, "{travelling} chunks travel behind the first {received}");
+    }
+}
+
+#[test]
 fn a_chunk_that_is_lost_again_after_a_partition_is_repeated() {
     let mut cluster = needing_snapshot(|_| {});
     deliver_up_to_chunk(&mut cluster, 5);

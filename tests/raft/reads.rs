@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::id::RequestId;
 use quorate::machine::{Effect, Input, Machine};
-use quorate::raft::{Cell, Config, MemberChange, Message, Notice, PROMISE, Refusal, Request, Timer};
+use quorate::raft::{BatchId, Cell, Config, MemberChange, Message, Notice, PROMISE, Refusal, Request, Timer};
 use quorate::time::Time;
 
 use crate::cluster::{Cluster, n};
@@ -254,4 +254,22 @@ fn a_lease_lies_between_clock_error_and_timeout() {
         config.lease = Duration::from_millis(ms);
         assert_eq!(config.validate(n(1)).is_ok(), is_valid, "{ms} ms");
     }
+}
+
+#[test]
+fn a_late_copy_of_a_batch_does_not_displace_the_next_one() {
+    let mut cluster = led(|_| {});
+    let term = cluster.machine(n(1)).term();
+    let [old, new] = [1, 2].map(|number| BatchId { incarnation: 1, number });
+    // Both batches wait behind the round of this read.
+    read(&mut cluster, 1, 0);
+    for batch in [new, old] {
+        cluster.deliver_to(n(1), n(2), Message::ReadIndex { term, batch });
+    }
+    cluster.deliver_all();
+    let answered = cluster.delivered.iter().filter_map(|(.., message)| match message {
+        Message::ReadIndexReply { batch, .. } => Some(*batch),
+        _ => None,
+    });
+    assert_eq!(answered.collect::<Vec<_>>(), [new]);
 }

@@ -11,6 +11,7 @@ mod damage;
 mod disk;
 mod disputes;
 mod distance;
+mod health;
 mod ids;
 mod leadership;
 mod levels;
