@@ -144,7 +144,8 @@ fn write_as_older(
         twin.get(&key).cloned()
     };
     let update = |op| MapOp::Update(key, op);
-    let (written, read) = (old::Stage::Open(7), new::Stage::Open(7));
+    let written = old::Stage::Open(7);
+    let read = new::Stage::Open(7);
     match dice.roll(0..=5) {
         0 => assert!(apply(vec![MapOp::Remove(key)]).is_none(), "a removal takes the unknown entries too"),
         1 => {

@@ -156,7 +156,8 @@ impl Reference {
             expected.extend(address.map(|address| MemberChange::Move { node: member.node, address }));
         }
 
-        let (node, place) = (dice.pick(&NODES), address(dice));
+        let node = dice.pick(&NODES);
+        let place = address(dice);
         let address = place.encode();
         let change = dice.pick(&[
             MemberChange::Move { node, address: address.clone() },

@@ -84,13 +84,18 @@ fn run(run: &mut Run) {
 
 fn check_retries(dice: &mut Dice) {
     let kind = dice.index(3);
-    let (is_at_most_once, is_numbered, is_at_any_node) = (kind == 1, kind == 2, dice.one_in(2));
+    let is_at_most_once = kind == 1;
+    let is_numbered = kind == 2;
+    let is_at_any_node = dice.one_in(2);
     let attempts = [Attempts::idempotent(), Attempts::at_most_once(), Attempts::numbered()][kind];
     let mut attempts = if is_at_any_node { attempts.at_any_node() } else { attempts };
-    let (first_pause, max_pause, timeout) = (ms(dice.pick(&[1, 2, 30])), ms(dice.pick(&[8, 20])), ms(60));
+    let first_pause = ms(dice.pick(&[1, 2, 30]));
+    let max_pause = ms(dice.pick(&[8, 20]));
+    let timeout = ms(60);
     let mut schedule =
         RetrySchedule::new(RetryTiming::new(timeout).with_pauses(first_pause, max_pause), Time::ZERO);
-    let (mut elapsed, mut may_have_run) = (Duration::ZERO, false);
+    let mut elapsed = Duration::ZERO;
+    let mut may_have_run = false;
     for failures in 0.. {
         let cause = if dice.one_in(5) { dice.pick(&LASTING) } else { dice.pick(&TRANSIENT) };
         let is_unknown = dice.one_in(3);

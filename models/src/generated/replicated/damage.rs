@@ -109,10 +109,12 @@ fn check_pages(group: &mut Group, node: NodeId) {
 fn fetch(dice: &mut Dice) {
     let mut group = with_lagging_node(dice, 0);
     group.cluster.restart(THIRD);
-    let (failing, fault) = (dice.below(12), dice.below(3));
+    let failing = dice.below(12);
+    let fault = dice.below(3);
     let limit = if fault == 0 { HEARTBEAT * 4 } else { ELECTION * 20 };
     let end = group.cluster.now.after(limit);
-    let (mut replies, mut first_wanted) = (0, 0);
+    let mut replies = 0;
+    let mut first_wanted = 0;
     while group.replica(THIRD).state().summary.pages < PAGES {
         let event = group.next_event(end).expect("a fetch survives any one fault");
         if let Event::Arrival((.., Message::FetchPages(start))) = &event {

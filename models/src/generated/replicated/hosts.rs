@@ -39,7 +39,8 @@ fn check_space(dice: &mut Dice) {
     let unsaved = if dice.one_in(2) { 0 } else { dice.below(disk / 4) };
     // Each byte of data needs two of the disk.
     let data_within = |reserved: u64| free.saturating_sub(unsaved + reserved) / 2;
-    let (capacity, room) = ((disk - reserve) / 2, data_within(reserve));
+    let capacity = (disk - reserve) / 2;
+    let room = data_within(reserve);
     let largest = dice.pick(&[100, room, room + 1]);
     let space = HostSpace::new(disk - free, free, unsaved, largest);
     assert_eq!((space.capacity, space.room, space.move_room), (capacity, room, data_within(reserve / 4)));
@@ -57,7 +58,8 @@ fn check_space(dice: &mut Dice) {
 /// Snapshots take a quarter of the time, in the order of their requests.
 fn check_turns(dice: &mut Dice) {
     let mut turns = SnapshotTurns::default();
-    let (mut now, mut free_at) = (0, 0);
+    let mut now = 0;
+    let mut free_at = 0;
     for _ in 0..ROUNDS {
         now += dice.pick(&[0, 3, 2000]);
         let chunk_time = dice.pick(&[1, 250, 251, 60_000]);
@@ -72,7 +74,8 @@ fn check_writers(dice: &mut Dice) {
     let mut count = WriterCount::new(Some(announced));
     let mut earlier_sharers = 1;
     for _ in 0..5 {
-        let (groups, batches) = (dice.pick(&[1, 3, 4, 9]), dice.pick(&[0, 9, 255, 256]));
+        let groups = dice.pick(&[1, 3, 4, 9]);
+        let batches = dice.pick(&[0, 9, 255, 256]);
         let mut busy = BTreeSet::new();
         for group in (0..batches).map(|batch| GroupId(batch % groups)) {
             let divisor = busy.insert(group).then(|| busy.len().next_power_of_two().max(earlier_sharers));

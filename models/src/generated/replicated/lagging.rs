@@ -45,7 +45,8 @@ fn run(run: &mut Run) {
 /// Each member saves at its own threshold, and retains the trailing entries that fit both limits.
 fn compaction(dice: &mut Dice) {
     let threshold = dice.pick(&[400, 700]);
-    let (trailing_entries, trailing_bytes) = (dice.pick(&[0, 2, 100]), dice.pick(&[0, 64, 10_000]));
+    let trailing_entries = dice.pick(&[0, 2, 100]);
+    let trailing_bytes = dice.pick(&[0, 64, 10_000]);
     let mut group = Group::new(dice, 3, &|config| {
         config.compact_after_bytes = threshold;
         config.raft.trailing_entries = trailing_entries;
@@ -157,7 +158,8 @@ fn retention(dice: &mut Dice) {
 
 /// One chunk travels at first, and then a whole window. A loss wastes at most that window.
 fn window(dice: &mut Dice) {
-    let (max_messages, max_bytes) = (dice.pick(&[1, 3, 256]), dice.pick(&[1, 2 * CHUNK_BYTES, 1 << 20]));
+    let max_messages = dice.pick(&[1, 3, 256]);
+    let max_bytes = dice.pick(&[1, 2 * CHUNK_BYTES, 1 << 20]);
     let mut group = with_lagging_node(dice, &|config| {
         config.raft.max_inflight_messages = max_messages;
         config.raft.max_inflight_bytes = max_bytes;
@@ -168,7 +170,8 @@ fn window(dice: &mut Dice) {
     group.run_for(Duration::ZERO);
     group.cluster.restart(THIRD);
     let end = group.cluster.now.after(HEARTBEAT * 12);
-    let (mut sent, mut widest) = (0, 0);
+    let mut sent = 0;
+    let mut widest = 0;
     while group.replica(THIRD).applied() < group.replica(LEADER).applied() {
         let travelling =
             group.cluster.network.iter().filter(|(.., message)| has_chunk(message)).count() as u64;
@@ -282,7 +285,8 @@ fn damaged_chunk(dice: &mut Dice) {
 /// A follower that starts from an older copy of its disk is reported, and repaired.
 fn older_disk(dice: &mut Dice) {
     let mut group = Group::new(dice, 3, &|_| {});
-    let (older, intact) = (group.cluster.disk(THIRD).clone(), group.raft(THIRD).last().index);
+    let older = group.cluster.disk(THIRD).clone();
+    let intact = group.raft(THIRD).last().index;
     (0..=dice.below(3)).for_each(|_| group.write(LEADER, Command::default()));
     group.run_for(INTERVAL);
     let acknowledged = group.raft(THIRD).last().index;

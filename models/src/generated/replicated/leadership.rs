@@ -32,7 +32,9 @@ const fn is_timeout_now(message: &Message) -> bool {
 }
 
 fn transfers(dice: &mut Dice) {
-    let (pre_vote, check_quorum, lease) = (dice.one_in(2), dice.one_in(2), ms(dice.pick(&[0, 200])));
+    let pre_vote = dice.one_in(2);
+    let check_quorum = dice.one_in(2);
+    let lease = ms(dice.pick(&[0, 200]));
     let count = dice.pick(&[3, 5]);
     let mut group = Group::new(dice, count, &|config| {
         config.raft.pre_vote = pre_vote;
@@ -180,7 +182,8 @@ fn hung_leader(dice: &mut Dice) {
 
 /// While nothing commits, a leader accepts and gathers exactly as many proposals as its limits permit.
 fn limits_of_proposals(dice: &mut Dice) {
-    let (max_entries, max_bytes) = (dice.pick(&[3, 5, 100]), dice.pick(&[1, 60, 64, 10_000]));
+    let max_entries = dice.pick(&[3, 5, 100]);
+    let max_bytes = dice.pick(&[1, 60, 64, 10_000]);
     let max_gathered = dice.pick(&[1, 2, 3]);
     let mut group = Group::new(dice, 3, &|config| {
         config.raft.max_uncommitted_entries = max_entries;
@@ -193,7 +196,8 @@ fn limits_of_proposals(dice: &mut Dice) {
         let is_disk_busy = dice.one_in(2);
         group.cluster.node_mut(LEADER).disk_works = !is_disk_busy;
         let before = group.raft(LEADER).last().index.0;
-        let (mut accepted, mut bytes) = (0, 0);
+        let mut accepted = 0;
+        let mut bytes = 0;
         let mut writes = Vec::new();
         for _ in 0..8 {
             let size = dice.pick(&[16, 16, 20, 32]);

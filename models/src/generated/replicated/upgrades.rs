@@ -41,7 +41,8 @@ fn rolling_upgrade(dice: &mut Dice) {
     let new_command = || Command { version: 1, ..Command::default() };
     let mut active = (0, first_level);
     for slot in order {
-        let (version, level) = (u32::from(!dice.one_in(8)), dice.pick(&[first_level.max(1), 2, 2]));
+        let version = u32::from(!dice.one_in(8));
+        let level = dice.pick(&[first_level.max(1), 2, 2]);
         supported[slot] = (version, level);
         group.restart_with(NODES[slot], &|config| {
             config.max_version = version;
@@ -139,7 +140,9 @@ fn check_messages(dice: &mut Dice) {
 
 /// Messages, each with the capabilities that it needs, and with its form for a peer without them.
 fn messages() -> Vec<(Message, Capabilities, Option<Message>)> {
-    let (index, digest, start) = (Index(1), 1, PageOffset::default());
+    let index = Index(1);
+    let digest = 1;
+    let start = PageOffset::default();
     let both_levels = LEVEL_1.union(LEVEL_2);
     let inner = || RaftMessage::TimeoutNow { term: Term(1) };
     let mut messages = vec![

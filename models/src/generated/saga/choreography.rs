@@ -211,21 +211,35 @@ impl World<'_> {
         let own = (0..steps.len()).filter(is_open).find(|at| steps[*at].service == to);
         let mut reason = Rejection::Contradiction;
         match (self.random.index(12), own) {
-            (0, _) => (from, reason) = (self.random.pick(&[STRANGER, to]), Rejection::NotAParticipant),
-            (1, _) => (event.saga.initiator, reason) = (STRANGER, Rejection::NotAParticipant),
-            (2, _) => {
-                (event.fingerprint, reason) = (!event.fingerprint, unless_new(Rejection::UnknownDefinition));
+            (0, _) => {
+                from = self.random.pick(&[STRANGER, to]);
+                reason = Rejection::NotAParticipant;
             }
-            (3, _) => (event.input, reason) = (vec![7; 3], unless_new(Rejection::BeyondLimit)),
+            (1, _) => {
+                event.saga.initiator = STRANGER;
+                reason = Rejection::NotAParticipant;
+            }
+            (2, _) => {
+                event.fingerprint = !event.fingerprint;
+                reason = unless_new(Rejection::UnknownDefinition);
+            }
+            (3, _) => {
+                event.input = vec![7; 3];
+                reason = unless_new(Rejection::BeyondLimit);
+            }
             (4, _) if to == name.initiator => {
-                (event.saga.saga, reason) = (SagaId(9999), Rejection::UnknownSaga);
+                event.saga.saga = SagaId(9999);
+                reason = Rejection::UnknownSaga;
             }
             (5, _) if known.is_some() && machine.end(name).is_none() => {
                 event.low_watermark = SagaId(name.saga.0 + 1);
             }
             (6, _) => event.facts.cancel_requested = Some(Cause::Refused(step_id(0))),
             (7 | 8, Some(own)) => event.facts.done.insert(step_id(own)),
-            (9, _) => (event.facts.cause, event.facts.failed) = (Some(Cause::Cancelled), StepSet::EMPTY),
+            (9, _) => {
+                event.facts.cause = Some(Cause::Cancelled);
+                event.facts.failed = StepSet::EMPTY;
+            }
             (10, _) if !steps[steps.len() - 1].after.is_empty() => {
                 event.facts.done = StepSet::of(step_id(steps.len() - 1));
             }

@@ -48,8 +48,14 @@ fn plan(wait: Wait) -> Plan {
     match wait {
         Wait::Sleep => step.work = Work::Sleep(LENGTH),
         Wait::Signal => step.work = Work::Signal(LENGTH),
-        Wait::Backoff => (step.policy.backoff, step.policy.max_backoff) = (LENGTH, LENGTH),
-        Wait::Rate => (step.policy.backoff, step.rate) = (Duration::ZERO, Some(CallRate::new(1, LENGTH))),
+        Wait::Backoff => {
+            step.policy.backoff = LENGTH;
+            step.policy.max_backoff = LENGTH;
+        }
+        Wait::Rate => {
+            step.policy.backoff = Duration::ZERO;
+            step.rate = Some(CallRate::new(1, LENGTH));
+        }
         Wait::Deadline => {}
     }
     Plan::new("order", Version(1), (wait == Wait::Deadline).then_some(LENGTH), vec![first, step]).unwrap()

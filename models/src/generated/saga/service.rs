@@ -68,7 +68,8 @@ fn run(run: &mut Run) {
     for (owner, (epoch, low_watermark)) in reference.owners.clone() {
         let saga = SagaId(low_watermark.0 + 99);
         let key = IdempotencyKey { owner, saga, step: step_id(0) };
-        let (action, task) = (Action::Probe, TaskId(0));
+        let action = Action::Probe;
+        let task = TaskId(0);
         let call = Call { key, epoch, attempt: 0, action, low_watermark: saga, task, input: Vec::new() };
         reference.judge(&mut host, Input::Message { from: owner, message: Message::Call(call) });
     }

@@ -204,7 +204,8 @@ impl disk::Database for Failing<'_> {
 /// Each call of a restore or a recovery fails in turn. No replica starts on the files that this leaves.
 fn failed_rebuild(dice: &mut Dice) {
     let (fixture, lagging) = with_received_copy();
-    let (survivor, leader) = (fixture.host(lagging), fixture.host(fixture.leader().expect("a leader")));
+    let survivor = fixture.host(lagging);
+    let leader = fixture.host(fixture.leader().expect("a leader"));
     let raft = survivor.replica.raft();
     assert_eq!(
         last_entry(&survivor.store).map(|(owner, last)| (owner.node, last)),

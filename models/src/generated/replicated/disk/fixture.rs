@@ -50,13 +50,15 @@ pub(super) struct Fixture {
 /// A configuration with sessions that never expire, as the reference assumes.
 pub(super) fn config(cluster: u64, voters: &[NodeId]) -> Config {
     let mut config = Config::new(raft::Config::new(ClusterId(cluster), voters.iter().copied()));
-    (config.max_version, config.sessions.timeout_ms) = (0, u32::MAX);
+    config.max_version = 0;
+    config.sessions.timeout_ms = u32::MAX;
     config
 }
 
 /// A marker follows about every tenth write, and a follower that misses it needs a copy of several chunks.
 pub(super) fn short_log(config: &mut Config) {
-    (config.compact_after_bytes, config.raft.trailing_entries) = (400, 0);
+    config.compact_after_bytes = 400;
+    config.raft.trailing_entries = 0;
     config.raft.max_chunk_bytes = 64;
 }
 
@@ -106,8 +108,9 @@ impl Fixture {
         change: impl FnOnce(&mut Config, &mut Store, &mut Database),
     ) {
         let host = self.host(node);
-        let (mut config, mut store, mut database) =
-            (host.replica.config().clone(), host.store.clone(), host.database.clone());
+        let mut config = host.replica.config().clone();
+        let mut store = host.store.clone();
+        let mut database = host.database.clone();
         change(&mut config, &mut store, &mut database);
         self.start(node, config, store, database);
     }

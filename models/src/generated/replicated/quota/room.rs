@@ -161,7 +161,8 @@ impl Subject<'_> {
     }
 
     fn write(&mut self, dice: &mut Dice) {
-        let (pending, room) = (self.pending.values().sum::<u64>(), self.admitted_room());
+        let pending = self.pending.values().sum::<u64>();
+        let room = self.admitted_room();
         let wanted = dice.pick(&[20, room, room + 1, (room / 3).saturating_sub(pending), room / 3 + 1]);
         let size = to_usize(wanted.clamp(20, self.largest_command));
         let command = if dice.one_in(4) { Command::default() } else { Command::of_size(size) };
@@ -322,7 +323,9 @@ impl Subject<'_> {
 
     fn check_snapshot(&mut self) {
         let replica = self.group.replica(self.node);
-        let (room, log_bytes, writes) = (self.own_room(), self.log_bytes(), replica.state().summary.writes);
+        let room = self.own_room();
+        let log_bytes = self.log_bytes();
+        let writes = replica.state().summary.writes;
         if room >= self.largest_command {
             self.saves.pause = 1;
         }

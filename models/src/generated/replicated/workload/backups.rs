@@ -196,7 +196,8 @@ impl Expected {
 
         let mut cluster = Cluster::<Replica>::new(1);
         cluster.add_node(Node::with_disk(FOUNDER, operator.member(), store, 0).with_check(Replica::check));
-        let (state, status) = (cluster.machine(FOUNDER).state(), cluster.machine(FOUNDER).status());
+        let state = cluster.machine(FOUNDER).state();
+        let status = cluster.machine(FOUNDER).status();
         let Reference { summary, version, rules, id_offset, .. } = self.reference;
         assert_eq!(state.summary, Summary { jump, ..summary }, "the new state");
         assert_eq!((state.version, status.level, state.id_offset), (version, rules.level, id_offset));

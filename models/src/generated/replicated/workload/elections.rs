@@ -183,7 +183,8 @@ impl Elections {
 
     /// Whatever waits has a timer, and no other timer is set.
     fn check_timers(&mut self, step: &Step<'_>) {
-        let (replica, raft) = (&step.node.machine, step.raft());
+        let replica = &step.node.machine;
+        let raft = step.raft();
         let config = raft.config();
         let check = |timer: Timer, is_needed: bool, longest: Duration| {
             let left = step.due(timer).map(|due| due.since(step.now));

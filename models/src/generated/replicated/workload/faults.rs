@@ -194,7 +194,8 @@ impl Fixture {
     }
 
     fn begin_run(&mut self, id: NodeId) {
-        let (replica, now) = (self.cluster.machine(id), self.cluster.now);
+        let replica = self.cluster.machine(id);
+        let now = self.cluster.now;
         let judges = Judges {
             elections: Elections::new(replica.raft(), now),
             replication: Replication::default(),

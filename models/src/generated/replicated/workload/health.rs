@@ -163,7 +163,8 @@ impl Monitor {
         shown: MemberHealth,
         now: Time,
     ) {
-        let (raft, node) = (replica.raft(), member.node);
+        let raft = replica.raft();
+        let node = member.node;
         let of_leader = self.contact.filter(|(from, _)| *from == node).map(|(_, at)| at);
         let contact =
             if node == raft.id() { Some(now) } else { peer.map_or(of_leader, Progress::last_reply) };
@@ -182,7 +183,8 @@ impl Monitor {
         let gets_snapshot = matches!(peer.mode, Mode::Snapshot(_));
         self.behind
             .retain(|other, it| *other != node || (is_live && lag != Some(0) && it.matched == peer.matched));
-        let (mut may_be_stuck, mut is_stuck) = (false, false);
+        let mut may_be_stuck = false;
+        let mut is_stuck = false;
         if is_live && lag != Some(0) {
             let first = Behind { matched: peer.matched, since: now, uses_log_since: None };
             let behind = self.behind.entry(node).or_insert(first);
@@ -204,11 +206,13 @@ impl Monitor {
 
     /// What a reader sees at the limits of each timeout.
     pub(super) fn check_reader(&self, replica: &Replica, committed: &[Entry], dice: &mut Dice) {
-        let (raft, vitals) = (replica.raft(), &self.vitals);
+        let raft = replica.raft();
+        let vitals = &self.vitals;
         let disk_timeout = raft.config().disk_timeout;
         let limit = replica.config().clock_interval + disk_timeout;
         let age = dice.pick(&[ms(0), limit, limit + ms(1), MINUTE - ms(1), MINUTE]);
-        let (is_stopping, is_stopped) = (dice.one_in(4), dice.one_in(4));
+        let is_stopping = dice.one_in(4);
+        let is_stopped = dice.one_in(4);
         let mut published = vitals.clone();
         published.is_stopped = is_stopped;
         let read = published.read(vitals.at.after(age), is_stopping, Some(StoreId(7)));

@@ -98,7 +98,8 @@ impl Peer {
     }
 
     fn check(&self, step: &Step<'_>, member: &MemberInfo, progress: &Progress) {
-        let (raft, node) = (step.raft(), member.node);
+        let raft = step.raft();
+        let node = member.node;
         let config = raft.config();
         let bytes: usize = self.window.iter().map(|(_, bytes)| bytes).sum();
         let earlier_bytes = bytes - self.window.back().map_or(0, |(_, bytes)| *bytes);

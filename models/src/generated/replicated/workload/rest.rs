@@ -32,7 +32,8 @@ fn idle_position(fixture: &Fixture) -> Result<Position, String> {
     let leader = fixture.leader().ok_or("there is no leader")?;
     for member in leader.membership().members().iter().filter(|member| member.status != Status::Removed) {
         let node = fixture.cluster.node(member.node);
-        let (status, raft) = (node.machine.status(), node.machine.raft());
+        let status = node.machine.status();
+        let raft = node.machine.raft();
         let vitals = fixture.vitals(member.node);
         let is_periodic = |timer: &Timer| {
             matches!(timer, Timer::Clock | Timer::Raft(Election | Heartbeat | Probe | Transfer))
