@@ -1,17 +1,31 @@
 //! Presents generators to the simulator. A reference judges by assertions, so a panic violates the claim of its generator.
 
 use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe, catch_unwind};
+use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_check::check::Protocol;
 use quorate_check::coverage::Coverage;
+use quorate_check::simulate::{CANARY, Tally, TraceHash};
 use quorate_check::simulate::{ExplainedFailure, Options, SeedFailure, SeedReport, Simulation};
-use quorate_check::simulate::{Tally, TraceHash};
 use quorate_check::trace::Replayer;
 use serde::de::Error as _;
 
 use super::dice::Dice;
+
+/// Fails on purpose in one seed of a hundred, for `--canary`. Its failure takes the path of any other.
+const CANARY_GENERATOR: Generator = Generator {
+    claim: CANARY,
+    must_reach: &[],
+    run: |run| assert!(!run.dice().one_in(100), "the canary fails on purpose"),
+};
+
+thread_local! {
+    /// The file, line and column of the last panic of this thread.
+    static PANIC_LOCATION: Cell<Option<String>> = const { Cell::new(None) };
+}
 
 /// A seeded run, and what it shows.
 pub(super) struct Generator {
@@ -59,12 +73,23 @@ pub(super) fn protocol(name: &'static str, generators: &'static [Generator]) -> 
 
 struct Generators(&'static [Generator]);
 
+impl Generators {
+    fn selected(&self, options: &Options) -> impl Iterator<Item = &Generator> {
+        options.canary.then_some(&CANARY_GENERATOR).into_iter().chain(self.0)
+    }
+}
+
 impl Generator {
-    /// Runs one seed. Returns the text of the failed assertion too.
+    /// Runs one seed. Returns the text and the location of the failed assertion too.
     fn run_seed(&self, seed: u64) -> (Run, Option<String>) {
+        record_panic_locations();
         let mut run = Run { dice: Dice::new(seed, self.claim), events: 0, reached: Vec::new() };
         let outcome = catch_unwind(AssertUnwindSafe(|| (self.run)(&mut run)));
-        (run, outcome.err().map(|payload| text_of(&*payload)))
+        let assertion = outcome.err().map(|payload| {
+            let location = PANIC_LOCATION.take().unwrap_or_else(|| "an unknown location".to_owned());
+            format!("{}\nat {location}", text_of(&*payload))
+        });
+        (run, assertion)
     }
 
     const fn failure(&self, seed: u64, run: &Run) -> SeedFailure {
@@ -73,7 +98,7 @@ impl Generator {
 }
 
 impl Simulation for Generators {
-    fn run(&self, seed: u64, _: &Options, stop: &AtomicBool) -> Option<SeedReport> {
+    fn run(&self, seed: u64, options: &Options, stop: &AtomicBool) -> Option<SeedReport> {
         let mut report = SeedReport {
             tally: Tally::default(),
             reached: Vec::new(),
@@ -81,7 +106,7 @@ impl Simulation for Generators {
             failure: None,
             hash: TraceHash::default(),
         };
-        for generator in self.0 {
+        for generator in self.selected(options) {
             if stop.load(Ordering::Relaxed) {
                 return None;
             }
@@ -98,8 +123,8 @@ impl Simulation for Generators {
         Some(report)
     }
 
-    fn explain(&self, seed: u64, _: &Options) -> Option<ExplainedFailure> {
-        self.0.iter().find_map(|generator| {
+    fn explain(&self, seed: u64, options: &Options) -> Option<ExplainedFailure> {
+        self.selected(options).find_map(|generator| {
             let (run, assertion) = generator.run_seed(seed);
             let failure = generator.failure(seed, &run);
             Some(ExplainedFailure { failure, steps: Vec::new(), events: 0, state: assertion?, file: None })
@@ -113,6 +138,18 @@ impl Simulation for Generators {
     fn replayer(&self, _: serde_json::Value) -> Result<Box<dyn Replayer>, serde_json::Error> {
         Err(serde_json::Error::custom("a generated run has no trace: simulate its seed again"))
     }
+}
+
+/// Many assertions have no message, and only a hook learns the location of a panic. The earlier hook still prints it, with any backtrace.
+fn record_panic_locations() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let earlier = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            PANIC_LOCATION.set(info.location().map(ToString::to_string));
+            earlier(info);
+        }));
+    });
 }
 
 fn text_of(payload: &dyn Any) -> String {
