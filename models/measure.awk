@@ -1,5 +1,5 @@
 # Sums two reports of llvm-cov (lcov format) by module: that of the worlds, and that of worlds and simulator together.
-# It exits with 1 if a share of the second is below its minimum.
+# It exits with 1 if a share of the second is below its minimum, or if a source file cannot be read.
 BEGIN {
     MODULE_PERCENT_MIN = 80
     TOTAL_PERCENT_MIN = 90
@@ -45,6 +45,7 @@ function find_omitted_lines(path,    text, number, ending) {
         if (text == ending) ending = ""
     }
     close(path)
+    if (report == 2 && !number) failures = failures sprintf("FAILED: src/core/%s cannot be read\n", file)
 }
 
 function percent(which, name) {

@@ -14,6 +14,7 @@ mod first;
 mod generated;
 mod history;
 mod liveness;
+mod measure;
 mod mutant_files;
 mod operators;
 mod promises;
