@@ -11,6 +11,8 @@ use super::{Dice, Generator, Run, at_most, entries, repeat};
 const MIN_EPOCHS: usize = 32;
 /// A short digest, the latest epoch of each node, and one addition.
 const SHORT_BYTES: usize = 160;
+/// A receiver drops a transfer after so many intervals without a message.
+const ABANDONED_INTERVALS: usize = 120;
 
 const OLDER: &str = "a node prunes early beside an older member";
 const SUMMED: &str = "a node prunes early to sum its counters";
@@ -82,8 +84,22 @@ fn start_often(dice: &mut Dice, _: &mut Run) {
         }
         network.hop();
     }
-    at_most(network.rest(), 10, "the intervals until a mismatch is repaired");
+    await_repair(&mut network);
     assert_eq!(network.count(0), count, "each addition counts once");
+}
+
+fn await_repair(network: &mut Boards) {
+    network.drain();
+    network.pass(10);
+    let is_repaired = network.are_equal() && network.peers.iter().all(|peer| peer.machine.is_in_sync());
+    assert!(is_repaired, "a mismatch is repaired within ten intervals");
+
+    // A sender drops a needless transfer without a message. The receiver's timer then runs until it drops its part too.
+    let sent = network.sent;
+    let has_transfers = network.max_bytes < usize::MAX;
+    let limit = if has_transfers { ABANDONED_INTERVALS } else { 0 };
+    at_most(network.rest(), limit, "the intervals from a repair to the last timer");
+    assert_eq!(network.sent, sent, "no message follows a repair");
 }
 
 fn prune(dice: &mut Dice, run: &mut Run) {
