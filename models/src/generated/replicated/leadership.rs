@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::id::NodeId;
 use quorate::internal::replicated::{StopReport, Stopping, hide_priority};
 use quorate::raft::{self, Refusal};
-use quorate::replicated::{Cause, Error, Message};
+use quorate::replicated::{Cause, Error, Message, Timer};
 use quorate::testing::Random;
 
 use super::group::{DISK_TIMEOUT, ELECTION, Group, HEARTBEAT, INTERVAL, LEADER, SECOND, THIRD, has_entries};
@@ -24,7 +24,9 @@ fn run(run: &mut Run) {
     let mut dice = run.dice();
     dice.pick(&scenarios)(&mut dice);
     limits_of_proposals(&mut dice);
-    run.count_events(2);
+    let changes: [fn(&mut Dice); 2] = [overtaken_transfer, read_at_new_leader];
+    dice.pick(&changes)(&mut dice);
+    run.count_events(3);
 }
 
 const fn is_timeout_now(message: &Message) -> bool {
@@ -71,6 +73,38 @@ fn transfers(dice: &mut Dice) {
         group.heal();
         group.run_for(HEARTBEAT);
     }
+}
+
+/// A third node wins an election during a transfer. The transfer ends at once, and leaves nothing behind for a later leadership.
+fn overtaken_transfer(dice: &mut Dice) {
+    let mut group = Group::new(dice, 3, &|config| {
+        config.raft.pre_vote = false;
+        config.raft.check_quorum = false;
+        config.raft.lease = Duration::ZERO;
+    });
+    group.lose(|_, message| is_timeout_now(message));
+    let transfer = group.ask(LEADER, |id| Request::TransferLeadership { id, to: SECOND });
+    group.cluster.fire(THIRD, Timer::Raft(raft::Timer::Election));
+    group.run_for(Duration::ZERO);
+    assert_eq!(group.leader(), Some(THIRD), "the only candidate leads");
+    assert_eq!(group.raft(LEADER).transfer_target(), None, "a transfer ends with its leadership");
+    assert!(group.result(LEADER, transfer).is_err(), "a transfer fails unless its target leads");
+
+    group.heal();
+    let back = group.ask(THIRD, |id| Request::TransferLeadership { id, to: LEADER });
+    assert_eq!((group.result(THIRD, back), group.leader()), (Ok(()), Some(LEADER)));
+    group.write(LEADER, Command::default());
+}
+
+/// A read waits for the first commit of a new leader, but for no timer. A later repetition of the read would hide a stall.
+fn read_at_new_leader(dice: &mut Dice) {
+    let mut group = Group::new(dice, 3, &|_| {});
+    group.ask(LEADER, |id| Request::TransferLeadership { id, to: SECOND });
+    group.require("the target leads", Duration::ZERO, &|group| group.raft(SECOND).is_leader());
+    let began = group.cluster.now;
+    let read = group.ask(SECOND, |id| Request::Read { id, query: () });
+    assert_eq!(group.result(SECOND, read), Ok(()));
+    assert_eq!(group.cluster.now, began, "the first commit of a leader releases its reads");
 }
 
 fn priorities(dice: &mut Dice) {
