@@ -237,9 +237,6 @@ impl Fixture {
         judges.replication.on_step(&step);
         if let Some(monitor) = &mut judges.monitor {
             monitor.on_step(&step.node.machine, &notices, now.time);
-            if self.steps.is_multiple_of(16) {
-                monitor.check_reader(&step.node.machine, &self.consensus.committed, &mut self.dice);
-            }
         }
 
         let replica = self.cluster.machine(id);
@@ -249,6 +246,12 @@ impl Fixture {
             of_raft = Some(message);
         }
         self.consensus.on_step(replica.raft(), of_raft, now.time);
+        // The committed entries must include those of this step, which may have removed a member.
+        if let Some(monitor) = &judges.monitor
+            && self.steps.is_multiple_of(16)
+        {
+            monitor.check_reader(replica, &self.consensus.committed, &mut self.dice);
+        }
         self.verdicts.on_step(replica, notices, &self.consensus, now.time);
 
         for (from, to, message) in sent {
