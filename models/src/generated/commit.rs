@@ -32,6 +32,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     forwarding::DUPLICATES,
     hosted::alone::CALLS,
     hosted::alone::QUEUES,
+    hosted::alone::REFUSALS,
     hosted::group::FORWARDING,
     replica::OPERATIONS,
     replica::CLIENTS,

@@ -47,6 +47,9 @@ pub(in super::super) const QUEUES: Generator = Generator {
     run: run_queue,
 };
 
+pub(in super::super) const REFUSALS: Generator =
+    Generator { claim: "a refused transaction leaves nothing behind", must_reach: &[], run: run_refusals };
+
 struct Nodes {
     coordinator: Site<Coordinator<Work>>,
     served: Vec<Site<Participant<Work>>>,
@@ -335,5 +338,20 @@ fn run_queue(run: &mut Run) {
             let refusals = [refuses(&crowded, old), refuses(&crowded, young), refuses(&other, old)];
             assert_eq!(refusals, [waiting >= 1024, false, false], "the refusals while {waiting} wait");
         }
+    }
+}
+
+/// No caller sees a leak, so this compares the whole dispatcher.
+fn run_refusals(run: &mut Run) {
+    let Nodes { coordinator: mut site, mut outside, .. } = Nodes::new(run.dice());
+    while site.complete_all(&mut outside) {}
+    let idle = site.dispatcher.clone();
+    for names in [Vec::new(), vec![outside.dice.pick(&ALL); 2]] {
+        run.count_events(1);
+        site.begin(outside.resources.plan(&names), &mut outside);
+        site.flush(&mut outside);
+        let told = site.last_answer.take();
+        assert!(matches!(told, Some(Told::Refused(_) | Told::DuplicateResource(_))), "{names:?}: {told:?}");
+        assert_eq!(site.dispatcher, idle, "the dispatcher after the refusal of {names:?}");
     }
 }
