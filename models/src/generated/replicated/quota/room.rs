@@ -203,18 +203,24 @@ impl Subject<'_> {
             let is_interval = matches!(event, Event::Expiry(_, Timer::Clock));
             let must_report = is_interval && self.begin_interval();
             let declines = self.declines(&event);
+            // The reply to an earlier append may still be on its way.
+            let earlier_replies = self.replies_in_flight();
             let mut event = Some(event);
             let sent =
                 self.step(&mut |group, _| event.take().into_iter().for_each(|event| group.perform(event)));
-            let is_reply =
-                |message: &Message| matches!(message, Message::Raft(RaftMessage::AppendEntriesReply { .. }));
-            assert!(declines != Some(sent.iter().any(is_reply)), "the append must be declined: {declines:?}");
+            let has_replied = self.replies_in_flight() > earlier_replies;
+            assert!(declines != Some(has_replied), "the append must be declined: {declines:?}");
             let has_reported = sent.iter().any(|message| matches!(message, Message::Room(_)));
             assert!(
                 !must_report || has_reported,
                 "the room is reported in each interval while a disk is short"
             );
         }
+    }
+
+    fn replies_in_flight(&self) -> usize {
+        let own = self.group.cluster.network.iter().filter(|(from, ..)| *from == self.node);
+        own.filter(|(.., it)| matches!(it, Message::Raft(RaftMessage::AppendEntriesReply { .. }))).count()
     }
 
     /// Lets the subject take a step, judges it, and returns its messages.

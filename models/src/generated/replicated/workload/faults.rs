@@ -7,7 +7,7 @@ use quorate::durable::Recover;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::replicated::Vitals;
 use quorate::machine::{Input, InputOf, Machine};
-use quorate::raft::Index;
+use quorate::raft::{self, Index};
 use quorate::replicated::{Member, Message, Timer};
 use quorate::testing::{Cluster, Node};
 use quorate::time::Time;
@@ -20,7 +20,7 @@ use super::replication::Replication;
 use super::step::Step;
 use super::tally::Copying;
 use super::verdicts::Verdicts;
-use super::{Dice, NODES, Raft, Replica, Request, ms, options};
+use super::{Dice, NODES, Notice, Raft, Replica, Request, ms, options};
 
 pub(super) struct Fixture {
     pub(super) cluster: Cluster<Replica>,
@@ -57,6 +57,7 @@ struct Judges {
 enum Trigger<'a> {
     Arrival(&'a Packet),
     Expiry(Timer),
+    OutdatedLoad,
     Other,
 }
 
@@ -178,6 +179,10 @@ impl Fixture {
             Event::Repair => self.repair(node),
             _ if !self.cluster.node(node).is_up() => {}
             Event::Sync => self.sync(node),
+            Event::Loaded(input) if self.is_outdated(node, &input) => {
+                self.cluster.step(node, *input);
+                self.end_step(node, Trigger::OutdatedLoad);
+            }
             Event::Loaded(input) => self.step(node, *input),
             Event::Arrival(packet) if self.cluster.network.is_connected(packet.from, node) => {
                 if let Some(Judges { monitor: Some(monitor), .. }) = self.judges.get_mut(&node) {
@@ -191,6 +196,13 @@ impl Fixture {
             }
             Event::Arrival(_) => {}
         }
+    }
+
+    /// Whether the disk has replaced the first entry of a load since it was read.
+    fn is_outdated(&self, node: NodeId, input: &InputOf<Replica>) -> bool {
+        let Input::Loaded { log, from, entries } = input else { return false };
+        let stored = self.cluster.disk(node).range(*log, *from..=*from).next();
+        stored.zip(entries.first()).is_some_and(|(stored, loaded)| stored != loaded)
     }
 
     fn begin_run(&mut self, id: NodeId) {
@@ -218,7 +230,12 @@ impl Fixture {
         let now = self.moment();
         self.steps += 1;
         let received = if let Trigger::Arrival(packet) = trigger { Some(packet) } else { None };
-        let notices = self.cluster.take_notices(id);
+        let mut notices = self.cluster.take_notices(id);
+        if matches!(trigger, Trigger::OutdatedLoad) {
+            // The one rejection that `Rejection::UnexpectedLoad` permits on an intact disk.
+            let rejection = raft::Notice::Rejected { from: id, reason: raft::Rejection::UnexpectedLoad };
+            notices.retain(|notice| !matches!(notice, Notice::Raft(it) if *it == rejection));
+        }
         let sent: Vec<_> = self.cluster.network.drain(..).collect();
         let step = Step {
             node: self.cluster.node(id),
