@@ -31,7 +31,7 @@ pub(super) fn incarnation(me: usize, nodes: usize) -> Incarnation {
 #[derive(Clone)]
 pub(super) struct Peer<S: DotStore> {
     pub(super) run: Incarnation,
-    ledger: LedgerOf<AntiEntropy<S>>,
+    pub(super) ledger: LedgerOf<AntiEntropy<S>>,
     pub(super) machine: AntiEntropy<S>,
     pub(super) disk: Image<Cell<S>, Changes<S>>,
     pub(super) notices: Vec<Notice<S>>,

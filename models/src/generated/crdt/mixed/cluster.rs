@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Notice, Request};
 use quorate::crdt::{Document, Plain, Refusal};
-use quorate::durable::Image;
+use quorate::durable::{Image, Record};
 use quorate::id::{NodeId, RequestId};
+use quorate::ledger::PendingEffect;
 use quorate::machine::Input;
 use serde_json::json;
 
@@ -73,8 +74,15 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
     let network = Network::<Store>::new(nodes, [1200, usize::MAX][draw(2)]);
     let applications = network.peers.iter().map(|peer| Application::new(&peer.machine)).collect();
     let reference = Reference::new(focus);
-    let mut cluster =
-        Cluster { network, applications, reference, hazards, late: Vec::new(), backups: Vec::new() };
+    let mut cluster = Cluster {
+        network,
+        applications,
+        reference,
+        hazards,
+        late: Vec::new(),
+        backups: Vec::new(),
+        has_lost_ends: false,
+    };
     (0..nodes).for_each(|node| cluster.restart(node, draw));
     for _ in 0..STEPS {
         cluster.act(draw(nodes), draw);
@@ -120,6 +128,8 @@ struct Cluster {
     hazards: Hazards,
     late: Vec<(usize, usize, Vec<u8>)>,
     backups: Vec<(usize, Disk)>,
+    /// Whether a crash has left a pruning without the ends of its epochs.
+    has_lost_ends: bool,
 }
 
 type Disk = Image<Cell<Store>, Changes<Store>>;
@@ -196,11 +206,23 @@ impl Cluster {
     fn restart(&mut self, node: usize, draw: Draw<'_>) {
         self.network.write(node, draw(4));
         self.observe(node);
+        self.has_lost_ends |= self.awaits_only_ends(node);
         self.backups.push((node, self.network.peers[node].disk.clone()));
         let application = &self.applications[node];
         let shown = changes_of(&application.copy) & !application.outdated;
         self.start(node, draw);
         assert_eq!(shown & !changes_of(&self.applications[node].copy), 0, "a crash loses changes");
+    }
+
+    /// Whether the state after a pruning is durable, and the record of its ends is not.
+    fn awaits_only_ends(&self, node: usize) -> bool {
+        let mut pending = self.network.peers[node].ledger.pending();
+        let is_next = pending.find_map(|effect| match effect {
+            PendingEffect::Record(Record::Put { value: Cell::Ends(_), .. }) => Some(true),
+            PendingEffect::Record(Record::Append { .. }) => Some(false),
+            _ => None,
+        });
+        is_next == Some(true)
     }
 
     /// The replaced disk ends with a change that nobody has received, and may itself be restored later.
@@ -249,6 +271,8 @@ impl Cluster {
                     assert_eq!(state, application.copy);
                     application.outdated = changes_of(&state);
                 }
+                // The report is then a precaution, and no change may be dropped.
+                Notice::Outdated { state } if self.has_lost_ends => assert_eq!(state, application.copy),
                 other => panic!("node {node} reports {other:?}"),
             }
             if !self.hazards.may_drop_changes() {
