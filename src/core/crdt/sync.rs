@@ -113,11 +113,12 @@
 //!   dropped on all nodes. So after a restore, admit such replicas again: the node rejects those that it does not know.
 //!
 //! **A replica that drops such a change reports it**: [`Notice::Outdated`] has the state before. A change that was sent, and later
-//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has two limits:
+//! overwritten or summed, causes no notice, because a pruning records where the forgotten epochs ended. That record has three limits:
 //! - It has the epochs of a node's latest pruning, and earlier ones up to the default of [`Config::prune_after_epochs`] in all. A replica
 //!   that drops an entry of a still older epoch reports it, although the change may have been sent.
 //! - A peer that lacks this [capability](Machine::CAPABILITIES) neither writes the record nor passes it on. Each dropped entry is then reported,
 //!   except one of another node that is just one pruning ahead.
+//! - It is written just after the pruning. A crash between the two loses it, with the same effect.
 //!
 //! Sources: Almeida et al., "Delta state replicated data types" (2018), for delta intervals. Demers et al., "Epidemic algorithms for
 //! replicated database maintenance" (1987), for anti-entropy. Baquero et al., "Pure operation-based replicated data types" (2017),

@@ -77,7 +77,8 @@ impl fmt::Display for PacketError {
             Self::Unreadable { from, error } => {
                 write!(
                     f,
-                    "a message of {from} cannot be decoded: {error}; check that it runs the same machine"
+                    "a message of {from} cannot be decoded: {error}; check that it runs the same machine, \
+                     and that its messages pass `wire::check`"
                 )
             }
         }

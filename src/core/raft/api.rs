@@ -334,6 +334,9 @@ pub enum Rejection {
     /// A message that a node sends only to others came from the node itself.
     FromMyself,
     /// The driver read a log that does not exist, or returned no entries where there are some.
+    ///
+    /// A deposed leader with a slow disk can also report it once, if entries that it was reading for a peer have been replaced
+    /// meanwhile. That is harmless: the next heartbeat or commit reads again.
     UnexpectedLoad,
     /// The sender's store is not the one that this voter has recorded: the sender's disk was emptied or replaced. The
     /// other voters continue without it.
