@@ -297,7 +297,11 @@ impl Group {
         }
         let is_idle = self.wait_until(20 * SECOND, &|group| {
             let Some(leader) = group.leader().map(|leader| group.replica(leader)) else { return false };
-            let is_current = |node: &NodeId| group.replica(*node).committed() == leader.committed();
+            // Equal records do not suffice: an obsolete tail remains until the leader's empty entry replaces it.
+            let is_current = |node: &NodeId| {
+                let replica = group.replica(*node);
+                replica.committed() == leader.committed() && replica.raft().last() == leader.raft().last()
+            };
             let is_quiet = leader.pending_steps() == 0 && leader.raft().transfer_target().is_none();
             is_quiet
                 && group.pending.is_empty()
