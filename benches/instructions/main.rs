@@ -5,6 +5,8 @@
 
 #[path = "../steps/commit.rs"]
 mod commit;
+#[path = "../steps/counter.rs"]
+mod counter;
 #[path = "../steps/nodes.rs"]
 mod nodes;
 #[path = "../steps/workflow.rs"]
@@ -20,13 +22,14 @@ use quorate::config::Member;
 use quorate::crdt::sync::{self, AntiEntropy, Incarnation};
 use quorate::crdt::{AddWinsSet, SetOp};
 use quorate::id::ClusterId;
-use quorate::raft::{self, Index, Raft};
-use quorate::replicated::{self, Replica, StateMachine};
+use quorate::raft::{self, Raft};
+use quorate::replicated::{self, Replica};
 use quorate::resilience::Outcome;
 use quorate::resilience::breaker::{self, Breaker};
 use quorate::time::Time;
 
 use commit::Commit;
+use counter::Counter;
 use nodes::{BATCH, ID, IDS, Nodes};
 use workflow::Orders;
 
@@ -36,34 +39,6 @@ const OPERATIONS: u64 = 16_000;
 type Logs = Nodes<Raft<Arc<[u8]>>>;
 type Counters = Nodes<Replica<Counter>>;
 type Sets = Nodes<AntiEntropy<AddWinsSet<u64>>>;
-
-#[derive(Default)]
-struct Counter(u64);
-
-impl StateMachine for Counter {
-    type Command = u64;
-    type Response = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = [u64; 1];
-
-    fn apply(&mut self, _: Index, amount: u64) -> u64 {
-        self.0 += amount;
-        self.0
-    }
-
-    fn query(&self, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self) -> [u64; 1] {
-        [self.0]
-    }
-
-    fn restore(&mut self, sum: u64) {
-        self.0 = sum;
-    }
-}
 
 fn logs() -> Logs {
     let config = Arc::new(raft::Config::new(ClusterId(1), IDS));

@@ -5,10 +5,11 @@ use quorate::durable::{DurableState, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, NodeId};
 use quorate::machine::{Context, Input, InputOf, Machine, Never, RecordOf};
 use quorate::on_raft::{self, OnRaft};
-use quorate::raft::{self, Index, Raft};
-use quorate::replicated::{self, Replica, StateMachine};
+use quorate::raft::{self, Raft};
+use quorate::replicated::{self, Replica};
 
 use crate::bench;
+use crate::counter::Counter;
 use crate::nodes::{BATCH, ID, IDS, Nodes};
 
 const ELECTION: raft::Timer = raft::Timer::Election;
@@ -50,34 +51,6 @@ fn machine_on_raft(criterion: &mut Criterion) {
         bench(criterion, "layers", name, BATCH, |bencher| {
             nodes.measure(bencher, 0, || amount, |notice| matches!(notice, Notice::Inner(_)));
         });
-    }
-}
-
-#[derive(Default)]
-struct Counter(u64);
-
-impl StateMachine for Counter {
-    type Command = u64;
-    type Response = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = [u64; 1];
-
-    fn apply(&mut self, _: Index, amount: u64) -> u64 {
-        self.0 += amount;
-        self.0
-    }
-
-    fn query(&self, (): ()) -> u64 {
-        self.0
-    }
-
-    fn snapshot(&self) -> [u64; 1] {
-        [self.0]
-    }
-
-    fn restore(&mut self, sum: u64) {
-        self.0 = sum;
     }
 }
 

@@ -4,6 +4,8 @@
 #[cfg(feature = "events")]
 mod broker;
 mod commit;
+#[cfg(feature = "wire")]
+mod counter;
 #[cfg(feature = "events")]
 mod cqrs;
 mod crdt;

@@ -25,6 +25,8 @@ pub struct Config {
     /// The configuration of Raft.
     pub raft: raft::Config,
     /// How long a request may be pending, for example while there is no leader. Exact to one `retry_interval`.
+    ///
+    /// Let it exceed Raft's `disk_timeout`. Otherwise a removal beside a hung voter times out before it is refused.
     pub request_timeout: Duration,
     /// The time between two attempts of a refused request. A forwarded one is repeated after 2, 4, 8, ... intervals. Both
     /// are repeated at once when there is a new leader.
