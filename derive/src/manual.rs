@@ -9,6 +9,9 @@
 //! [`WalStore`]: ../../src/driver/store/wal_store.rs "quorate::driver::WalStore"
 //! ```
 //!
+//! The manual cannot name an item of a package that depends on `quorate`. So the title of such a link is the page that rustdoc writes,
+//! as in `"quorate_check/spec/trait.Spec.html"`. `.ci/doc-links` checks those.
+//!
 //! rustdoc also copies no files, so each picture is embedded in its page.
 //! A link to a missing page, section, picture or item is an error, so the build of the documentation also checks the manual.
 #![allow(clippy::disallowed_methods, reason = "it reads the pages at compile time")]
@@ -105,6 +108,10 @@ impl Manual {
         }
         if let Some(item) = link.title.strip_prefix("quorate::") {
             return Ok(format!("[{label}](crate::{item})"));
+        }
+        if link.title.starts_with("quorate_") {
+            let all_packages = if from == INDEX { "../.." } else { "../../.." };
+            return Ok(format!("[{label}]({all_packages}/{})", link.title));
         }
         // rustdoc has no page for an example or a script, so the reader gets its path.
         if !Path::new(&path).starts_with(FOLDER) {

@@ -1,6 +1,6 @@
 //! Operator commands for any [replicated service](quorate::driver::service): a program mounts them in its `clap` command line.
 //!
-//! Flatten [`Command`] to get all of them, and add [`Run`] to run a node. `docs/operate/commands.md` in quorate's source has the program.
+//! Flatten [`Command`] to get all of them, and add [`Run`] to run a node. [`docs/operate/commands.md`] has the program.
 //!
 //! Each command is also a type of its own, so a program can mount some of them. Commands that need the description of a node
 //! take [`NodeArgs`], or the program's own [`NodeOptions`]. A program that starts its service itself calls [`Server::mount`] and
@@ -15,6 +15,8 @@
 //! node's user and the superuser can open it. Other systems have no such socket, and these three commands fail there.
 //! They also fail on a volume that holds no sockets, such as CIFS. The node then logs that, and runs without its socket.
 //! The [HTTP endpoint](Monitoring) changes nothing, and exports no data of the state machine.
+//!
+//! [`docs/operate/commands.md`]: ../quorate/manual/commands/index.html
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

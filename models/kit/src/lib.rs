@@ -26,7 +26,10 @@
 //! A check in a `#[test]` needs no command line, also to print and draw its trace. `default-features = false` halves the
 //! dependencies of such a test.
 //!
-//! The pages `docs/check/checking.md` and `docs/check/fuzzing.md` of the repository take a machine of your own through each step.
+//! The pages [`docs/check/checking.md`] and [`docs/check/fuzzing.md`] of the manual take a machine of your own through each step.
+//!
+//! [`docs/check/checking.md`]: ../quorate/manual/checking/index.html
+//! [`docs/check/fuzzing.md`]: ../quorate/manual/fuzzing/index.html
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod actor;

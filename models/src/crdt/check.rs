@@ -18,7 +18,9 @@ use super::types::replica_of;
 /// invariants. Each delta is encoded and decoded on its way, so a value that does not read back is found too. Wall clocks agree, and
 /// advance after every second change: some writes tie, and others do not.
 ///
-/// `docs/check/checking.md` has an example.
+/// [`docs/check/checking.md`] has an example.
+///
+/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#a-crdt-record
 #[must_use = "call `assert_holds`"]
 pub struct CrdtCheck<S: DotStore> {
     subject: UserType<S>,

@@ -24,7 +24,9 @@ use crate::user_search::UserSearch;
 /// A timer may expire at any time, so the check does not judge the lengths of timeouts. It explores no heartbeats, reads, leases,
 /// snapshots or changes of members. Traces name the voters `n0`, `n1` and so on, in the order of their ids.
 ///
-/// `docs/check/checking.md` has an example.
+/// [`docs/check/checking.md`] has an example.
+///
+/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#a-configuration-of-raft
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_holds`"]
 pub struct ConfigCheck<A = NoApplication> {

@@ -27,7 +27,9 @@ const ITEMS: u32 = 2;
 /// A step with items runs for two, such as `reserve[0]` and `reserve[1]`. A condition is true or false. Rates are ignored.
 ///
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
-/// records are durable. `docs/check/checking.md` has an example.
+/// records are durable. [`docs/check/checking.md`] has an example.
+///
+/// [`docs/check/checking.md`]: ../../quorate/manual/checking/index.html#the-plan-of-a-saga
 #[derive(Clone, Debug)]
 #[must_use = "call `assert_holds`"]
 pub struct PlanCheck {
