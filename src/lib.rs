@@ -321,10 +321,6 @@ mod manual {
     #[doc = include_str!("../docs/guides/disk.md")]
     mod disk {}
 
-    #[cfg(all(feature = "raft", feature = "wire", feature = "testing"))]
-    #[doc = include_str!("../docs/embed/backups.md")]
-    mod backups {}
-
     #[cfg(all(feature = "raft", feature = "driver-tls"))]
     #[doc = include_str!("../docs/operate/network.md")]
     mod network {}

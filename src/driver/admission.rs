@@ -5,7 +5,7 @@
 //! | to | use |
 //! |---|---|
 //! | make a call with retries, hedges and a deadline | [`SharedPolicy::call_blocking`], `SharedPolicy::call` (feature `tokio`) |
-//! | guard any code with a [`Permit`] | [`SharedPolicy::acquire_blocking`], `SharedPolicy::acquire` (feature `tokio`) |
+//! | guard any code with a [`Permit`] | [`SharedPolicy::acquire_blocking`], `SharedPolicy::acquire` (feature `tokio`); then `permit.finish(class.availability())` |
 //! | wrap a tower service | `PolicyLayer` (feature `tower`) |
 //! | replace the result of a failed call | [`SharedPolicy::call_blocking_or`], `SharedPolicy::call_or`, `CallRules::fallback` |
 //! | adapt the concurrency limit to the service | [`SharedPolicy::adaptive`] |
@@ -16,6 +16,9 @@
 //! | find policies by name | [`Registry`] |
 //! | share a rate limit without a lock | [`AtomicLimiter`] |
 //! | connect producers and a consumer with backpressure | [`channel()`] |
+//! | let a slow call pass, or count it as failed | [the lease of the breaker](#allow-slow-calls) |
+//! | let one `Retry-After` pause all calls | [`SharedPolicy::set_max_pause`] |
+//! | run without `std` | the machines [`Policy`](crate::resilience::policy::Policy) and [`Call`](crate::resilience::retry::Call), with a [`Shedder`](crate::resilience::policy::Shedder) |
 //!
 //! ```
 //! use quorate::driver::admission::{CallError, SharedPolicy};

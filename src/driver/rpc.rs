@@ -289,7 +289,11 @@ impl Rpc {
 
     /// Stops the node cleanly; returns at once. New calls from it and to it fail with [`Cause::Stopped`], and have not run. Open calls
     /// and running handlers have [`stop_timeout`](super::Limits::stop_timeout) to finish. The rest ends as in
-    /// [`shutdown_now`](Self::shutdown_now), and each caller gets an error.
+    /// [`shutdown_now`](Self::shutdown_now), and each caller gets an error. A handler that runs longer is abandoned, and its caller gets
+    /// `MayHaveRun` at its deadline, or when the node has restarted.
+    ///
+    /// Answers need time to leave, and recent callers must learn of the stop. So the node runs for 650 ms after its last answer, plus a
+    /// second for each megabyte. That too is within the timeout.
     pub fn shutdown(&self) {
         self.0.0.handle().shutdown();
     }

@@ -8,13 +8,6 @@
 //! A [`Node`] routes requests, holds the replicas that the [`Layout`] gives it, and moves shards. The leader of the shard map detects
 //! failures and runs the planner. [`docs/systems/sharding.md`] has a whole program, and [`docs/operate/operating-shards.md`] is the runbook.
 //!
-//! | later, to | use |
-//! |---|---|
-//! | remove a node | [`Node::drain`], [`Node::remove`] |
-//! | see what the cluster waits for | [`Node::progress`], [`Hindrance`] |
-//! | back up and recover | [`Node::backup`], [`verify_backup`], [`Node::restore`], [`Node::plan_recovery`], [`Node::recover_group`] |
-//! | change timeouts and the pace of moves | [`Timing`] |
-//!
 //! # Example
 //! ```no_run
 //! # use quorate::driver::sharding::{Setup, Sharded};
@@ -34,6 +27,39 @@
 //! group is retired.
 //!
 //! The machines of the core make all decisions. This module waits, sends and stores for them.
+//!
+//! # Calls of an operator
+//!
+//! | task | call, at any node |
+//! |---|---|
+//! | add a node | start it with a new id, one running node, and [`Setup::joining`] |
+//! | separate replicas | [`Setup::in_domain`] |
+//! | remove a node | [`drain`](Node::drain); [`remove`](Node::remove) if it is dead |
+//! | stop a node | [`shutdown_gracefully`](Node::shutdown_gracefully) or `shutdown`, then `join` |
+//! | postpone repairs | [`set_maintenance`](Node::set_maintenance), [`set_repair_delay`](Node::set_repair_delay) |
+//! | arrange by hand | `set_balancing(false)`, then [`split`](Node::split), [`merge`](Node::merge), or [`move_shard`](Node::move_shard) and `rest` |
+//! | watch the cluster | [`progress`](Node::progress), `rest`, [`layout`](Node::layout), [`is_available`](Node::is_available); a [`Hindrance`] says what it waits for |
+//! | watch this node | [`overall_health`](Node::overall_health), `health`, `peers`, `to_prometheus` |
+//! | back up | [`backup`](Node::backup), and the function [`verify_backup`] |
+//! | recover (experimental) | [`plan_recovery`](Node::plan_recovery), [`recover_group_unless_older`](Node::recover_group_unless_older), [`restore`](Node::restore), [`give_up_group`](Node::give_up_group); [`Setup::restoring`], [`Setup::salvage_from`] |
+//! | change timeouts and the pace of moves | [`Timing`] |
+//!
+//! [`rest`](Node::rest) waits until no move or repair remains. Like `ready`, it has no timeout. While they wait, `progress` has the reasons.
+//! If the map does not answer, `map_error` has the failure. A node that joins with a wrong cluster id, or a running node's id, gets no answer.
+//!
+//! # Limits
+//!
+//! | what | limit |
+//! |---|---|
+//! | one request | its keys must [share a shard](Keyed::colocated_prefix), so scan shard by shard |
+//! | the layout, and an answer from another node | each must fit into one message: 8 MiB by default |
+//! | balancing | the planner evens out bytes, not requests |
+//! | the cost of a move | groups have fixed members, so a move rewrites the shard on all replicas of its new group, even those that had it |
+//! | the end of a move | its keys pause. If the map or one of the two groups loses its majority just then, they may [pause until that returns](Node::move_shard) |
+//! | without the map | groups serve, but nothing moves, and a restarted node cannot `write`. It can `write_here` |
+//! | a group that has lost a majority of its disks | it serves nothing until an operator [recovers it](Node::recover_group) |
+//! | a machine with an archive | it can neither move nor be backed up |
+//! | a machine with deadlines | it needs [`Keyed::expiring`] for moves and backups |
 //!
 //! # What is checked
 //! `cargo verify check sharding` explores moves under faults, and the decisions of a node with the code that the node runs: the retries

@@ -250,6 +250,8 @@ macro_rules! lifecycle {
             /// rest. A reply that is still open fails with [`Error::Unknown`]; if it was dropped, [`join`](Self::join) fails.
             ///
             /// The leader of a replicated coordinator hands the rest over to another replica, after half of that timeout at the latest.
+            /// Requests at the other nodes wait for the successor. A node with peers runs for another 250 ms, so that its last
+            /// messages leave.
             pub fn shutdown(&self) {
                 $with!(self, |node| node.shutdown());
             }

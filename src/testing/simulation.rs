@@ -17,6 +17,13 @@
 //! });
 //! ```
 //!
+//! # Limits
+//! - TLS, `RedbStore`, [`Options::listener`](crate::driver::Options::listener) and tokio's scheduler are not simulated. Your own calls of `std::fs` reach the real disk.
+//! - Faults of the network do not reach a [link of your own](crate::driver::link). A run fails if one is aimed at a node that has a link.
+//! - A task is never preempted between two waits, so a simulation finds no data race.
+//! - A run ends when the test returns, and all else is killed. So await your tasks, and check your mocks in the test, not in their destructors.
+//! - All nodes share statics and thread-local values.
+//!
 //! # Differences from a real system
 //! - If the test drops a call, for example by `sim.timeout`, its destructors run at once, also in a paused process.
 //! - A kill runs the destructors of its process. They reach neither the disk nor the network, but they can reach a mock. If one of them

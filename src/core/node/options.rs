@@ -8,6 +8,22 @@ use crate::id::NodeId;
 use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 
 /// The options of a [`WireNode`](super::WireNode). Use the same sizes on all nodes.
+///
+/// # Limits and defaults
+///
+/// | limit | default | meaning |
+/// |---|---|---|
+/// | `max_packet_bytes` | none | the longest packet; more than 109, which the headers take |
+/// | `max_fragmented_bytes` | 8 KiB | the longest message that travels in fragments; at most 255 of them |
+/// | `max_peers` | 256 | the peers whose capabilities are retained |
+/// | `max_incomplete` | 256 | the messages of one peer that wait for fragments: 2 MiB with the defaults. Each waits 20 s for its next fragment |
+/// | Raft's `max_command_bytes` | derived | 6,272 with messages of 8 KiB, and 1 MiB with packets of 2 MiB or more |
+/// | Raft's `max_inflight_bytes` | derived | 50,176 with messages of 8 KiB, and 16 MiB with packets of 8 MiB |
+/// | the work of a participant | derived | a message, less 128, and 10 for each participant: 8,044 for two. On Raft, 512 less |
+/// | the values of a saga on Raft | derived | a command, less the key, the names, 64 for each step and about 500: about 5,600 for two steps |
+/// | a call, its answer, or the input of a remote saga step | derived | a message, less 128: 8,064 |
+/// | a register | derived | 6,944 for key and value, and 992 for the key, with messages of 8 KiB |
+/// | the list of members | derived | a message, less `max_chunk_bytes` and 192: 1,728 bytes with messages of 8 KiB, or 50 members with IPv4 addresses. See [`ChangeError::TooLong`](crate::raft::ChangeError::TooLong) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WireOptions {

@@ -298,6 +298,20 @@ pub enum Error {
 }
 
 /// Why a request has failed.
+///
+/// | cause | meaning | remedy |
+/// |---|---|---|
+/// | `TimedOut` | no result within `request_timeout`; usually this node reaches no majority | check `health()`, and try another node |
+/// | `Full` | too many requests or bytes are pending at this node | send fewer at once, and retry later |
+/// | `Refused(TooLarge { .. })` | the command exceeds `max_command_bytes` | split the command |
+/// | `NotEncodable` | the command does not read back as it was written | change its type or its [encoding](super::StateMachine::ENCODING) |
+/// | `NeedsVersion`, `NeedsLevel` | a member runs an older release, is down, or has a low `max_version` or `max_level` | upgrade all members, and start them without these settings; remove dead ones |
+/// | `DiskFull` | the named node has no room for its next snapshot | use another node, delete data, or enlarge the disk |
+/// | `DamagedPage` | this node's disk cannot read a page of the archive | use another node, and replace this one |
+/// | `SessionExpired` | the session was unused for too long, was closed, or is from before a restore | read the state to learn whether the command ran; open a new session |
+/// | `SessionFull` | an old command of the session is unfinished | drop its `CommandGuard`, or call `finish` |
+/// | `TooManySessions` | `max_sessions` are open | use one session for each client, and not for each request |
+/// | `ResponseNotRetained` | the command has run, but its response is gone | read the state |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]

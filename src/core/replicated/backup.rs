@@ -9,8 +9,89 @@
 //! | restore | [`Restoration::from_backup`] | those bytes | the records of a new store |
 //! | recover | [`Restoration::from_survivor`] | the store of a stopped node | the records of a new store |
 //!
-//! A restore and a recovery found a [new cluster](NewCluster). [`docs/embed/backups.md`] has the whole program. `driver::service` runs
+//! A restore and a recovery found a [new cluster](NewCluster). [`docs/embed/backups.md`] has the procedures. `driver::service` runs
 //! the same machines, so each side reads the backups of the other.
+//!
+//! # Example
+//! This program needs the features `wire` and `testing`:
+//!
+//! ```
+//! use std::{error::Error, io::Read, time::Duration};
+//! use quorate::durable::Image;
+//! use quorate::id::{ClusterId, NodeId, RequestId};
+//! use quorate::raft::{self, Index, StoreId};
+//! use quorate::replicated::backup::{BackupStep, BackupWriter, NewCluster, Restoration, RestorationStep};
+//! use quorate::replicated::{Config, Member, Notice, Replica, Request, StateMachine};
+//! use quorate::testing::{Cluster, Node};
+//!
+//! #[derive(Clone, Debug, Default)]
+//! struct Counter(u64);
+//!
+//! impl StateMachine for Counter {
+//!     type Command = u64;
+//!     type Response = ();
+//!     type Query = ();
+//!     type Answer = u64;
+//!     type Snapshot = [u64; 1];
+//!
+//!     fn apply(&mut self, _: Index, amount: u64) { self.0 = self.0.saturating_add(amount); }
+//!     fn query(&self, (): ()) -> u64 { self.0 }
+//!     fn snapshot(&self) -> [u64; 1] { [self.0] }
+//!     fn restore(&mut self, sum: u64) { self.0 = sum; }
+//! }
+//!
+//! fn main() -> Result<(), Box<dyn Error>> {
+//!     // A cluster in memory stands for your event loop, and an `Image` for your store.
+//!     let me = NodeId(1);
+//!     let id = RequestId(1);
+//!     let alone = |cluster| Member { me, config: Config::new(raft::Config::new(cluster, [me])).into() };
+//!     let mut old = Cluster::<Replica<Counter>>::new(7);
+//!     old.add(me, alone(ClusterId(1)));
+//!     old.request(me, Request::Write { id, command: 5, number: None });
+//!     old.advance(Duration::from_secs(2));
+//!     let unix_time = Duration::from_secs(1_800_000_000); // read your wall clock
+//!
+//!     // Back up. The read proves that this replica has every acknowledged write.
+//!     old.request(me, Request::Read { id, query: () });
+//!     old.expect_notice(me, |notice| matches!(notice, Notice::Answered { .. }));
+//!     let mut backup = BackupWriter::new(old.machine(me), unix_time)?;
+//!     let mut file = Vec::new();
+//!     loop {
+//!         match backup.next_step(&old.machine(me).status())? {
+//!             BackupStep::Write(bytes) => file.extend(bytes),
+//!             BackupStep::ReadPage(_) => unreachable!("a counter has no archive"),
+//!             BackupStep::Done(_) => break,
+//!         }
+//!     }
+//!
+//!     // Restore into an empty store, under another cluster id.
+//!     let mut store = Image::default();
+//!     let random = StoreId(0x51c3_9d27_04be_a6f8); // draw your own
+//!     let max_message_bytes = 8192; // `WireOptions::max_message_bytes` of the new nodes
+//!     let cluster = NewCluster::new(alone(ClusterId(2)), &store, random, unix_time, max_message_bytes)?;
+//!     let mut restoration = Restoration::from_backup(cluster, Counter::default(), None);
+//!     let mut input = file.as_slice();
+//!     let mut buffer = [0; 4096];
+//!     let restored = loop {
+//!         match restoration.next_step()? {
+//!             RestorationStep::Read => {
+//!                 let count = input.read(&mut buffer)?;
+//!                 restoration.feed(&buffer[..count]);
+//!             }
+//!             RestorationStep::Write(records) => records.into_iter().try_for_each(|record| store.apply(record))?,
+//!             RestorationStep::Report(stage, progress) => println!("{progress} {stage}"),
+//!             RestorationStep::Done(restored) => break restored,
+//!         }
+//!     };
+//!     println!("{restored}"); // what may be lost, and what to do next
+//!
+//!     let mut new = Cluster::<Replica<Counter>>::new(7);
+//!     new.add_node(Node::with_disk(me, alone(ClusterId(2)), store, 0));
+//!     new.advance(Duration::from_secs(2));
+//!     assert_eq!(new.machine(me).state().0, 5);
+//!     Ok(())
+//! }
+//! ```
 //!
 //! [`docs/embed/backups.md`]: ../../../quorate/manual/backups/index.html
 

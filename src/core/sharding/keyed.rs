@@ -18,6 +18,12 @@ const MIDDLE_BYTES_MAX: usize = 4 << 10;
 ///
 /// The index that [`apply`](StateMachine::apply) receives never decreases for a key, also across moves, so it can serve as a
 /// revision. It may be higher than the index of the entry in the group's log.
+///
+/// # Upgrades and deadlines during a move
+/// Each group activates a version by itself, so a shard can move from a group with an old version into one with a new version. The
+/// destination then converts the values with your `set_version`, a few at a time. So convert each value by itself, and keep its key.
+///
+/// A key that falls due during its move expires once: at the source, or else at the destination after the move.
 pub trait Keyed: StateMachine {
     /// Everything that belongs to one key. It moves in the machine's [`ENCODING`](StateMachine::ENCODING).
     type Value: Data;

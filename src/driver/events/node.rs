@@ -33,6 +33,51 @@ use crate::replicated::client::Attempts;
 /// Each node has one task for the work that no caller waits for: batches of messages, acknowledgements, and the return of prefetched
 /// messages. It runs none of your handlers, so a slow handler delays no acknowledgement. With `Setup::on_tokio` it is a task of that
 /// runtime, and uses its clock. Otherwise it is a thread. It ends with the node.
+///
+/// # Three nodes
+/// This program runs three nodes in one process, and stops the one that took the message.
+///
+/// ```
+/// use std::net::TcpListener;
+///
+/// use quorate::driver::events::EventNode;
+/// use quorate::driver::service::Setup;
+/// use quorate::events::broker::GroupConfig;
+/// use quorate::id::{ClusterId, NodeId};
+///
+/// fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     // In production, the addresses come from your configuration, and each node binds its own.
+///     let ids = [1, 2, 3].map(NodeId);
+///     let listeners = ids.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+///     let addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+///
+///     let root = tempfile::tempdir()?;
+///     let mut nodes = Vec::new();
+///     for (id, listener) in ids.into_iter().zip(listeners) {
+///         let directory = root.path().join(id.0.to_string());
+///         let mut setup = Setup::new(ClusterId(1), id, ids.into_iter().zip(addresses));
+///         setup.options.listener = Some(listener);
+///         setup.create(&directory)?; // only before the first start
+///         nodes.push(EventNode::start(setup, &directory)?);
+///     }
+///
+///     nodes[0].declare_group("mailer", GroupConfig::new("orders/#")).wait()?;
+///     nodes[0].producer().publish("orders/eu", &42_u32).wait()?;
+///     nodes[0].close()?;
+///
+///     let delivery = nodes[1].consume::<u32>("mailer", 1).into_iter().next().unwrap()?;
+///     assert_eq!(delivery.value, 42);
+///     delivery.ack().wait()?;
+///
+///     for node in &nodes {
+///         node.shutdown_now();
+///     }
+///     for node in &nodes {
+///         let _ = node.join(); // before the directories are deleted
+///     }
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct EventNode {
     service: Service<EventLog>,

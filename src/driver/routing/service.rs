@@ -110,7 +110,7 @@ impl Error for Unsent {}
 /// # A policy above the balancer
 /// **A `Retry-After` concerns the server that sent it.** The retry goes to another server within 50 ms. A call waits for the
 /// pause once it has tried all servers that are up, even the ejected ones. After a second 429 it also waits, if its deadline allows that, because that quota
-/// is probably the caller's.
+/// is probably the caller's. A [shared pause](crate::driver::admission::SharedPolicy::set_max_pause) stops the calls to all servers.
 ///
 /// **The breaker judges the service, not one server.** It ignores the failures of an endpoint that receives no more calls, such
 /// as an ejected one. It also ignores those of a *dead* one while another endpoint works, or while a retry awaits the answer
@@ -119,6 +119,8 @@ impl Error for Unsent {}
 ///
 /// A server that begins to hang or to answer 500 adds four failures before it is dead, and more if its older calls still
 /// succeed. So 13 servers that break together can open a default breaker, however many others work.
+/// This is likeliest with `round_robin` and `least_connections`, because the default strategy avoids a server after its first failure.
+///
 /// The breaker ignores a call that has found no endpoint, so the service is in use as soon as discovery finds one.
 ///
 /// # A policy for each endpoint

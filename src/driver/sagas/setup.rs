@@ -65,6 +65,9 @@ const MIN_FREE_BYTES: u64 = 1 << 20;
 /// | `config.max_sagas` | 100,000 | outside the archive; one directory allows a million |
 /// | `raft.election_timeout` | 1 to 2 s | a new leader reads those sagas in one step, so raise it with `max_sagas`, and for sagas with many items |
 /// | `raft.max_uncommitted_bytes` | 64 MiB | the bytes that wait for replication; then `Busy` |
+///
+/// The sagas that wait for a failed service count against `max_sagas`, which all definitions share. At 100 starts a second they reach the default
+/// in 17 minutes, and every further start then fails with `Full`. So raise the limit to your rate times the longest outage.
 #[derive(Debug)]
 pub struct Setup {
     /// The retention and the limits. Its plans and its cluster are set for you. Use the same limits on all replicas.

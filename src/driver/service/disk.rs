@@ -56,6 +56,18 @@ pub use self::state_machine::{Batch, DiskStateMachine, Fallible};
 ///
 /// A thread of the node applies the commands, so a long batch deposes no leader. Requests behind it time out, and the health shows
 /// [`Applying`](super::Condition::Applying). After a minute, a leader hands over.
+///
+/// # Limits and defaults
+///
+/// | limit | value |
+/// |---|---|
+/// | a batch | 1,024 entries, or about 1 MiB; one batch at a time |
+/// | the health shows `Applying` | after a call of 1 s |
+/// | a leader hands over | once, after a batch of 60 s; and after its copies have failed for about a minute |
+/// | disk space | three times the state, plus the log |
+/// | the growth of the log between two calls of `sync` | about half the state, and at least `compact_after_bytes` (64 MiB) |
+/// | a copy | always the whole database. A backup waits while one is made for a follower; a follower waits for no backup |
+/// | the files of a database | plain files and directories, whose names are UTF-8 without `:` and `\` |
 pub struct DiskService<D: DiskStateMachine> {
     service: Service<Echo>,
     workers: Arc<Workers>,

@@ -24,7 +24,7 @@ use crate::replicated::Config;
 ///
 /// | field | default | note |
 /// |---|---|---|
-/// | `config.raft.election_timeout` | 150 to 300 ms | at least twice the round trip: `docs/operate/network.md` has a table |
+/// | `config.raft.election_timeout` | 150 to 300 ms | at least twice the round trip: [`docs/operate/network.md`] has a table |
 /// | `config.raft.heartbeat_interval` | 50 ms | |
 /// | `config.raft.disk_timeout` | 3 s | a node with a hung disk is not ready, and steps down |
 /// | `config.raft.max_command_bytes` | 1 MiB | |
@@ -36,7 +36,12 @@ use crate::replicated::Config;
 /// | `config.sessions` | 4,096; expiry after 60 s | |
 /// | `config.max_session_bytes`, `max_response_bytes` | 16 MiB, 64 MiB | retained responses of one session, and of all |
 /// | `options.limits.message_bytes` | 8 MiB | equal on all nodes |
+/// | `options.limits.scrub_interval` | 1 h | the pause between two scrubs. The first begins within a minute of the start |
+/// | `options.limits.scrub_bytes_per_second` | 4 MiB | at this rate, 100 GiB take over 7 h. 0 switches the scrub off |
+/// | `options.limits.stop_timeout` | 5 s | how long a clean stop waits for accepted work |
 /// | `listen_on(socket)` | the node's own address | set it to listen on `0.0.0.0` |
+///
+#[cfg_attr(feature = "manual", doc = "[`docs/operate/network.md`]: crate::manual::network")]
 #[derive(Debug)]
 pub struct Setup {
     /// The timeouts and limits of the replica and of Raft.

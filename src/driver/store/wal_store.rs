@@ -179,6 +179,9 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// | without free inodes | a node starts without the socket for `status`, `members` and `backup` |
 ///
 /// # Owners
+/// A store holds every value in the clear. So on Unix a new store is private: its files have the mode 0600, and a directory that it creates
+/// has 0700. To let a group read it, use `chmod` and `chgrp` once. New files get the owner and the mode of `quorate.wal`.
+///
 /// Root may create, restore or recover a store for another user. The store then belongs to the user who owns the directory. If that is
 /// root, or the directory is new, it belongs to the owner of the backup or of the old store. If that is root too, a new directory
 /// belongs to the user who owns its parent, unless everyone may write there. A recovery also keeps the modes.

@@ -51,6 +51,16 @@ impl EventNode {
     /// node.close()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Slow jobs
+    /// Suppose a consumer is busy with one long job, and calls [`extend`](Delivery::extend) to restart that job's timeout. After half of
+    /// `ack_timeout`, its prefetched messages return to the group, and their attempts do not count. So the timeout needs to cover only
+    /// one message. Without `extend`, a handler that exceeds the timeout may still work while another worker repeats the message and
+    /// continues with its key.
+    ///
+    /// # Faults
+    /// A consumer waits through elections and partitions. But each fetch is a write, so a consumer ends with `DiskFull` if the disk of its node
+    /// has no room even for that. Call `consume` again after a pause.
     pub fn consume<T: Data + Send + 'static>(
         &self,
         group: &str,

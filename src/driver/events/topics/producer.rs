@@ -16,6 +16,35 @@ use crate::replicated::Data;
 /// Publishes that are pending together share an entry of the log, so wait for many replies at once. Up to 64 MiB may wait for
 /// the batch in flight; more fail with [`Full`](crate::replicated::Cause::Full). A publish proceeds even if its reply is dropped, and
 /// [`close`](EventNode::close) waits for it.
+///
+/// # Publish many messages
+/// ```
+/// use quorate::driver::events::EventNode;
+///
+/// fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let directory = tempfile::tempdir()?;
+///     let node = EventNode::open(&directory)?;
+///     let lines = ["hat", "coat", "scarf"].map(String::from);
+///
+///     let (producer, stored) = node.resume_producer("catalogue").wait()?;
+///     for line in lines.iter().skip(stored.try_into()?) {
+///         drop(producer.publish("articles", line));
+///     }
+///     producer.flush().wait()?; // all lines are stored
+///     assert_eq!(node.resume_producer("catalogue").wait()?.1, 3);
+///     node.close()?;
+///     Ok(())
+/// }
+/// ```
+///
+/// [`flush`](Self::flush) succeeds only if every publish since the previous flush is stored. In a large import, flush every few
+/// thousand messages, since the memory for pending ones is bounded.
+///
+/// A producer's own retries store nothing twice. To survive a crash of your program too, give the producer a name, as above.
+/// `resume_producer` returns how many messages that name has stored: if the count is 700, continue with line 701. A named producer ends at its
+/// first error, because a later message would hide the gap. Resume it again.
+///
+/// Clone a producer instead of creating one for each request, because its first publish takes a second entry of the log.
 pub struct Producer {
     batcher: Arc<Batcher<Publisher>>,
     /// The end of the last flush of this handle.

@@ -43,6 +43,18 @@ impl fmt::Debug for HostId {
 }
 
 /// A fault. It lasts from its injection until it is healed. A node that a fault has ended then starts again.
+///
+/// | affects | faults |
+/// |---|---|
+/// | a process | `Kill`, `Pause`, a graceful `Stop`; `KillInWrite` strikes between two calls of the disk |
+/// | the power | `PowerCut`, `PowerCutInWrite`, a `Blackout` of all hosts. Any part of the unsynced sectors and file names is lost |
+/// | the network | `Isolate`, `Cut`, `CutOneWay`, `DropIncoming`, `DropOutgoing`, `Flap`, `SlowNetwork`, `Reset`, `SwapAddresses` |
+/// | a disk | `SlowDisk`, `HungDisk`, `FullDisk`, `FailingDisk`, `FailingReads`, `Rot`; [`SimNode::flip_bit`](crate::testing::simulation::SimNode::flip_bit) damages a chosen byte |
+/// | files | `ReplacedFiles`, `NoDescriptors`; [`SimNode::remove_file`](crate::testing::simulation::SimNode::remove_file) and `replace_file` take the name from a chosen file |
+/// | a clock | `ClockDrift`, `ClockAhead`, `ClockBehind` |
+///
+/// `with_faults` draws all of these but `FailingReads`, `Rot` and those of files, since a damaged node may need an operator; `SwapAddresses` needs a twin.
+/// `with_fault_mix` takes another choice, for example `FaultMix::default().without(FaultKind::FullDisk)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {

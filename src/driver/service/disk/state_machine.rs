@@ -46,7 +46,9 @@ impl<C> Batch<C> {
 ///   different entries.
 /// - **Deletions must shrink the files.** The [quota](crate::replicated#the-quota) counts their size.
 ///
-/// `docs/guides/disk.md` replicates SQLite. `testing::check_disk_state` tests an implementation.
+/// [`docs/guides/disk.md`] replicates SQLite. `testing::check_disk_state` tests an implementation.
+///
+#[cfg_attr(feature = "manual", doc = "[`docs/guides/disk.md`]: crate::manual::disk")]
 pub trait DiskStateMachine: Sized + Send + 'static {
     /// A change of the data.
     type Command: Data;
