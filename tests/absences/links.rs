@@ -49,6 +49,8 @@ fn each_kind_of_dead_link_is_found() {
         "[a](#comment)\n```sh\n# comment\n```",
         "[`A`]\n\n[`A`]: src/missing.rs \"quorate::A\"",
         "[`A`] has no definition",
+        "[a](src/core/time.rs \"quorate::id::NodeId\")",
+        "`code on\ntwo lines` and [a](missing.md)",
         "[a][missing] and [`B`][b]\n\n[b]: src",
     ] {
         assert_eq!(count(dead), 1, "{dead}");
@@ -56,7 +58,8 @@ fn each_kind_of_dead_link_is_found() {
     for sound in [
         "[a](CONTRIBUTING.md#rules), [`b`](src) and [c](https://example.com/missing.md)",
         "## The `Config`, and more\n[a](#the-config-and-more)",
-        "[`A`]\n\n[`A`]: src/lib.rs \"quorate::A\"",
+        "[`Time`]\n\n[`Time`]: src/core/time.rs \"quorate::time::Time\"",
+        "[a](src/core/time.rs \"quorate::time#section\")",
         "`calls[0][1]`",
         "`calls[0](missing)`\n```\ncalls[0](missing)\n```",
     ] {
@@ -81,11 +84,16 @@ pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
 
 fn dead_links(page: &Path, text: &str) -> Vec<String> {
     let mut complaints = Vec::new();
-    for line in prose(text) {
+    for line in &with_closed_spans(prose(text)) {
         for target in targets(line).into_iter().filter(|target| !target.contains("://")) {
             if let Err(reason) = follow(page, text, target) {
                 complaints.push(format!("{}: the link to {target} is dead: {reason}", page.display()));
             }
+        }
+        for (file, item) in
+            titled_items(line).filter(|(file, item)| lacks_item(&page.with_file_name(file), item))
+        {
+            complaints.push(format!("{}: the link to {item} is wrong: {file} lacks it", page.display()));
         }
         for label in labels(line).into_iter().filter(|label| !text.contains(&format!("\n[{label}]: "))) {
             complaints.push(format!("{}: the link [{label}] has no definition", page.display()));
@@ -102,6 +110,37 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
         is_code ^= is_fence;
         !is_code && !is_fence
     })
+}
+
+/// Code within a line may continue on the next one. That line then gets an opening backtick, so that each line can be read alone.
+fn with_closed_spans<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut is_open = false;
+    let mut result = Vec::new();
+    for line in lines {
+        let line = if is_open && !line.is_empty() { format!("`{line}") } else { line.to_owned() };
+        is_open = line.matches('`').count() % 2 == 1;
+        result.push(line);
+    }
+    result
+}
+
+/// The file and the name of the item, for each link in `line` whose title is a path in `quorate`.
+fn titled_items(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    line.match_indices(" \"quorate::").filter_map(|(at, _)| {
+        let (before, title) = line.split_at(at);
+        let file = before.rsplit(['(', ' ']).next()?;
+        let path = title.trim_start_matches([' ', '"']).split(['"', '#', '(']).next()?;
+        Some((file, path.rsplit("::").next()?))
+    })
+}
+
+/// Whether `file` exists, but is not the module `item`, and has that name only in comments and imports.
+fn lacks_item(file: &Path, item: &str) -> bool {
+    let Ok(source) = fs::read_to_string(file) else { return false };
+    let code =
+        source.lines().map(str::trim).filter(|line| !line.starts_with("//") && !line.starts_with("use "));
+    let mut words = code.flat_map(|line| line.split(|it: char| !it.is_alphanumeric() && it != '_'));
+    file.file_stem().is_none_or(|stem| stem != item) && !words.any(|word| word == item)
 }
 
 /// The targets of the links, pictures and definitions of links in `line`.

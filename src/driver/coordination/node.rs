@@ -207,7 +207,7 @@ impl KeyspaceNode {
     /// First it lets the callers of begun writes send them, and releases the guards, registrations and leases that were dropped. Those
     /// that still exist end after their TTL. Calls that wait for a lock leave its queue as if they were dropped, and fail with
     /// [`Stopped`](crate::replicated::Cause::Stopped). All this takes at most a third of the [retry timeout](Self::with_retry_timeout).
-    /// Without a quorum, this stage adds 5 s by default.
+    /// Without a quorum, that is 5 s by default.
     ///
     /// # Errors
     /// [`NodeError`], if the node had stopped because of a failure. [`NodeError::RuntimeBlocked`], if this call blocks the only thread of

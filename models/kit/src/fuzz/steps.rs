@@ -64,8 +64,8 @@ impl From<Tally> for u64 {
 /// Drives a machine as `bytes` determine, until they are used up.
 ///
 /// After every step, the invariants of the machine must hold, and its state must match the records it emitted. After
-/// every record, it must recover from the records so far. Every request must be answered exactly once, at the latest at
-/// the end.
+/// every record, it must recover from the records so far. Every request that has a [key](Subject::request_key) must be
+/// answered exactly once, at the latest at the end.
 ///
 /// # Errors
 /// The violated property, and all events that have led to it.
