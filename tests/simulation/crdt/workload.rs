@@ -71,7 +71,13 @@ impl Workload {
         // No further change helps the replicas to converge.
         self.converge().await;
         for node in self.nodes.all() {
-            let results = node.call(async |replica| self.change(node.id(), replica, 1).await).await;
+            let change = async || node.call(async |replica| self.change(node.id(), replica, 1).await).await;
+            let mut results = change().await;
+            // Equal states may still be collecting garbage, and one such write fills the smallest `max_unwritten`. It ends soon.
+            if results == Ok(vec![Err(Error::Busy)]) {
+                sim.sleep(POLL_INTERVAL).await;
+                results = change().await;
+            }
             assert_eq!(results, Ok(vec![Ok(())]), "{node:?} refuses a change after the faults");
             self.converge().await;
         }
