@@ -13,6 +13,10 @@ const PORT: u16 = 7100;
 /// A seed draws no `request_timeout` that is shorter than this many round trips.
 #[cfg(feature = "raft")]
 const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
+/// A seed draws no window that carries fewer entries in a second. With one caller, a service appends about half as many: its clock, its
+/// digests, acknowledgements and repeated forwards. In a narrower window, the log would fall behind for good.
+#[cfg(feature = "raft")]
+const ENTRIES_A_SECOND_MIN: u128 = 6;
 
 pub(super) fn address(node: NodeId) -> String {
     format!("n{}:{PORT}", node.0)
@@ -120,7 +124,8 @@ impl Boot {
         );
     }
 
-    /// Lets the seed shrink the messages, windows, caches and chunks of Raft.
+    /// Lets the seed shrink the messages, windows, caches and chunks of Raft. On [distant links](Sim::set_links), a window still carries
+    /// six entries a second.
     #[cfg(feature = "raft")]
     pub fn vary_raft(&self, raft: &mut crate::raft::Config) {
         vary!(
@@ -132,6 +137,11 @@ impl Boot {
             raft.trailing_entries: [0, 5],
             raft.max_pending_reads: [2],
         );
+        let round_trip = self.sim.world().links().round_trip;
+        let window = (round_trip.as_millis() * ENTRIES_A_SECOND_MIN).div_ceil(1000);
+        let window = usize::try_from(window).unwrap_or(usize::MAX);
+        raft.max_append_entries =
+            raft.max_append_entries.max(window.div_ceil(raft.max_inflight_messages.max(1)));
     }
 
     /// The setup of a replica on this host, with the limits of this seed. At the first start, it still has to create its store.

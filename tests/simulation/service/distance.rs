@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::driver::service::Service;
-use quorate::testing::simulation::{Fault, Sim, SimNodes};
+use quorate::testing::simulation::{Fault, Sim, SimNodes, Simulation};
 
 use super::fixture::{Bulky, Counter, MILLISECOND, SECOND, cluster, elected, health, scripted};
 use crate::sites::{FAR, FARTHEST, SLOWEST, set_election_timeout};
@@ -74,5 +74,23 @@ fn a_distant_follower_stays_ready_while_it_reconnects() {
             let report = health(&follower).await;
             assert!(report.is_ready() || report.status.leader.is_none(), "{report}");
         }
+    });
+}
+
+/// One entry in each round trip is less than a service appends for a single caller, so no request would end in time.
+#[test]
+fn no_seed_draws_a_window_that_one_caller_fills() {
+    Simulation::new(0..30).must_reach(["one message in flight"]).run(async |sim| {
+        sim.set_links(FARTHEST, None);
+        let nodes = sim.nodes(1, move |boot| {
+            let setup = boot.service_setup();
+            let raft = &setup.config.raft;
+            if raft.max_inflight_messages == 1 {
+                sim.count("one message in flight");
+                assert!(raft.max_append_entries > 1, "one entry in each round trip");
+            }
+            super::start_with(boot, setup)
+        });
+        nodes.any().started().await;
     });
 }
