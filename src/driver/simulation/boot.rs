@@ -13,10 +13,10 @@ const PORT: u16 = 7100;
 /// A seed draws no `request_timeout` that is shorter than this many round trips.
 #[cfg(feature = "raft")]
 const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
-/// A seed draws no window that carries fewer entries in a second. With one caller, a service appends about half as many: its clock, its
-/// digests, acknowledgements and repeated forwards. In a narrower window, the log would fall behind for good.
+/// A seed draws no window that carries fewer entries in a second. A few callers with short leases, and the forwards that they repeat,
+/// can append 18 or more. In a narrower window than that, the log would fall behind for good.
 #[cfg(feature = "raft")]
-const ENTRIES_A_SECOND_MIN: u128 = 6;
+const ENTRIES_A_SECOND_MIN: u128 = 50;
 
 pub(super) fn address(node: NodeId) -> String {
     format!("n{}:{PORT}", node.0)
@@ -125,7 +125,7 @@ impl Boot {
     }
 
     /// Lets the seed shrink the messages, windows, caches and chunks of Raft. On [distant links](Sim::set_links), a window still carries
-    /// six entries a second.
+    /// 50 entries a second.
     #[cfg(feature = "raft")]
     pub fn vary_raft(&self, raft: &mut crate::raft::Config) {
         vary!(
