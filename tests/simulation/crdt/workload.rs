@@ -49,12 +49,17 @@ fn start(boot: &Boot) -> Result<Replica, Box<dyn std::error::Error>> {
     setup.max_pending_keys = sim.vary("max_pending_keys", setup.max_pending_keys, &[2, 5]);
     let config = &mut setup.config;
     config.max_recent_deltas = sim.vary("max_recent_deltas", config.max_recent_deltas, &[0, 3]);
-    config.max_unwritten = sim.vary("max_unwritten", config.max_unwritten, &[1, 3]);
+    config.max_unwritten = max_unwritten(sim).unwrap_or(config.max_unwritten);
     config.max_log_entries = sim.vary("max_log_entries", config.max_log_entries, &[3, 20]);
     config.collect_after_events = sim.vary("collect_after_events", config.collect_after_events, &[1, 16]);
     config.prune_after_epochs = sim.vary("prune_after_epochs", config.prune_after_epochs, &[1, 2]);
     config.fan_out = sim.vary("fan_out", config.fan_out, &[1]);
     Ok(setup.open(boot.directory())?)
+}
+
+/// `None` for the default.
+fn max_unwritten(sim: Sim) -> Option<usize> {
+    sim.vary("max_unwritten", None, &[Some(1), Some(3)])
 }
 
 struct Workload {
@@ -74,7 +79,7 @@ impl Workload {
             let change = async || node.call(async |replica| self.change(node.id(), replica, 1).await).await;
             let mut results = change().await;
             // Equal states may still be collecting garbage, and one such write fills the smallest `max_unwritten`. It ends soon.
-            if results == Ok(vec![Err(Error::Busy)]) {
+            if max_unwritten(sim) == Some(1) && results == Ok(vec![Err(Error::Busy)]) {
                 sim.sleep(POLL_INTERVAL).await;
                 results = change().await;
             }
