@@ -8,17 +8,20 @@ use quorate::driver::StartError;
 use quorate::driver::transactions::{ResourceServer, Setup, Transactions};
 use quorate::id::NodeId;
 use quorate::testing::simulation::{Boot, Fault, Sim, SimNodes, Simulation};
+use quorate::time::Delay;
 
 use super::{
     ALL, Bank, CLIENTS, Databases, LOCAL, LONGEST_LATENCY, LONGEST_PAUSE, REPLICATED, Transfer, address,
     setup, varied,
 };
-use crate::sites::{assert_ready_nodes_serve, draw_links};
+use crate::sites::{FAR, assert_ready_nodes_serve, draw_links_up_to};
 
 const REPLICAS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(4)), ("d", NodeId(5))];
 /// Long enough for an election, and for transactions of the successor.
 const ISOLATION: Duration = Duration::from_secs(4);
+/// What the rustdoc of `Setup` asks of the timeouts on three nodes.
+const ROUND_TRIPS_OF_A_PREPARE: u32 = 12;
 
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
@@ -32,10 +35,10 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         "two leaders call for one branch",
     ];
     Simulation::new(0..4).must_reach(paths).run(async |sim| {
-        draw_links(sim);
+        let round_trip = draw_links_up_to(sim, FAR);
         let bank = Bank { sim, databases: Databases::new(sim), transfers: RefCell::default() };
         let databases = bank.databases.clone();
-        let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases)?));
+        let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases, round_trip)?));
         let databases = bank.databases.clone();
         let _servers = sim.nodes(REMOTE.len(), move |boot| Ok(serve(boot, &databases)?));
         replicas.retry(async |replica| leader(replica).ok_or("no leader")).await;
@@ -85,7 +88,11 @@ async fn depose(sim: Sim, replicas: &SimNodes<Transactions<Transfer>>) {
     }
 }
 
-fn coordinate(boot: &Boot, databases: &Databases) -> Result<Transactions<Transfer>, StartError> {
+fn coordinate(
+    boot: &Boot,
+    databases: &Databases,
+    round_trip: Duration,
+) -> Result<Transactions<Transfer>, StartError> {
     let mut setup = Setup::replicated(boot.cluster(), REPLICATED, boot.me(), boot.members());
     let raft = setup.raft.as_mut().unwrap();
     boot.vary_raft(raft);
@@ -97,7 +104,11 @@ fn coordinate(boot: &Boot, databases: &Databases) -> Result<Transactions<Transfe
     for (name, node) in REMOTE {
         setup = setup.remote(name, node, address(node));
     }
-    varied(boot, setup)?.open(boot.directory())
+    let mut setup = varied(boot, setup)?;
+    for timeout in [&mut setup.config.vote_timeout, &mut setup.config.prepare_timeout] {
+        *timeout = Delay::exactly(timeout.max.max(round_trip * ROUND_TRIPS_OF_A_PREPARE));
+    }
+    setup.open(boot.directory())
 }
 
 fn serve(boot: &Boot, databases: &Databases) -> Result<ResourceServer<Transfer>, StartError> {
