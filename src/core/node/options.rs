@@ -10,38 +10,36 @@ use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 /// The options of a [`WireNode`](super::WireNode). Use the same sizes on all nodes.
 ///
 /// # Limits and defaults
+/// The fields below have their own. These limits follow from them:
 ///
-/// | limit | default | meaning |
-/// |---|---|---|
-/// | `max_packet_bytes` | none | the longest packet; more than 109, which the headers take |
-/// | `max_fragmented_bytes` | 8 KiB | the longest message that travels in fragments; at most 255 of them |
-/// | `max_peers` | 256 | the peers whose capabilities are retained |
-/// | `max_incomplete` | 256 | the messages of one peer that wait for fragments: 2 MiB with the defaults. Each waits 20 s for its next fragment |
-/// | Raft's `max_command_bytes` | derived | 6,272 with messages of 8 KiB, and 1 MiB with packets of 2 MiB or more |
-/// | Raft's `max_inflight_bytes` | derived | 50,176 with messages of 8 KiB, and 16 MiB with packets of 8 MiB |
-/// | the work of a participant | derived | a message, less 128, and 10 for each participant: 8,044 for two. On Raft, 512 less |
-/// | the values of a saga on Raft | derived | a command, less the key, the names, 64 for each step and about 500: about 5,600 for two steps |
-/// | a call, its answer, or the input of a remote saga step | derived | a message, less 128: 8,064 |
-/// | a register | derived | 6,944 for key and value, and 992 for the key, with messages of 8 KiB |
-/// | the list of members | derived | a message, less `max_chunk_bytes` and 192: 1,728 bytes with messages of 8 KiB, or 50 members with IPv4 addresses. See [`ChangeError::TooLong`](crate::raft::ChangeError::TooLong) |
+/// | limit | value |
+/// |---|---|
+/// | Raft's `max_command_bytes` | 6,272 with messages of 8 KiB, and 1 MiB with packets of 2 MiB or more |
+/// | Raft's `max_inflight_bytes` | 50,176 with messages of 8 KiB, and 16 MiB with packets of 8 MiB |
+/// | the work of a participant | a message, less 128, and 10 for each participant: 8,044 for two. On Raft, 512 less |
+/// | the values of a saga on Raft | a command, less the key, the names, 64 for each step and about 500: about 5,600 for two steps |
+/// | a call, its answer, or the input of a remote saga step | a message, less 128: 8,064 |
+/// | a register | 6,944 for key and value, and 992 for the key, with messages of 8 KiB |
+/// | the list of members | a message, less `max_chunk_bytes` and 192: 1,728 bytes with messages of 8 KiB, or 50 members with IPv4 addresses. See [`ChangeError::TooLong`](crate::raft::ChangeError::TooLong) |
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WireOptions {
     /// This node and its cluster.
     pub identity: Identity,
     /// The most bytes that the transport carries in one piece: for example 1,200 for UDP, or 8 MiB for a stream. The limits of the
-    /// machine [follow from it](crate::machine::Machine::fit_to_messages).
+    /// machine [follow from it](crate::machine::Machine::fit_to_messages). It must exceed 109, which the headers take.
     pub max_packet_bytes: usize,
     /// Draw it from the operating system at each start. See [`TypedNode::new`](super::TypedNode::new).
     pub seed: u64,
     /// A message of up to this length travels in fragments if it exceeds a packet. The loss of one fragment loses the message, so
-    /// raise this only for larger commands. The default is 8 KiB.
+    /// raise this only for larger commands. The default is 8 KiB. A message has at most 255 fragments.
     pub max_fragmented_bytes: usize,
     /// The most peers whose capabilities and fragments are retained. A further one replaces the peer that has been silent longest.
     /// The default is 256.
     pub max_peers: usize,
     /// The most messages of one peer that wait for fragments. A further one replaces the oldest, so this must cover a burst whose
-    /// datagrams are reordered. The default is 256. A message is dropped after 20 s without a new fragment.
+    /// datagrams are reordered. The default is 256, which take up to 2 MiB with messages of 8 KiB. A message is dropped after
+    /// 20 s without a new fragment.
     pub max_incomplete: usize,
 }
 
