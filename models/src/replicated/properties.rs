@@ -339,7 +339,10 @@ impl History {
             Event::Recovered => _ = self.damaged.remove(&seen.node),
             _ => {}
         }
-        let covered = self.damaged.get(&seen.node).filter(|index| **index <= seen.after.status().snapshot);
+        // A snapshot from before the report may retain the entry. The repair then takes further steps.
+        let snapshot = seen.after.status().snapshot;
+        let is_new = snapshot != seen.before.status().snapshot;
+        let covered = self.damaged.get(&seen.node).filter(|index| is_new && **index <= snapshot);
         ensure(covered.is_none_or(|index| *index <= seen.after.raft().log_start().index), REPAIRED)
     }
 
