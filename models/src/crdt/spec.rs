@@ -8,7 +8,7 @@ use quorate::crdt::Crdt;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Incarnation, Message, Request, STATE};
 use quorate::durable::{IDENTITY, Identity, Image, Record, Recover, RecoverError};
 use quorate::id::{CellId, ClusterId, LogId, NodeId, RequestId};
-use quorate::machine::Codec;
+use quorate::machine::{Codec, RecordOf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, from_value, json};
 
@@ -168,7 +168,7 @@ impl Spec for CrdtSpec {
         self.config.replicas.len()
     }
 
-    /// A real node draws its epoch at random. Here it is one that no earlier run has used.
+    /// A real node draws its epoch at random. Here it is one that no earlier run has written to the disk.
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Replica, RecoverError> {
         let member = Member { me: node, config: Arc::clone(&self.config) };
         let epoch = Epoch(last_epoch(disk).0 + 1);
@@ -219,6 +219,13 @@ impl Environment<Self> for CrdtSpec {
     /// Chunks need flow control. The properties of garbage collection read whole messages.
     fn codec(&self) -> Option<Codec<Message<Store>>> {
         (self.config.resend_after_intervals > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
+    }
+
+    /// The id of a transfer contains the epoch, so there a run that has written nothing needs an epoch of its own too.
+    fn record_at_crash(&self, machine: &Replica) -> Option<RecordOf<Replica>> {
+        let Actor { node, epoch } = machine.actor();
+        let owner = Identity { cluster: self.config.cluster, node };
+        self.codec().map(|_| Record::Put { cell: IDENTITY, value: Cell::Identity { owner, epoch } })
     }
 
     fn is_connected(&self, from: NodeId, to: NodeId) -> bool {

@@ -1,7 +1,7 @@
 //! What may happen in a world: initial states, bounds, operators' mistakes, the network, clocks and timers.
 
 use quorate::id::NodeId;
-use quorate::machine::Codec;
+use quorate::machine::{Codec, RecordOf};
 
 use super::{MessageOf, Spec, TimerOf};
 use crate::basics::Bounds;
@@ -61,6 +61,15 @@ pub trait Environment<S: Spec> {
     fn survives_wrong_start(&self, world: &World<S>, node: NodeId, mistake: Mistake) -> bool {
         let _ = (world, node, mistake);
         true
+    }
+
+    /// A record that the disk gains when `machine` crashes, although the machine has not written it. None by default.
+    ///
+    /// It stands for a value that a real node draws at each start, such as the id of its run. [`Spec::recover`] sees only the disk,
+    /// so without this record it gives the same id to two runs if the first has written nothing.
+    fn record_at_crash(&self, machine: &S::Machine) -> Option<RecordOf<S::Machine>> {
+        let _ = machine;
+        None
     }
 
     /// Whether the network loses messages. A crash loses what waits for the disk in any case. Few real networks

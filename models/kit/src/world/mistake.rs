@@ -132,13 +132,18 @@ impl<S: Spec> Rules<S> {
         left: &Node<S>,
         mistake: Mistake,
     ) -> Option<Restart<S>> {
-        let Some(found) = catch_panic(|| {
-            self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied)
-        }) else {
-            let restarted = Err(Breach::recovery_panicked());
-            return Some(Restart { refused: false, stopped: left.clone(), restarted });
+        let found = self.with_record_at_crash(left).and_then(|left| {
+            catch_panic(|| {
+                self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied)
+            })
+            .ok_or_else(Breach::recovery_panicked)
+        });
+        let FoundState { disk, applied, recovered } = match found {
+            Ok(found) => found?,
+            Err(breach) => {
+                return Some(Restart { refused: false, stopped: left.clone(), restarted: Err(breach) });
+            }
         };
-        let FoundState { disk, applied, recovered } = found?;
         let Ok(machine) = recovered else {
             return Some(Restart {
                 refused: true,

@@ -5,6 +5,7 @@
 //! exploration are a look-up. A cached result could be wrong only if two nodes, two messages or two histories
 //! had the same fingerprint. The [`Interner`] looks for such pairs, and the check fails if it finds one.
 
+use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -336,7 +337,18 @@ impl<S: Spec> Rules<S> {
         self.recover_node(id, &left).ok()
     }
 
+    /// The crashed node as its next start finds it.
+    pub(super) fn with_record_at_crash<'n>(&self, left: &'n Node<S>) -> Result<Cow<'n, Node<S>>, Breach> {
+        let record = catch_panic(|| self.spec.extensions().environment.record_at_crash(&left.machine));
+        let mut left = Cow::Borrowed(left);
+        if let Some(record) = record.ok_or_else(Breach::recovery_panicked)? {
+            left.to_mut().persist([record]).map_err(|error| Breach::record_refused(&error))?;
+        }
+        Ok(left)
+    }
+
     pub(super) fn recover_node(&self, id: NodeId, left: &Node<S>) -> Result<Node<S>, Breach> {
+        let left = self.with_record_at_crash(left)?;
         let recovered = catch_panic(|| self.spec.recover(id, left.disk(), left.applied));
         let recovered = recovered.ok_or_else(Breach::recovery_panicked)?;
         let machine = recovered.map_err(|error| Breach::recovery_failed(&error))?;
