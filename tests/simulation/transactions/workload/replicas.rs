@@ -22,6 +22,7 @@ const REMOTE: [(&str, NodeId); 2] = [("b", NodeId(4)), ("d", NodeId(5))];
 const ISOLATION: Duration = Duration::from_secs(4);
 /// What the rustdoc of `Setup` asks of the timeouts on three nodes.
 const ROUND_TRIPS_OF_A_PREPARE: u32 = 12;
+const ROUND_TRIPS_OF_AN_INQUIRY: u32 = 4;
 
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
@@ -40,7 +41,7 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         let databases = bank.databases.clone();
         let replicas = sim.nodes(REPLICAS.len(), move |boot| Ok(coordinate(boot, &databases, round_trip)?));
         let databases = bank.databases.clone();
-        let _servers = sim.nodes(REMOTE.len(), move |boot| Ok(serve(boot, &databases)?));
+        let _servers = sim.nodes(REMOTE.len(), move |boot| Ok(serve(boot, &databases, round_trip)?));
         replicas.retry(async |replica| leader(replica).ok_or("no leader")).await;
         sim.with_faults(sim.concurrently(CLIENTS + 1, async |client| {
             while sim.faults_continue() {
@@ -104,16 +105,30 @@ fn coordinate(
     for (name, node) in REMOTE {
         setup = setup.remote(name, node, address(node));
     }
-    let mut setup = varied(boot, setup)?;
-    for timeout in [&mut setup.config.vote_timeout, &mut setup.config.prepare_timeout] {
-        *timeout = Delay::exactly(timeout.max.max(round_trip * ROUND_TRIPS_OF_A_PREPARE));
-    }
-    setup.open(boot.directory())
+    fit_to_links(varied(boot, setup)?, round_trip).open(boot.directory())
 }
 
-fn serve(boot: &Boot, databases: &Databases) -> Result<ResourceServer<Transfer>, StartError> {
+/// Raises the drawn timeouts that are too short for these links.
+fn fit_to_links(mut setup: Setup<Transfer>, round_trip: Duration) -> Setup<Transfer> {
+    let config = &mut setup.config;
+    for (delay, round_trips) in [
+        (&mut config.vote_timeout, ROUND_TRIPS_OF_A_PREPARE),
+        (&mut config.prepare_timeout, ROUND_TRIPS_OF_A_PREPARE),
+        (&mut config.resend_interval, ROUND_TRIPS_OF_AN_INQUIRY),
+    ] {
+        let least = round_trip * round_trips;
+        *delay = Delay::between(delay.min.max(least), delay.max.max(least));
+    }
+    setup
+}
+
+fn serve(
+    boot: &Boot,
+    databases: &Databases,
+    round_trip: Duration,
+) -> Result<ResourceServer<Transfer>, StartError> {
     let (name, _) = REMOTE.into_iter().find(|(_, node)| *node == boot.me()).unwrap();
-    let setup = setup(boot, &REMOTE.map(|(_, node)| node))?;
+    let setup = fit_to_links(setup(boot, &REMOTE.map(|(_, node)| node))?, round_trip);
     let replicas = REPLICAS.map(|node| (node, address(node)));
     setup.replicated_peer(REPLICATED, replicas).serve(name, databases.get(name), boot.directory())
 }
