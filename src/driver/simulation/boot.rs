@@ -137,11 +137,16 @@ impl Boot {
             raft.trailing_entries: [0, 5],
             raft.max_pending_reads: [2],
         );
+        raft.max_append_entries =
+            raft.max_append_entries.max(self.least_window().div_ceil(raft.max_inflight_messages.max(1)));
+    }
+
+    /// The fewest entries that have to reach a follower in each round trip.
+    #[cfg(feature = "raft")]
+    fn least_window(&self) -> usize {
         let round_trip = self.sim.world().links().round_trip;
         let window = (round_trip.as_millis() * ENTRIES_A_SECOND_MIN).div_ceil(1000);
-        let window = usize::try_from(window).unwrap_or(usize::MAX);
-        raft.max_append_entries =
-            raft.max_append_entries.max(window.div_ceil(raft.max_inflight_messages.max(1)));
+        usize::try_from(window).unwrap_or(usize::MAX)
     }
 
     /// The setup of a replica on this host, with the limits of this seed. At the first start, it still has to create its store.
@@ -155,6 +160,10 @@ impl Boot {
         let shortest_timeout = needed.min(config.request_timeout);
         let raft = &mut config.raft;
         self.vary_raft(raft);
+        if raft.max_inflight_messages > setup.options.limits.messages_out {
+            // A full window overflows the queue, so a follower that is behind gets only one probe in two round trips.
+            raft.max_append_entries = raft.max_append_entries.max(self.least_window().saturating_mul(2));
+        }
         vary!(
             self,
             raft.max_uncommitted_entries: [8, 64],
