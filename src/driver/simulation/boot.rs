@@ -164,6 +164,10 @@ impl Boot {
             // A full window overflows the queue, so a follower that is behind gets only one probe in two round trips.
             raft.max_append_entries = raft.max_append_entries.max(self.least_window().saturating_mul(2));
         }
+        if raft.max_inflight_messages < self.least_window() {
+            // Each append needs several entries, and one from the disk has only those of one load.
+            setup.options.limits.load_bytes = Limits::default().load_bytes;
+        }
         vary!(
             self,
             raft.max_uncommitted_entries: [8, 64],
