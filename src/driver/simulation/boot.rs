@@ -150,6 +150,9 @@ impl Boot {
     }
 
     /// The setup of a replica on this host, with the limits of this seed. At the first start, it still has to create its store.
+    ///
+    /// On [distant links](Sim::set_links), a drawn `max_append_entries`, `load_bytes` or `request_timeout` is raised if it is too small for
+    /// them. A failure lists the value that was drawn.
     #[cfg(feature = "raft")]
     #[must_use]
     pub fn service_setup(&self) -> crate::driver::service::Setup {

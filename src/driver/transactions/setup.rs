@@ -52,8 +52,10 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 /// | `raft.election_timeout` | 0.5 to 1 s | the silence after which a leader is replaced; a request waits for ten of the longest |
 ///
 /// On three nodes, a prepare and its vote wait for the log, and `vote_timeout` and `prepare_timeout` include that time. Allow twelve round
-/// trips between the replicas for each, or a transaction may abort although all of its resources have voted yes at once. Allow four for
-/// `resend_interval`, also at served resources: one that has no answer to its inquiry by then asks the others, and those that have not voted abort.
+/// trips between the replicas for each, or a transaction may abort although all of its resources have voted yes at once.
+///
+/// The answer to an inquiry waits for the log too. A prepared resource that has none after `resend_interval` asks the other resources, and one
+/// that has not voted yet aborts. So allow four round trips for that interval, also at served resources: 640 ms if a round trip takes 160 ms.
 pub struct Setup<W> {
     /// The timeouts and limits. The start adds the members, and turns `record_prepares` on. Failed calls are repeated
     /// after `resend_interval`.
