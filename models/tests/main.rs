@@ -7,6 +7,7 @@ mod choices;
 mod claim;
 mod cli;
 mod corpus;
+mod crash_records;
 mod dependencies;
 mod engines;
 mod examples;

@@ -140,24 +140,3 @@ fn every_mistake_is_written_and_read_with_its_result() {
     let again: RecordedTrace<ActionOf<Claims>> = read(&text).unwrap();
     assert_eq!(again.trace.actions, [started(0, Mistake::OlderDisk(3))]);
 }
-
-#[test]
-fn the_record_at_a_crash_separates_runs_that_write_nothing() {
-    let epochs = |resend_after_intervals| {
-        let spec = quorate_models::crdt::CrdtSpec::new(2)
-            .configured(|config| config.resend_after_intervals = resend_after_intervals);
-        let rules = Rules::new(spec, Limits { crashes: Some(2), ..LIMITS });
-        let crash = || Action::Crash(NodeId(0), 0, Script::new());
-        let mut world = rules.initial_worlds().remove(0);
-        let mut epochs = Vec::new();
-        for action in [crash(), crash(), Action::WrongStart(NodeId(0), Mistake::EmptyDisk, Script::new())] {
-            let Ok(next) = rules.apply_keeping_names(&world, &action) else { break };
-            world = next;
-            epochs.push(world.machines().next().unwrap().actor().epoch.0);
-        }
-        epochs
-    };
-    // Only replicas that transfer in chunks have such a record. Without it, the disk stays empty, and cannot be lost.
-    assert_eq!(epochs(0), [1, 1]);
-    assert_eq!(epochs(2), [2, 3, 4]);
-}

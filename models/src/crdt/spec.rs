@@ -222,8 +222,8 @@ impl Environment<Self> for CrdtSpec {
     }
 
     /// The id of a transfer contains the epoch, so there a run that has written nothing needs an epoch of its own too.
-    fn record_at_crash(&self, machine: &Replica) -> Option<RecordOf<Replica>> {
-        let Actor { node, epoch } = machine.actor();
+    fn record_at_crash(&self, node: NodeId, disk: &ImageOf<Self>) -> Option<RecordOf<Replica>> {
+        let epoch = Epoch(last_epoch(disk).0 + 1);
         let owner = Identity { cluster: self.config.cluster, node };
         self.codec().map(|_| Record::Put { cell: IDENTITY, value: Cell::Identity { owner, epoch } })
     }

@@ -63,12 +63,16 @@ pub trait Environment<S: Spec> {
         true
     }
 
-    /// A record that the disk gains when `machine` crashes, although the machine has not written it. None by default.
+    /// A record that `disk` gains at each crash of `node`, although the machine has not written it. None by default.
     ///
     /// It stands for a value that a real node draws at each start, such as the id of its run. [`Spec::recover`] sees only the disk,
-    /// so without this record it gives the same id to two runs if the first has written nothing.
-    fn record_at_crash(&self, machine: &S::Machine) -> Option<RecordOf<S::Machine>> {
-        let _ = machine;
+    /// so without this record it gives the same id to two runs if the first has written nothing. Put a count of the crashes into a
+    /// cell, and derive the id from that. The method does not receive the machine, so it cannot save what the crash must lose.
+    ///
+    /// A disk with nothing but this record counts as that of a first start. [`wrong_start`](Self::wrong_start) receives the disk with
+    /// the record, and must pass the count on. Each crash yields a new state, so bound the crashes.
+    fn record_at_crash(&self, node: NodeId, disk: &ImageOf<S>) -> Option<RecordOf<S::Machine>> {
+        let _ = (node, disk);
         None
     }
 

@@ -109,20 +109,23 @@ impl<S: Spec> Rules<S> {
     /// Whether node `id` may be started by `mistake`: the protocol models such a start and claims to survive
     /// it.
     pub(super) fn allows_wrong_start(&self, world: &World<S>, id: NodeId, mistake: Mistake) -> bool {
-        let known = |node: &Node<S>| {
-            // A panic is reported when the start is applied.
-            catch_panic(|| {
-                self.spec
-                    .extensions()
-                    .environment
-                    .wrong_start(id, mistake, node.disk(), node.applied)
-                    .is_some()
-            })
-            .unwrap_or(true)
-        };
+        // A breach is reported when the start is applied.
+        let known = |node: &Node<S>| !matches!(self.found_by_mistake(id, node, mistake), Ok(None));
         mistake.is_applicable(id, world.nodes().len())
             && world.node(id).is_some_and(|node| known(node))
             && self.spec.extensions().environment.survives_wrong_start(world, id, mistake)
+    }
+
+    /// What a node finds at a start by `mistake`. `None` if the protocol does not model such a start.
+    fn found_by_mistake(
+        &self,
+        id: NodeId,
+        left: &Node<S>,
+        mistake: Mistake,
+    ) -> Result<Option<FoundState<S>>, Breach> {
+        let left = self.after_crash(id, left)?.node;
+        catch_panic(|| self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied))
+            .ok_or_else(Breach::recovery_panicked)
     }
 
     /// Starts a node by `mistake`. `None` if the protocol does not model such a start.
@@ -132,13 +135,7 @@ impl<S: Spec> Rules<S> {
         left: &Node<S>,
         mistake: Mistake,
     ) -> Option<Restart<S>> {
-        let found = self.with_record_at_crash(left).and_then(|left| {
-            catch_panic(|| {
-                self.spec.extensions().environment.wrong_start(id, mistake, left.disk(), left.applied)
-            })
-            .ok_or_else(Breach::recovery_panicked)
-        });
-        let FoundState { disk, applied, recovered } = match found {
+        let FoundState { disk, applied, recovered } = match self.found_by_mistake(id, left, mistake) {
             Ok(found) => found?,
             Err(breach) => {
                 return Some(Restart { refused: false, stopped: left.clone(), restarted: Err(breach) });

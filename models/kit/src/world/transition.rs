@@ -23,7 +23,7 @@ use crate::coverage::{CounterIds, CoverageCounter, StepFacts};
 use crate::ghost_state::GhostState;
 use crate::hash::{fingerprint, mix};
 use crate::network::{Envelope, InFlight};
-use crate::node::{Frozen, Node, PendingInput, TimersSet};
+use crate::node::{Frozen, ImageOf, Node, PendingInput, TimersSet};
 use crate::panics::{catch_panic, catch_property_panic};
 use crate::spec::{Event, MessageOf, Observation, RequestOf, Spec, TimerOf};
 
@@ -338,26 +338,37 @@ impl<S: Spec> Rules<S> {
     }
 
     /// The crashed node as its next start finds it.
-    pub(super) fn with_record_at_crash<'n>(&self, left: &'n Node<S>) -> Result<Cow<'n, Node<S>>, Breach> {
-        let record = catch_panic(|| self.spec.extensions().environment.record_at_crash(&left.machine));
-        let mut left = Cow::Borrowed(left);
-        if let Some(record) = record.ok_or_else(Breach::recovery_panicked)? {
-            left.to_mut().persist([record]).map_err(|error| Breach::record_refused(&error))?;
-        }
-        Ok(left)
+    pub(super) fn after_crash<'n>(&self, id: NodeId, left: &'n Node<S>) -> Result<Crashed<'n, S>, Breach> {
+        let record = catch_panic(|| self.spec.extensions().environment.record_at_crash(id, left.disk()));
+        let Some(record) = record.ok_or_else(Breach::recovery_panicked)? else {
+            return Ok(Crashed { node: Cow::Borrowed(left), is_first_start: left.disk().is_empty() });
+        };
+        let mut node = left.clone();
+        node.persist([record.clone()]).map_err(|error| Breach::record_refused(&error))?;
+        let mut record_alone = ImageOf::<S>::default();
+        let is_first_start = record_alone.apply(record).is_ok() && *node.disk() == record_alone;
+        Ok(Crashed { node: Cow::Owned(node), is_first_start })
     }
 
     pub(super) fn recover_node(&self, id: NodeId, left: &Node<S>) -> Result<Node<S>, Breach> {
-        let left = self.with_record_at_crash(left)?;
+        let Crashed { node: left, is_first_start } = self.after_crash(id, left)?;
         let recovered = catch_panic(|| self.spec.recover(id, left.disk(), left.applied));
         let recovered = recovered.ok_or_else(Breach::recovery_panicked)?;
         let machine = recovered.map_err(|error| Breach::recovery_failed(&error))?;
-        // With an empty disk, this is a first start. Such a machine may agree with its records only after its first step.
-        if !left.disk().is_empty() {
+        // A new machine may agree with its records only after its first step.
+        if !is_first_start {
             self.spec.check_durable_state(&machine, left.disk()).map_err(Breach::state_differs)?;
         }
         Ok(left.restarted(id, machine))
     }
+}
+
+/// A node between its crash and its recovery.
+pub(super) struct Crashed<'n, S: Spec> {
+    /// The node, with the [record of the crash](crate::spec::Environment::record_at_crash) on its disk.
+    pub(super) node: Cow<'n, Node<S>>,
+    /// Whether that disk has nothing else.
+    is_first_start: bool,
 }
 
 /// Runs one node through the phases of one action.
