@@ -153,7 +153,7 @@ impl<S: Served> Service<S> {
     /// another attempt.
     ///
     /// The cause `ResponseNotRetained` means that the command has run, but its response was too large or unreadable. Read the state
-    /// instead. `DiskFull` is not transient, but may concern only this node: try each other node once.
+    /// instead. `DiskFull` is not transient, but may concern only this node: see [`Error::is_transient`].
     pub fn write_once(&self, number: CommandNumber, command: S::Command) -> Reply<S::Response> {
         self.node().write(<S as Application>::prepare(command), Some(number)).typed()
     }

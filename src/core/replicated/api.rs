@@ -411,7 +411,8 @@ impl Error {
     /// [`Unknown`](Self::Unknown), a repetition is safe only under the same [`CommandNumber`].
     ///
     /// [`Cause::DiskFull`] and [`Cause::DamagedPage`] last until an operator acts, so they are not transient. They may concern a
-    /// single node: try each other node once.
+    /// single node: try each other node once. For a few seconds after one disk has filled, the other nodes may answer `DiskFull` too,
+    /// so pause before you try them.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         use raft::Refusal::{Full, MemberChange, NotLeader, TimedOut, Transferring};

@@ -100,7 +100,10 @@ pub fn with_disk(condition: Condition, busy_for: Duration, disk_timeout: Duratio
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Condition {
-    /// It reaches its leader, and has applied what was committed a moment ago.
+    /// It reaches its leader, and has applied what was committed a moment ago, as far as the leader's appends have told it.
+    ///
+    /// Behind a saturated link those appends arrive late. A follower can then be ready while it lags, and while its reads time out.
+    /// The leader's health shows that [lag](MemberHealth::lag).
     Ready,
     /// The first start of a cluster needs all of its nodes.
     #[non_exhaustive]

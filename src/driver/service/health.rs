@@ -115,7 +115,8 @@ impl Health {
         self.condition.is_live()
     }
 
-    /// Whether the node can serve linearizable requests without delay: the answer for a readiness probe.
+    /// Whether the node has a leader and a current state, so that it can serve linearizable requests: the answer for a readiness probe.
+    /// See [`Condition::Ready`] for its limit.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.condition == Condition::Ready
