@@ -145,13 +145,10 @@
 // | `sessions.rs`, `session.rs`, `parts.rs` | the replicated state: sessions around the application's state |
 // | `applier.rs`, `codec.rs` | Raft with a state: applies entries, saves and restores snapshots |
 // | `replica.rs` | one step of a replica |
-// | `pending.rs` | the table of unanswered requests |
-// | `dispatch.rs` | requests are proposed, forwarded, repeated, and time out |
-// | `answer.rs` | applied entries answer requests |
+// | `request.rs` | the path of a request, from its admission to its answer |
 // | `backlog.rs`, `budget.rs` | long runs of entries and reads are spread over steps |
 // | `clock.rs`, `level.rs` | log time; rolling upgrades of the application and of this library |
 // | `founding.rs` | a new cluster chooses its id offset before its first write |
-// | `catch_up.rs` | local reads, and the first catching up after a start |
 // | `archive.rs`, `fetch.rs` | pages of history on disk, and their transfer to a follower |
 // | `quota.rs` | growth is refused before a disk is full |
 // | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
@@ -160,14 +157,12 @@
 // | `addresses.rs` | the addresses of the members |
 // | `stopping.rs` | a leader hands over before it stops |
 // | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
-// | `verdict.rs` | the result that a waiting caller gets |
 // | `digest.rs` | detection of replicas that diverge |
 // | `disk.rs` | a state that a database keeps on disk |
 // | `client.rs` | the client: retries, sessions and command numbers |
 
 pub(crate) mod addresses;
 pub(crate) mod allowance;
-mod answer;
 mod api;
 pub(crate) mod application;
 pub(crate) mod applier;
@@ -175,7 +170,6 @@ mod archive;
 mod backlog;
 pub mod backup;
 pub(crate) mod budget;
-mod catch_up;
 pub mod client;
 mod clock;
 pub(crate) mod codec;
@@ -183,7 +177,6 @@ mod config;
 mod detached;
 mod digest;
 pub(crate) mod disk;
-mod dispatch;
 mod fetch;
 mod founding;
 pub(crate) mod health;
@@ -191,10 +184,10 @@ pub(crate) mod level;
 mod message;
 pub(crate) mod parcel;
 mod parts;
-mod pending;
 mod quota;
 mod repair;
 pub(crate) mod replica;
+pub(crate) mod request;
 mod session;
 mod sessions;
 pub(crate) mod sharing;
@@ -202,7 +195,6 @@ mod state_machine;
 pub(crate) mod stopping;
 #[cfg(feature = "check")]
 pub(crate) mod table;
-pub(crate) mod verdict;
 pub(crate) mod watch;
 
 pub use api::{Cause, CommandNumber, Error, Halt, Notice, Request, SessionId, Status, Timer};

@@ -20,11 +20,11 @@ pub use crate::replicated::codec::PartSource;
 pub use crate::replicated::health::{Condition, MemberHealth, Obstacle, Vitals, with_disk};
 pub use crate::replicated::level::{ASK_LEVEL, CAPABILITIES};
 pub use crate::replicated::parcel::{Content, Letter, Parcel, Parcels};
+pub use crate::replicated::request::verdict::Asked;
 pub use crate::replicated::sharing::{SnapshotTurns, Survey, WriterCount};
 pub use crate::replicated::stopping::{StopReport, Stopping};
 #[cfg(feature = "check")]
 pub use crate::replicated::table::{SessionTable, TableReply};
-pub use crate::replicated::verdict::Asked;
 pub use crate::replicated::watch::Watch;
 #[cfg(feature = "std")]
 pub use functions::*;

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::application::Application;
-use super::pending::{Pending, Task, Wait};
+use super::request::pending::{Pending, Task, Wait};
 use super::{Cause, Error, Halt, Notice, Replica};
 use crate::durable::{DurableState, Record, RecoverError};
 use crate::id::{LogId, RequestId};

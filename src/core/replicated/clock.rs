@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::application::Application;
 use super::budget::COPY_POLL;
 use super::level::Levels;
-use super::pending::IGNORED;
+use super::request::pending::IGNORED;
 use super::{Message, Operation, Replica, Timer};
 use crate::id::NodeId;
 use crate::machine::Context;

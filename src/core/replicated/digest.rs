@@ -11,7 +11,7 @@
 use alloc::collections::BTreeMap;
 
 use super::application::Application;
-use super::pending::IGNORED;
+use super::request::pending::IGNORED;
 use super::{Message, Notice, Operation, Replica};
 use crate::id::NodeId;
 use crate::machine::Context;

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem::replace;
 
 use super::application::Application;
-use super::pending::IGNORED;
+use super::request::pending::IGNORED;
 use super::{Config, Operation, Replica};
 use crate::machine::Context;
 use crate::raft::Raft;

@@ -6,7 +6,7 @@
 use alloc::collections::BTreeMap;
 
 use super::application::Application;
-use super::pending::IGNORED;
+use super::request::pending::IGNORED;
 use super::{ActiveLevel, Message, Notice, Operation, Replica, Rules, SessionId};
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Context, Machine};

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::application::Application;
-use super::pending::IGNORED;
+use super::request::pending::IGNORED;
 use super::{ARCHIVE, Halt, Replica};
 use crate::id::{LogId, NodeId};
 use crate::machine::Context;

@@ -14,8 +14,8 @@ use super::Stamp;
 use crate::machine::Context;
 use crate::raft::{Index, Position};
 use crate::replicated::application::Application;
-use crate::replicated::dispatch::Fence;
-use crate::replicated::pending::{Key, Pending, Task, Wait};
+use crate::replicated::request::dispatch::Fence;
+use crate::replicated::request::pending::{Key, Pending, Task, Wait};
 use crate::replicated::{Halt, Replica, Request};
 
 type RequestOf<S> = Request<<S as Application>::Command, <S as Application>::Query>;

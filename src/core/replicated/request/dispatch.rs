@@ -1,14 +1,14 @@
 //! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
 
-use super::application::{Application, PreparedCommand};
 use super::pending::{FENCE, Key, Pending, Task, Wait};
-use super::{
-    Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
-    SessionLimits, Timer,
-};
 use crate::id::RequestId;
 use crate::machine::{Context, Input};
 use crate::raft::{self, Commands, Index, Refusal, Term};
+use crate::replicated::application::{Application, PreparedCommand};
+use crate::replicated::{
+    Cause, CommandNumber, Encoded, Error, Message, Notice, Operation, Replica, Request, SessionId,
+    SessionLimits, Timer,
+};
 use crate::time::Delay;
 
 /// The sessions beyond `max_sessions` that nodes may open, so that clients cannot block forwarding.
@@ -21,7 +21,7 @@ const SPARE_SESSIONS: u32 = 1024;
 /// before this run began, so no earlier run has used its session. The same index shows when the node has
 /// [caught up](Request::ReadCaughtUp).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Fence {
+pub(in crate::replicated) enum Fence {
     Unknown,
     Reading,
     At(Index),
@@ -29,14 +29,18 @@ pub(super) enum Fence {
 
 /// The session in which this node forwards writes that have no number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum OwnSession {
+pub(in crate::replicated) enum OwnSession {
     None,
     Opening,
     Open { session: SessionId, next: u64 },
 }
 
 impl<S: Application> Replica<S> {
-    pub(super) fn on_request(&mut self, request: Request<S::Command, S::Query>, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_request(
+        &mut self,
+        request: Request<S::Command, S::Query>,
+        cx: &mut impl Context<Self>,
+    ) {
         let (id, task) = match request {
             Request::Write { id, command, number } => {
                 return self.write(id, S::prepare(command), number, None, cx);
@@ -114,7 +118,11 @@ impl<S: Application> Replica<S> {
     }
 
     /// Adds a request to the table, or fails it.
-    pub(super) fn admit(&mut self, request: Pending<S::Query>, cx: &mut impl Context<Self>) -> Option<Key> {
+    pub(in crate::replicated) fn admit(
+        &mut self,
+        request: Pending<S::Query>,
+        cx: &mut impl Context<Self>,
+    ) -> Option<Key> {
         let (limit, held) = (self.config.raft.max_command_bytes, self.pending.bytes());
         let cause = if self.halt.is_some() {
             Cause::Stopped
@@ -203,7 +211,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// Lets the replicas forget the responses that this node has delivered, if no later write has done so.
-    pub(super) fn acknowledge_own_session(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn acknowledge_own_session(&mut self, cx: &mut impl Context<Self>) {
         let OwnSession::Open { session, next } = self.own_session else { return };
         let CommandNumber { acknowledged, .. } = self.with_acknowledgement(session, next);
         if self
@@ -221,7 +229,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// Whether `session` is this node's own, and has no room for a further write while `number` is pending.
-    pub(super) fn blocks_own_session(&self, session: SessionId, number: u64) -> bool {
+    pub(in crate::replicated) fn blocks_own_session(&self, session: SessionId, number: u64) -> bool {
         let OwnSession::Open { session: own, next } = self.own_session else { return false };
         let open = self.applier.state.open.get(&own).filter(|_| own == session);
         open.is_some_and(|open| next.saturating_sub(number) >= u64::from(open.limits.max_responses))
@@ -241,7 +249,11 @@ impl<S: Application> Replica<S> {
     }
 
     /// Proposes or forwards an operation. It may be lost, refused or duplicated without a notice.
-    pub(super) fn send_to_leader(&mut self, operation: Operation, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn send_to_leader(
+        &mut self,
+        operation: Operation,
+        cx: &mut impl Context<Self>,
+    ) {
         if self.raft().is_leader() {
             self.propose_repeatable(operation, cx);
         } else if let Some(leader) = self.raft().leader() {
@@ -249,12 +261,22 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    pub(super) fn propose(&mut self, id: Key, operation: Operation, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn propose(
+        &mut self,
+        id: Key,
+        operation: Operation,
+        cx: &mut impl Context<Self>,
+    ) {
         self.applier.request(raft::Request::Propose { id, commands: Commands::from_buf([operation]) }, cx);
     }
 
     /// Raft has refused a request, so it is in no log.
-    pub(super) fn on_refused(&mut self, key: Key, reason: Refusal, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_refused(
+        &mut self,
+        key: Key,
+        reason: Refusal,
+        cx: &mut impl Context<Self>,
+    ) {
         let is_admin = self.pending.get(key).is_some_and(|request| matches!(request.task, Task::Admin));
         // The target of a transfer that timed out may still be elected.
         if !is_admin || reason != Refusal::TimedOut {
@@ -266,7 +288,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// A batch of reads has no answer yet. A follower repeats it: over a long link, the answer to a new batch would be late as well.
-    pub(super) fn on_read_timeout(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_read_timeout(&mut self, cx: &mut impl Context<Self>) {
         let is_awaited = |key| key == FENCE || self.pending.get(key).is_some();
         let Some((leader, copy, timeout)) = self.applier.raft.repeat_reads(is_awaited) else {
             return self.applier.step(Input::Timer(raft::Timer::Read), cx);
@@ -277,7 +299,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// Attempts the requests that had waited for a leader, a session or a version.
-    pub(super) fn attempt_blocked(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn attempt_blocked(&mut self, cx: &mut impl Context<Self>) {
         self.is_unblocked = false;
         for key in self.pending.keys() {
             if self.pending.get(key).is_some_and(|request| request.wait() == Wait::Attempt) {
@@ -287,7 +309,7 @@ impl<S: Application> Replica<S> {
     }
 
     /// Repeats what the last leader may have lost.
-    pub(super) fn on_leader_changed(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_leader_changed(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
         // Refusals of Raft may follow in this step.
         self.is_unblocked = true;
@@ -296,7 +318,7 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    pub(super) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_retry_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
         let (active, is_current) = (self.version(), self.is_caught_up());
         let needs_level = self.lacks_encoding();

@@ -3,33 +3,33 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::{Cause, CommandNumber, Encoded, Error, SessionId};
 use crate::Payload;
 use crate::id::RequestId;
 use crate::raft::{Index, Term};
+use crate::replicated::{Cause, CommandNumber, Encoded, Error, SessionId};
 
 /// The id of a request in the table, and of its requests to Raft. Unlike the application's ids, keys never repeat.
-pub(super) type Key = RequestId;
+pub(in crate::replicated) type Key = RequestId;
 
 /// The key of proposals whose answers nobody needs.
-pub(super) const IGNORED: Key = RequestId(0);
+pub(in crate::replicated) const IGNORED: Key = RequestId(0);
 /// The key of the read that finds the [fence](super::dispatch::Fence).
-pub(super) const FENCE: Key = RequestId(1);
+pub(in crate::replicated) const FENCE: Key = RequestId(1);
 
 /// An unanswered request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Pending<Q> {
+pub(in crate::replicated) struct Pending<Q> {
     /// The application's id.
-    pub(super) id: RequestId,
-    pub(super) task: Task<Q>,
+    pub(in crate::replicated) id: RequestId,
+    pub(in crate::replicated) task: Task<Q>,
     /// Changed only by [`Table::set_wait`].
     wait: Wait,
     /// The number of times that the retry timer has expired.
-    pub(super) age: u32,
+    pub(in crate::replicated) age: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Task<Q> {
+pub(in crate::replicated) enum Task<Q> {
     /// `number` is that of the client; `version` is the least one for the command; `term` is its only leadership.
     Write {
         command: Encoded,
@@ -48,7 +48,7 @@ pub(super) enum Task<Q> {
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Wait {
+pub(in crate::replicated) enum Wait {
     /// Its next attempt. It is in no log and in no message.
     Attempt,
     /// The answer of Raft.
@@ -66,20 +66,20 @@ pub(super) enum Wait {
 }
 
 impl<Q> Pending<Q> {
-    pub(super) const fn new(id: RequestId, task: Task<Q>) -> Self {
+    pub(in crate::replicated) const fn new(id: RequestId, task: Task<Q>) -> Self {
         Self { id, task, wait: Wait::Attempt, age: 0 }
     }
 
-    pub(super) const fn wait(&self) -> Wait {
+    pub(in crate::replicated) const fn wait(&self) -> Wait {
         self.wait
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::replicated) fn bytes(&self) -> usize {
         if let Task::Write { command, .. } = &self.task { command.size_bytes() } else { 0 }
     }
 
     /// The error if this request ends now.
-    pub(super) const fn error(&self, cause: Cause) -> Error {
+    pub(in crate::replicated) const fn error(&self, cause: Cause) -> Error {
         match (&self.task, self.wait) {
             // The client may have made other attempts.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
@@ -93,7 +93,7 @@ impl<Q> Pending<Q> {
 
 /// The unanswered requests, by key and by what they wait for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Table<Q> {
+pub(in crate::replicated) struct Table<Q> {
     requests: BTreeMap<Key, Pending<Q>>,
     /// The requests that wait for the log.
     waits: BTreeSet<(Wait, Key)>,
@@ -102,46 +102,46 @@ pub(super) struct Table<Q> {
 }
 
 impl<Q> Table<Q> {
-    pub(super) const EMPTY: Self =
+    pub(in crate::replicated) const EMPTY: Self =
         Self { requests: BTreeMap::new(), waits: BTreeSet::new(), last_key: FENCE, bytes: 0 };
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::replicated) fn len(&self) -> usize {
         self.requests.len()
     }
 
     /// The bytes of all commands.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(in crate::replicated) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// All keys, oldest first.
-    pub(super) fn keys(&self) -> Vec<Key> {
+    pub(in crate::replicated) fn keys(&self) -> Vec<Key> {
         self.requests.keys().copied().collect()
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<&Pending<Q>> {
+    pub(in crate::replicated) fn get(&self, key: Key) -> Option<&Pending<Q>> {
         self.requests.get(&key)
     }
 
-    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut Pending<Q>> {
+    pub(in crate::replicated) fn get_mut(&mut self, key: Key) -> Option<&mut Pending<Q>> {
         self.requests.get_mut(&key)
     }
 
-    pub(super) fn insert(&mut self, pending: Pending<Q>) -> Key {
+    pub(in crate::replicated) fn insert(&mut self, pending: Pending<Q>) -> Key {
         self.last_key.0 = self.last_key.0.wrapping_add(1);
         self.bytes = self.bytes.saturating_add(pending.bytes());
         self.requests.insert(self.last_key, pending);
         self.last_key
     }
 
-    pub(super) fn remove(&mut self, key: Key) -> Option<Pending<Q>> {
+    pub(in crate::replicated) fn remove(&mut self, key: Key) -> Option<Pending<Q>> {
         let pending = self.requests.remove(&key)?;
         self.waits.remove(&(pending.wait, key));
         self.bytes = self.bytes.saturating_sub(pending.bytes());
         Some(pending)
     }
 
-    pub(super) fn set_wait(&mut self, key: Key, wait: Wait) {
+    pub(in crate::replicated) fn set_wait(&mut self, key: Key, wait: Wait) {
         let Some(pending) = self.requests.get_mut(&key) else { return };
         if pending.wait > Wait::Raft {
             self.waits.remove(&(pending.wait, key));
@@ -153,12 +153,12 @@ impl<Q> Table<Q> {
     }
 
     /// The requests that wait for something in `from..=upto`, in this order.
-    pub(super) fn waiting(&self, from: Wait, upto: Wait) -> impl Iterator<Item = (Wait, Key)> {
+    pub(in crate::replicated) fn waiting(&self, from: Wait, upto: Wait) -> impl Iterator<Item = (Wait, Key)> {
         self.waits.range((from, IGNORED)..).copied().take_while(move |(wait, _)| *wait <= upto)
     }
 
     /// The first of [`waiting`](Self::waiting).
-    pub(super) fn first(&self, from: Wait, upto: Wait) -> Option<(Wait, Key)> {
+    pub(in crate::replicated) fn first(&self, from: Wait, upto: Wait) -> Option<(Wait, Key)> {
         self.waiting(from, upto).next()
     }
 }

@@ -3,16 +3,21 @@
 //! The state is in memory only, and the commit index is not stored. So a node that has restarted cannot tell by itself how much
 //! of its log it had applied. The read index of one linearizable read, the [fence](Fence), is at least that much.
 
-use super::application::Application;
 use super::dispatch::Fence;
 use super::pending::{FENCE, Key, Pending, Task, Wait};
-use super::{Halt, Notice, Replica};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{self, Index};
+use crate::replicated::application::Application;
+use crate::replicated::{Halt, Notice, Replica};
 
 impl<S: Application> Replica<S> {
-    pub(super) fn read_local(&mut self, id: RequestId, query: S::Query, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn read_local(
+        &mut self,
+        id: RequestId,
+        query: S::Query,
+        cx: &mut impl Context<Self>,
+    ) {
         // A panic may have left the state half changed.
         if !self.state().is_copying_snapshot() && !matches!(self.halt, Some(Halt::Panicked(_))) {
             cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
@@ -22,30 +27,30 @@ impl<S: Application> Replica<S> {
     }
 
     /// Whether the state has every entry that was committed before this run began.
-    pub(super) fn is_past_fence(&self) -> bool {
+    pub(in crate::replicated) fn is_past_fence(&self) -> bool {
         matches!(self.fence, Fence::At(fence) if fence <= self.applier.applied.index)
     }
 
-    pub(super) fn wait_for_fence(&mut self, key: Key, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn wait_for_fence(&mut self, key: Key, cx: &mut impl Context<Self>) {
         match self.fence {
             Fence::At(fence) => self.pending.set_wait(key, Wait::Applied(fence)),
             Fence::Unknown | Fence::Reading => self.catch_up(cx),
         }
     }
 
-    pub(super) fn catch_up(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn catch_up(&mut self, cx: &mut impl Context<Self>) {
         self.is_catching_up = true;
         self.continue_catching_up(cx);
     }
 
     /// Repeats a read that Raft has refused.
-    pub(super) fn continue_catching_up(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn continue_catching_up(&mut self, cx: &mut impl Context<Self>) {
         if self.is_catching_up && self.halt.is_none() && self.raft().leader().is_some() {
             self.read_fence(cx);
         }
     }
 
-    pub(super) fn read_fence(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn read_fence(&mut self, cx: &mut impl Context<Self>) {
         if self.fence == Fence::Unknown {
             self.fence = Fence::Reading;
             self.applier.request(raft::Request::Read { id: FENCE }, cx);

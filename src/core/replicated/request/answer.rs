@@ -7,20 +7,20 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use super::application::Application;
 use super::dispatch::{Fence, OwnSession};
 use super::pending::{Key, Pending, Task, Wait};
-use super::sessions::Outcome;
-use super::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, Timer};
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{Index, Position, Term};
+use crate::replicated::application::Application;
+use crate::replicated::sessions::Outcome;
+use crate::replicated::{Cause, CommandNumber, Error, Halt, Notice, Operation, Replica, SessionId, Timer};
 
 const FIRST_ENTRY: Wait = Wait::Entry(Index(0), Term(0));
 
 impl<S: Application> Replica<S> {
     /// An entry was applied. `term_before` is the term of the entry before it.
-    pub(super) fn on_applied(
+    pub(in crate::replicated) fn on_applied(
         &mut self,
         outcome: Option<Outcome<S::Response>>,
         term_before: Term,
@@ -115,7 +115,7 @@ impl<S: Application> Replica<S> {
 
     /// A snapshot does not show whose entries it contains. Requests at its indices no longer wait for an entry, and time
     /// out as unknown. Writes in a session find their responses when they are repeated.
-    pub(super) fn on_restored(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn on_restored(&mut self, cx: &mut impl Context<Self>) {
         self.applier.state.announce_level();
         self.end_founding(cx);
         self.applier.archive.covered = (self.applied(), self.applier.state.sealed.pages);
@@ -129,12 +129,12 @@ impl<S: Application> Replica<S> {
     }
 
     /// The next read whose read index is applied.
-    pub(super) fn ready_read(&self) -> Option<Key> {
+    pub(in crate::replicated) fn ready_read(&self) -> Option<Key> {
         let applied = Wait::Applied(self.applier.applied.index);
         self.pending.first(Wait::Applied(Index(0)), applied).map(|(_, key)| key)
     }
 
-    pub(super) fn answer_reads(&mut self, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn answer_reads(&mut self, cx: &mut impl Context<Self>) {
         while self.may_call()
             && let Some(key) = self.ready_read()
         {
@@ -147,7 +147,7 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    pub(super) fn answer(
+    pub(in crate::replicated) fn answer(
         &mut self,
         key: Key,
         notice: impl FnOnce(RequestId) -> Notice<S::Response, S::Answer>,
@@ -158,7 +158,7 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    pub(super) fn fail(&mut self, key: Key, cause: Cause, cx: &mut impl Context<Self>) {
+    pub(in crate::replicated) fn fail(&mut self, key: Key, cause: Cause, cx: &mut impl Context<Self>) {
         self.applier.raft.abandon_change(key);
         if let Some(request) = self.finish(key, cx) {
             cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });

@@ -1,6 +1,6 @@
 //! The result that a waiting caller gets: from a notice, or without one if its node refuses the request or stops.
 
-use super::{Cause, Error, Notice};
+use crate::replicated::{Cause, Error, Notice};
 
 /// The kind of a request whose caller waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

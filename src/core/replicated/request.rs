@@ -1,0 +1,15 @@
+//! The path of a request through a replica, from its admission to its answer.
+//!
+//! | file | concern |
+//! |---|---|
+//! | `pending.rs` | the table of unanswered requests |
+//! | `dispatch.rs` | requests are admitted, proposed or forwarded, and time out |
+//! | `answer.rs` | applied entries answer requests |
+//! | `catch_up.rs` | local reads, and the first catching up after a start |
+//! | `verdict.rs` | the result that a waiting caller gets |
+
+mod answer;
+mod catch_up;
+pub(super) mod dispatch;
+pub(super) mod pending;
+pub(crate) mod verdict;
