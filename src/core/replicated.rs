@@ -76,6 +76,25 @@
 //!
 //! Requests that are pending at the same time may take effect in any order.
 //!
+//! # Overload
+//! A cluster that is offered more than its capacity serves about that capacity, and refuses the rest. Each node follows two rules:
+//!
+//! 1. **It repeats a write only if the log shows that the write was lost**, or in a new term. To learn that, it appends a *probe* of a few
+//!    bytes in each [`retry_interval`](Config::retry_interval) while a write waits.
+//! 2. **Once a write has taken a third of [`request_timeout`](Config::request_timeout), it has no more writes under way than it has just
+//!    finished.** The others wait at the node, and the oldest of them go last. If they time out there, they fail as
+//!    [`Error::NotApplied`], unless their caller has numbered them. [Renewals](StateMachine::is_keep_alive) do not wait.
+//!
+//! These rules have limits:
+//!
+//! - Until a write is slow, all writes begin at once. So a sudden batch with 40 s of work blocks the log for 40 s, also for renewals.
+//!   [`max_pending_requests`](Config::max_pending_requests) and [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
+//! - A node cannot tell a long way from a long queue. If even a single write takes a third of the timeout, as with syncs of 1 s, some
+//!   writes fail while the load rises. Raise the timeout to three times the duration of a write.
+//! - Each node may always have 16 writes under way, or one of 16 KiB or more. Where those of all nodes together take half of the timeout, fewer
+//!   writes succeed than the capacity allows.
+//! - Reads are not limited, and a node of a release before 0.1.3 follows neither rule.
+//!
 //! # Sessions
 //! A client [opens a session](Request::OpenSession) and gives each command a [number](CommandNumber). The replicas retain
 //! the response to each number until the client acknowledges it. So the client can repeat a command at any node, and the

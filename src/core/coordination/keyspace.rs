@@ -303,6 +303,10 @@ impl StateMachine for Keyspace {
         self.leases.id_offset = active.id_offset;
     }
 
+    fn is_keep_alive(command: &Command) -> bool {
+        matches!(command, Command::Renew(_))
+    }
+
     fn may_grow(command: &Command) -> bool {
         match command {
             Command::Put(_) | Command::Grant { .. } => true,

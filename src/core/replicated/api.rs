@@ -301,7 +301,7 @@ pub enum Error {
 ///
 /// | cause | meaning | remedy |
 /// |---|---|---|
-/// | `TimedOut` | no result within `request_timeout`; usually this node reaches no majority | check `health()`, and try another node |
+/// | `TimedOut` | no result within `request_timeout`; this node reaches no majority, or is [overloaded](super#overload) | check `health()`; try another node, or send less |
 /// | `Full` | too many requests or bytes are pending at this node | send fewer at once, and retry later |
 /// | `Refused(TooLarge { .. })` | the command exceeds `max_command_bytes` | split the command |
 /// | `NotEncodable` | the command does not read back as it was written | change its type or its [encoding](super::StateMachine::ENCODING) |
@@ -447,6 +447,33 @@ impl Error {
     }
 }
 
+impl Cause {
+    /// One word for programs, for example `timed_out` or `disk_full`.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::TimedOut => "timed_out",
+            Self::Full => "full",
+            Self::Refused(_) => "refused",
+            Self::Replaced => "replaced",
+            Self::NotEncodable => "not_encodable",
+            Self::NeedsVersion(_) => "needs_version",
+            Self::SessionExpired => "session_expired",
+            Self::SessionFull => "session_full",
+            Self::Acknowledged => "acknowledged",
+            Self::TooManySessions => "too_many_sessions",
+            Self::Stopped => "stopped",
+            Self::ResponseNotRetained => "response_not_retained",
+            Self::QueryPanicked => "query_panicked",
+            Self::NeedsLevel(_) => "needs_level",
+            Self::DiskFull(_) => "disk_full",
+            Self::LeadershipEnded => "leadership_ended",
+            Self::NoSuchPage(_) => "no_such_page",
+            Self::DamagedPage(_) => "damaged_page",
+        }
+    }
+}
+
 impl Retryable for Error {
     fn may_have_run(&self) -> bool {
         matches!(self, Self::Unknown(_))
@@ -471,7 +498,7 @@ impl core::error::Error for Error {}
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::TimedOut => "no result within request_timeout: check that this node reaches a majority",
+            Self::TimedOut => "no result within request_timeout: check that this node reaches a majority, and is not overloaded",
             Self::Full => "max_pending_requests or max_pending_bytes is reached: try again later",
             Self::Refused(refusal) => return refusal.fmt(f),
             Self::Replaced => "the leader changed, and another entry was committed instead: try again",

@@ -29,13 +29,14 @@ pub struct PreparedCommand {
     pub(super) encoded: Option<Encoded>,
     pub(super) version: u32,
     pub(super) may_grow: bool,
+    pub(super) is_keep_alive: bool,
 }
 
 impl PreparedCommand {
     /// A command of a state on disk.
     #[must_use]
     pub fn new<C: Data>(command: &C, encoding: Encoding, version: u32, may_grow: bool) -> Self {
-        Self { encoded: Encoded::with(encoding, command), version, may_grow }
+        Self { encoded: Encoded::with(encoding, command), version, may_grow, is_keep_alive: false }
     }
 
     /// Lets the command pass the quota as a deletion does. The caller has checked that the reserve holds it.
@@ -160,6 +161,7 @@ impl<S: StateMachine> Application for S {
         PreparedCommand {
             version: S::version_of(&command),
             may_grow: S::may_grow(&command),
+            is_keep_alive: S::is_keep_alive(&command),
             encoded: Encoded::with(S::ENCODING, &command),
         }
     }

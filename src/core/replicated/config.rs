@@ -28,8 +28,10 @@ pub struct Config {
     ///
     /// Let it exceed Raft's `disk_timeout`. Otherwise a removal beside a hung voter times out before it is refused.
     pub request_timeout: Duration,
-    /// The time between two attempts of a refused request. A forwarded one is repeated after 2, 4, 8, ... intervals. Both
-    /// are repeated at once when there is a new leader.
+    /// The time between two attempts of a refused request. It is also the time between two [probes](super#overload) for lost writes.
+    /// Requests are repeated at once when there is a new leader.
+    ///
+    /// A node measures its load in these intervals, so let ten or more of them fit into `request_timeout`.
     pub retry_interval: Duration,
     /// The time between two entries that advance log time. The leader appends them only while sessions are open, or
     /// the state has a [deadline](super::StateMachine::next_deadline). A deadline also causes an entry when it is due.
@@ -95,7 +97,7 @@ const fn max_calls_per_step() -> usize {
 }
 
 impl Config {
-    /// The defaults: requests time out after 5 s and are repeated after 250 ms; 4,096 of them or 64 MiB may be pending. Up to
+    /// The defaults: requests time out after 5 s with a retry interval of 250 ms; 4,096 of them or 64 MiB may be pending. Up to
     /// 4,096 sessions retain 4,096 responses each, and expire after 60 s, measured every second. The log is compacted after
     /// 64 MiB. A session retains 16 MiB of responses, and all sessions 64 MiB. A step makes 64 calls.
     #[must_use]

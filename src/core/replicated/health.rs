@@ -70,7 +70,7 @@ impl Vitals {
     /// if it never has. A node that starts without a way to its leader is thus never ready.
     #[must_use]
     pub fn with_connections(mut self, unanswered_for: impl FnOnce(NodeId) -> Option<Duration>) -> Self {
-        if self.condition == Condition::Ready
+        if matches!(self.condition, Condition::Ready | Condition::CatchingUp(_))
             && let Some(leader) = self.status.leader.filter(|leader| *leader != self.node)
             && unanswered_for(leader).is_none_or(|time| time >= self.patience)
         {
@@ -100,7 +100,8 @@ pub fn with_disk(condition: Condition, busy_for: Duration, disk_timeout: Duratio
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Condition {
-    /// It reaches its leader, and has applied what was committed a moment ago, as far as the leader's appends have told it.
+    /// It reaches its leader, and has applied what was committed a moment ago, as far as the leader's appends have told it. The replica of a
+    /// service also has all that was committed before its start. One of sagas or transactions may still lack the first append after its start.
     ///
     /// Behind a saturated link those appends arrive late. A follower can then be ready while it lags, and while its reads time out.
     /// The leader's health shows that [lag](MemberHealth::lag).

@@ -14,6 +14,8 @@ use super::quota::Quota;
 use super::repair::Repair;
 use super::request::dispatch::{Fence, OwnSession};
 use super::request::pending::{FENCE, Table, Wait};
+use super::request::probe::ProbeNumber;
+use super::request::window::Window;
 use super::sessions::Sessions;
 use super::{Cause, Config, Halt, Member, Message, Notice, Operation, Request, SessionId, Status, Timer};
 use crate::durable::{DurableState, Image, Recover, RecoverError};
@@ -35,6 +37,8 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(crate) applier: Applier<Sessions<S, S::Response>, Operation, E>,
     pub(super) config: Shared<Config>,
     pub(super) pending: Table<S::Query>,
+    pub(super) window: Window,
+    pub(super) last_probe: ProbeNumber,
     pub(super) fence: Fence,
     /// Whether the fence is needed for local reads. The node then repeats its read until it succeeds.
     pub(super) is_catching_up: bool,
@@ -206,7 +210,10 @@ impl<S: Application> Replica<S> {
                 None if self.is_unblocked => self.attempt_blocked(cx),
                 None if self.has_fetched() => self.end_fetch(cx),
                 None if self.clock.is_stale => self.serve_deadline(cx),
-                None => return self.answer_reads(cx),
+                None => match self.next_in_window() {
+                    Some(key) => self.attempt_queued(key, cx),
+                    None => return self.answer_reads(cx),
+                },
             }
         }
     }
@@ -241,6 +248,7 @@ impl<S: Application> Replica<S> {
     /// Stops for good. Raft stops as well, since a leader that applies nothing would keep its clients waiting.
     pub(crate) fn stop(&mut self, halt: Halt, cx: &mut impl Context<Self>) {
         self.halt = Some(halt);
+        self.window = Window::default();
         for key in self.pending.keys() {
             self.fail(key, Cause::Stopped, cx);
         }
@@ -374,6 +382,8 @@ impl<S: Application> Replica<S> {
             repair: Repair::default(),
             config: Shared(config),
             pending: Table::EMPTY,
+            window: Window::default(),
+            last_probe: ProbeNumber::default(),
             fence: Fence::Unknown,
             is_catching_up: false,
             founding,

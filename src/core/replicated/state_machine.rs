@@ -203,6 +203,15 @@ pub trait StateMachine: Default {
         true
     }
 
+    /// Whether `command` only keeps something alive, as the renewal of a lease does. Under [overload](super#overload), it passes the
+    /// writes that wait at its node. Nothing slows such commands down, so they must be small and few.
+    ///
+    /// A state machine that contains another one forwards the call.
+    fn is_keep_alive(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// This state, as of the entry at `from`, founds a new cluster whose log continues after `to`. It is called once for each
     /// restored backup or recovered disk, before the first snapshot of the new cluster.
     ///

@@ -45,6 +45,9 @@ pub(crate) struct Loads {
     pub(crate) chunks: Option<(u64, u64)>,
     /// The pages of the leader's archive.
     pub(crate) pages: Option<(u64, u64)>,
+    /// Whether it has yet to apply a read index of this run. A heartbeat names no commit index beyond its receiver's log, so only
+    /// a read shows what a restarted node has missed.
+    pub(crate) awaits_fence: bool,
 }
 
 impl Watch {
@@ -143,7 +146,11 @@ impl Watch {
         let raft = replica.raft();
         let room = replica.room();
         health.status = replica.status();
-        let loads = Loads { chunks: replica.applier.restored_chunks(), pages: replica.fetched_pages() };
+        let loads = Loads {
+            chunks: replica.applier.restored_chunks(),
+            pages: replica.fetched_pages(),
+            awaits_fence: !replica.is_past_fence(),
+        };
         self.publish_raft(raft, loads, now, health);
         if replica.is_outgrown() && health.condition != Condition::Removed {
             health.condition = Condition::DiskFull;
@@ -257,7 +264,7 @@ impl Watch {
             Condition::Fetching(Progress::of(pages))
         } else if let Some(chunks) = raft.received_chunks() {
             Condition::Receiving(Progress::of(chunks))
-        } else if self.is_current && own.is_some() {
+        } else if self.is_current && own.is_some() && !loads.awaits_fence {
             Condition::Ready
         } else {
             Condition::CatchingUp(Progress::of((applied.0, self.commit.0)))

@@ -187,6 +187,10 @@ impl<S: Keyed> StateMachine for Group<S> {
         if let GroupCommand::Write { command, .. } = command { S::version_of(command) } else { 0 }
     }
 
+    fn is_keep_alive(command: &Self::Command) -> bool {
+        matches!(command, GroupCommand::Write { command, .. } if S::is_keep_alive(command))
+    }
+
     fn may_grow(command: &Self::Command) -> bool {
         match command {
             GroupCommand::Write { command, .. } => S::may_grow(command),

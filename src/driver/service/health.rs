@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::{Condition, MemberHealth};
@@ -58,6 +59,9 @@ pub struct Health {
     pub checkpoint_busy_for: Option<Duration>,
     /// With a state on disk: the databases that a copy has replaced, and that an old [guard](super::ReadGuard) or a checkpoint retains.
     pub retained_directories: Vec<PathBuf>,
+    /// The requests that have failed at this node since its start, by the [name](crate::replicated::Cause::name) of their cause. Each attempt
+    /// of a client counts. Empty for sagas and transactions.
+    pub failed_requests: BTreeMap<&'static str, u64>,
     disk_timeout: Duration,
 }
 
@@ -83,6 +87,7 @@ impl Health {
             tls_refusal: None,
             checkpoint_busy_for: None,
             retained_directories: Vec::new(),
+            failed_requests: BTreeMap::new(),
             disk_timeout: vitals.disk_timeout,
         }
     }

@@ -22,7 +22,7 @@ use crate::id::{NodeId, RequestId};
 use crate::internal::replicated::{Asked, PreparedCommand};
 use crate::raft::{MemberChange, Term};
 use crate::replicated::client::SessionEnd;
-use crate::replicated::{Cause, CommandNumber, Error, Request, Status};
+use crate::replicated::{Cause, CommandNumber, Request, Status};
 
 /// Behind `dyn`, so that no program compiles the destructor of a node.
 pub(super) type SharedNode = Arc<dyn Borrow<Node> + Send + Sync>;
@@ -95,7 +95,7 @@ impl Node {
             Ok(changes) => {
                 self.submit(Asked::Members, None, |id| Request::ChangeMembers { id, changes }).typed()
             }
-            Err(refusal) => Untyped::ready(Err(Error::NotApplied(Cause::Refused(refusal)))).typed(),
+            Err(refusal) => self.refuse(Asked::Members, Cause::Refused(refusal)).typed(),
         }
     }
 
@@ -113,6 +113,7 @@ impl Node {
         let vitals = lock(&self.state.health).read(self.state.runtime.now(), is_stopping, joining);
         let vitals = vitals.with_connections(|leader| self.unanswered_for(leader));
         let mut health = Health::new(vitals, self.handle.metrics());
+        health.failed_requests = lock(&self.state.failures).clone();
         if self.state.group.get().is_none() {
             health.peers = answered_connections(&*self.handle.shared.peers);
         }
@@ -160,7 +161,7 @@ impl Node {
     ) -> Untyped {
         match self.handle.drain().accept() {
             Some(ticket) => self.enqueue(asked, closer, Some(ticket), request),
-            None => Untyped::ready(Err(asked.refused(Cause::Stopped))),
+            None => self.refuse(asked, Cause::Stopped),
         }
     }
 
@@ -171,17 +172,20 @@ impl Node {
         ticket: Option<Ticket>,
         request: impl FnOnce(RequestId) -> ErasedRequest,
     ) -> Untyped {
-        let refuse = |cause| Untyped::ready(Err(asked.refused(cause)));
         let (promise, reply) = Untyped::new(ticket, asked.is_change());
         let inserted = lock(&self.state.waiters).insert(Waiter { asked, promise, closer });
-        let Ok(id) = inserted else { return refuse(Cause::Full) };
+        let Ok(id) = inserted else { return self.refuse(asked, Cause::Full) };
         let cause = match self.handle.request(request(id)) {
             Ok(()) => return reply,
             Err(RequestError::Full(_)) => Cause::Full,
             Err(RequestError::Stopped(_)) => Cause::Stopped,
         };
         lock(&self.state.waiters).remove(id);
-        refuse(cause)
+        self.refuse(asked, cause)
+    }
+
+    fn refuse(&self, asked: Asked, cause: Cause) -> Untyped {
+        Untyped::ready(Err(self.state.count_failure(asked.refused(cause))))
     }
 }
 

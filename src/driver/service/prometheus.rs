@@ -25,6 +25,7 @@ impl Health {
         let mut last = None;
         for group in groups {
             group.add_gauges(&mut page);
+            group.add_failures(&mut page);
             group.add_certificates(&mut page);
             group.add_members(&mut page);
             last = Some(group);
@@ -73,6 +74,17 @@ impl Health {
         for (name, help, value) in gauges {
             page.family(name, "gauge", help, value.map(|value| (String::new(), value)));
         }
+    }
+
+    fn add_failures(&self, page: &mut Page) {
+        let counts =
+            self.failed_requests.iter().map(|(cause, count)| (format!(",cause=\"{cause}\""), *count));
+        page.family(
+            "requests_failed_total",
+            "counter",
+            "The requests that have failed at this node.",
+            counts,
+        );
     }
 
     fn add_certificates(&self, page: &mut Page) {

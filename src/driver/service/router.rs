@@ -2,6 +2,7 @@
 //! client.
 
 use core::task::Waker;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -109,6 +110,8 @@ pub(super) struct State {
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
     pub(super) health: Mutex<Vitals>,
+    /// See [`Health::failed_requests`](super::Health::failed_requests).
+    pub(super) failures: Mutex<BTreeMap<&'static str, u64>>,
     #[cfg(feature = "driver-tls")]
     pub(super) tls: Option<crate::driver::network::tls::Tls>,
     pub(super) runtime: Runtime,
@@ -124,6 +127,13 @@ pub(super) struct State {
 }
 
 impl State {
+    /// Counts a failed request, and returns its error.
+    pub(super) fn count_failure(&self, error: Error) -> Error {
+        let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
+        *lock(&self.failures).entry(cause.name()).or_default() += 1;
+        error
+    }
+
     pub(super) fn report(&self, event: Event) {
         event.log();
         self.events.push(event, EVENTS_MAX);
@@ -147,6 +157,8 @@ impl Router {
                 view: Mutex::new(view),
                 events: Channel::new(),
                 health: Mutex::new(health),
+                // A monitor misses the first increase of a counter that it has never seen at zero.
+                failures: Mutex::new([Cause::TimedOut, Cause::Full].map(|cause| (cause.name(), 0)).into()),
                 #[cfg(feature = "driver-tls")]
                 tls: site.tls.clone(),
                 runtime: site.runtime.clone(),
@@ -201,7 +213,7 @@ impl Router {
             Notice::Halted(halt) => node.inbox.stop(Stop::Failed(self.explain(halt, node))),
             answer => {
                 let waiter = answer.request().and_then(|id| lock(&self.state.waiters).remove(id));
-                self.wakers.extend(waiter.and_then(|waiter| waiter.answer(answer)));
+                self.wakers.extend(waiter.and_then(|waiter| waiter.answer(answer, &self.state)));
             }
         }
     }
@@ -270,7 +282,7 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
-    fn answer(self, notice: Notice<Response, Answer>) -> Option<Waker> {
+    fn answer(self, notice: Notice<Response, Answer>, state: &State) -> Option<Waker> {
         let value = self.asked.check(&notice).and_then(|()| match (notice, self.closer) {
             (Notice::Applied { response, .. }, _) => Ok(Value::Boxed(response.into_any())),
             (Notice::Answered { answer: Answer::Given(exchange), .. }, _) => Ok(Value::Boxed(exchange)),
@@ -282,6 +294,6 @@ impl Waiter {
             (Notice::Status { status, .. }, _) => Ok(Value::new(status)),
             _ => Ok(Value::new(())),
         });
-        self.promise.set(value)
+        self.promise.set(value.map_err(|error| state.count_failure(error)))
     }
 }

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::dispatch::{Fence, OwnSession};
 use super::pending::{Key, Pending, Task, Wait};
+use super::window::Window;
 use crate::id::RequestId;
 use crate::machine::Context;
 use crate::raft::{Index, Position, Term};
@@ -55,7 +56,7 @@ impl<S: Application> Replica<S> {
             if wait != Wait::Entry(index, term) {
                 self.fail_as_replaced(key, cx);
             } else if let Some(response) = response.take() {
-                self.answer(key, |id| Notice::Applied { id, response }, cx);
+                self.answer_write(key, response, cx);
             } else {
                 self.answer(key, |id| Notice::Done { id }, cx);
             }
@@ -88,11 +89,14 @@ impl<S: Application> Replica<S> {
         for (_, key) in self.pending.waiting(wait, wait).collect::<SmallVec<[_; 1]>>() {
             let acknowledges_more = |request: &Pending<_>| matches!(request.task, Task::Write { number: Some(own), .. } if own.acknowledged > number.acknowledged);
             match result {
-                Ok(response) => self.answer(key, |id| Notice::Applied { id, response: response.clone() }, cx),
+                Ok(response) => self.answer_write(key, response.clone(), cx),
                 // This is the entry of an earlier attempt.
                 Err(Cause::SessionFull) if self.pending.get(key).is_some_and(acknowledges_more) => {}
                 Err(cause) => self.fail(key, *cause, cx),
             }
+        }
+        if let Some(probe) = self.own_probe(number) {
+            self.on_probe_applied(probe, cx);
         }
     }
 
@@ -165,6 +169,15 @@ impl<S: Application> Replica<S> {
         }
     }
 
+    /// Answers a write whose entry was just applied.
+    fn answer_write(&mut self, key: Key, response: S::Response, cx: &mut impl Context<Self>) {
+        let Some(write) = self.finish(key, cx) else { return };
+        if self.needs_retry_timer() {
+            self.window.on_success(write.load());
+        }
+        cx.notify_immediate(Notice::Applied { id: write.id, response });
+    }
+
     fn fail_as_replaced(&mut self, key: Key, cx: &mut impl Context<Self>) {
         self.answer(key, |id| Notice::Failed { id, error: Error::NotApplied(Cause::Replaced) }, cx);
     }
@@ -174,7 +187,9 @@ impl<S: Application> Replica<S> {
         if let Wait::Number(session, number) = request.wait() {
             self.is_unblocked |= self.blocks_own_session(session, number);
         }
-        if self.pending.len() == 0 {
+        if !self.needs_retry_timer() {
+            // Without the timer, the window's history would not age.
+            self.window = Window::default();
             cx.cancel_timer(Timer::Retry);
         }
         Some(request)

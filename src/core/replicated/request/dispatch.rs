@@ -1,6 +1,7 @@
 //! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
 
 use super::pending::{FENCE, Key, Pending, Task, Wait};
+use super::window::Window;
 use crate::id::RequestId;
 use crate::machine::{Context, Input};
 use crate::raft::{self, Commands, Index, Refusal, Term};
@@ -89,11 +90,11 @@ impl<S: Application> Replica<S> {
         term: Option<Term>,
         cx: &mut impl Context<Self>,
     ) {
-        let PreparedCommand { encoded, version, may_grow } = command;
+        let PreparedCommand { encoded, version, may_grow, is_keep_alive } = command;
         let encoded = encoded.ok_or(Cause::NotEncodable);
         match encoded.and_then(|it| self.check_quota(&it, may_grow, number).map(|()| it)) {
             Ok(command) => {
-                let task = Task::Write { command, number, version, term };
+                let task = Task::Write { command, number, version, term, is_keep_alive };
                 if let Some(key) = self.admit(Pending::new(id, task), cx) {
                     self.attempt(key, cx);
                 }
@@ -133,7 +134,7 @@ impl<S: Application> Replica<S> {
         {
             Cause::Full
         } else {
-            if self.pending.len() == 0 {
+            if !self.needs_retry_timer() {
                 self.set_retry_timer(cx);
             }
             return Some(self.pending.insert(request));
@@ -142,8 +143,33 @@ impl<S: Application> Replica<S> {
         None
     }
 
-    /// Makes the next attempt of a request, if one is possible and safe.
-    fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
+    /// Makes the next attempt of a request, if one is possible and safe. Under overload, a write first waits for the window.
+    pub(super) fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
+        self.attempt_or_queue(key, self.window.is_limiting(), cx);
+    }
+
+    /// The window has room for this write.
+    pub(in crate::replicated) fn attempt_queued(&mut self, key: Key, cx: &mut impl Context<Self>) {
+        self.pending.set_wait(key, Wait::Attempt);
+        let must_queue = false;
+        self.attempt_or_queue(key, must_queue, cx);
+    }
+
+    /// Whether `request` is a write that waits neither for an upgrade nor for the founding of the cluster.
+    pub(super) fn is_sendable(&self, request: &Pending<S::Query>) -> bool {
+        matches!(request.task, Task::Write { version, .. } if version <= self.version())
+            && !self.lacks_encoding()
+            && !self.founding.is_waiting()
+    }
+
+    fn attempt_or_queue(&mut self, key: Key, must_queue: bool, cx: &mut impl Context<Self>) {
+        if self.window.is_limiting() {
+            match self.result_in_session(key) {
+                Some(Ok(response)) => return self.answer(key, |id| Notice::Applied { id, response }, cx),
+                Some(Err(cause)) => return self.fail(key, cause, cx),
+                None => {}
+            }
+        }
         let Some(request) = self.pending.get(key) else { return };
         match (&request.task, request.wait()) {
             (Task::Write { term: Some(term), .. }, Wait::Attempt) if self.leadership() != Some(*term) => {
@@ -151,18 +177,19 @@ impl<S: Application> Replica<S> {
             }
             (Task::ReadCaughtUp(_), Wait::Attempt) => self.wait_for_fence(key, cx),
             _ if self.raft().leader().is_none() => {}
-            (Task::Write { version, .. }, _) if *version > self.version() => {}
-            (Task::Write { .. }, _) if self.lacks_encoding() || self.is_overloaded() => {}
-            (Task::Write { .. }, _) if self.founding.is_waiting() => {}
+            (Task::Write { .. }, _) if !self.is_sendable(request) || self.is_overloaded() => {}
+            (Task::Write { is_keep_alive: false, .. }, Wait::Attempt) if must_queue => {
+                self.pending.set_wait(key, self.place_in_queue(request.age));
+            }
             (Task::Write { command, number: None, .. }, Wait::Attempt) if self.raft().is_leader() => {
                 let operation = Operation::Write { command: command.clone(), number: None };
-                self.pending.set_wait(key, Wait::Raft);
+                self.pending.set_sent(key, Wait::Raft, self.departure());
                 self.propose(key, operation, cx);
             }
             (Task::Write { command, number, .. }, wait @ (Wait::Attempt | Wait::Number(..))) => {
                 let (command, number) = (command.clone(), *number);
                 let Some(number) = number.or_else(|| self.own_number(wait, cx)) else { return };
-                self.pending.set_wait(key, Wait::Number(number.session, number.number));
+                self.pending.set_sent(key, Wait::Number(number.session, number.number), self.departure());
                 self.send_to_leader(Operation::Write { command, number: Some(number) }, cx);
             }
             (Task::Read(_), Wait::Attempt) => {
@@ -180,11 +207,9 @@ impl<S: Application> Replica<S> {
     /// The number of a write in this node's own session: that of its last attempt, or a new one. `None` while the session
     /// is being opened, or full.
     fn own_number(&mut self, wait: Wait, cx: &mut impl Context<Self>) -> Option<CommandNumber> {
-        // A session that may soon expire gets no new writes, since their outcomes would be unknown.
-        let is_fresh = |session| self.applier.state.open.get(&session).is_some_and(|open| open.is_fresh());
         match (wait, self.own_session) {
             (Wait::Number(session, number), _) => Some(self.with_acknowledgement(session, number)),
-            (_, OwnSession::Open { session, next }) if is_fresh(session) => {
+            (_, OwnSession::Open { session, next }) if self.is_fresh(session) => {
                 let number = self.with_acknowledgement(session, next);
                 if self.blocks_own_session(session, number.acknowledged) {
                     return None;
@@ -192,12 +217,36 @@ impl<S: Application> Replica<S> {
                 self.own_session = OwnSession::Open { session, next: next.saturating_add(1) };
                 Some(number)
             }
-            (_, OwnSession::Opening) => None,
+            _ => {
+                self.open_own_session(cx);
+                None
+            }
+        }
+    }
+
+    /// A session that may soon expire gets no new writes, since their outcomes would be unknown.
+    fn is_fresh(&self, session: SessionId) -> bool {
+        self.applier.state.open.get(&session).is_some_and(|open| open.is_fresh())
+    }
+
+    /// Asks for a session, unless this node has a fresh one, or has just asked.
+    fn open_own_session(&mut self, cx: &mut impl Context<Self>) {
+        match self.own_session {
+            OwnSession::Opening => {}
+            OwnSession::Open { session, .. } if self.is_fresh(session) => {}
             _ => {
                 let is_sent = self.request_session(SPARE_SESSIONS, cx);
                 self.own_session = if is_sent { OwnSession::Opening } else { OwnSession::None };
-                None
             }
+        }
+    }
+
+    /// Writes are late, and a state with a deadline may need a renewal. A follower that opened its session only then would wait
+    /// for the backlog of the log twice.
+    pub(super) fn prepare_for_keep_alive(&mut self, cx: &mut impl Context<Self>) {
+        let has_deadline = !self.state().is_copying_snapshot() && self.state().next_deadline().is_some();
+        if has_deadline && !self.raft().is_leader() {
+            self.open_own_session(cx);
         }
     }
 
@@ -314,7 +363,13 @@ impl<S: Application> Replica<S> {
         // Refusals of Raft may follow in this step.
         self.is_unblocked = true;
         for key in self.pending.keys() {
-            self.attempt(key, cx);
+            // A follower that finds its leader again has no sign that a write was lost.
+            let is_with_leader = self.pending.get(key).is_some_and(|request| {
+                request.is_under_way() && request.departure.term == self.raft().term()
+            });
+            if !is_with_leader {
+                self.attempt(key, cx);
+            }
         }
     }
 
@@ -322,6 +377,8 @@ impl<S: Application> Replica<S> {
         self.give_up_opening();
         let (active, is_current) = (self.version(), self.is_caught_up());
         let needs_level = self.lacks_encoding();
+        self.advance_window();
+        let mut needs_probe = false;
         for key in self.pending.keys() {
             let Some(request) = self.pending.get_mut(key) else { continue };
             // The first expiry may come right after the request.
@@ -335,15 +392,35 @@ impl<S: Application> Replica<S> {
                     Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
                     _ => Cause::TimedOut,
                 };
+                self.window.on_timeout(request);
                 self.fail(key, cause, cx);
-            } else if request.wait() == Wait::Attempt || (request.age > 1 && request.age.is_power_of_two()) {
-                // Exponential backoff: each repetition adds an entry to a log that may only be slow.
-                self.attempt(key, cx);
+                continue;
+            }
+            match request.wait() {
+                // The place of a write in the queue depends on its age.
+                Wait::Attempt | Wait::Window(_) => {
+                    self.pending.set_wait(key, Wait::Attempt);
+                    self.attempt(key, cx);
+                }
+                Wait::Number(..) => needs_probe |= request.age > 1,
+                // Exponential backoff: each repetition may open a further session.
+                Wait::Session if request.age > 1 && request.age.is_power_of_two() => self.attempt(key, cx),
+                _ => {}
             }
         }
-        if self.pending.len() > 0 {
-            self.set_retry_timer(cx);
+        if needs_probe || self.waits_for_abandoned() {
+            self.send_probe(cx);
         }
+        if self.needs_retry_timer() {
+            self.set_retry_timer(cx);
+        } else {
+            self.window = Window::default();
+        }
+    }
+
+    /// Requests and the window measure their time by this timer.
+    pub(super) fn needs_retry_timer(&self) -> bool {
+        self.pending.len() > 0 || self.window.is_limiting()
     }
 
     /// Whether the state has all that this node knows to be committed, including an entry of its leader.
