@@ -10,7 +10,7 @@ use quorate::id::{NodeId, Permute, RequestId};
 use quorate::internal::replicated::Asked;
 use quorate::ledger::Output;
 use quorate::raft::{Cell, Index, LOG, Refusal, SNAPSHOT};
-use quorate::replicated::{ARCHIVE, Cause, Error, Operation, SessionId};
+use quorate::replicated::{ARCHIVE, Cause, Error, Message, Operation, SessionId};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -122,6 +122,8 @@ pub(super) enum Goal {
     DoubtRemains,
     RetrySucceeds,
     SavedAnew,
+    Repeated,
+    Shed,
 }
 
 pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
@@ -150,6 +152,8 @@ pub(super) fn all(spec: &ReplicatedSpec) -> Vec<Property<ReplicatedSpec>> {
         TimedOut => "a timeout of the state ends",
         DoubtRemains => "a client is refused after an unknown outcome",
         SavedAnew => "a snapshot replaces one with the same index",
+        Repeated => "an applied probe causes a second forward",
+        Shed => "a write times out in the queue of a leader",
         RetrySucceeds => "a client succeeds after an unknown outcome",
     });
     let agree = Property::always("replicas at one index have the same sessions and version", replicas_agree);
@@ -463,6 +467,14 @@ impl Goal {
                 let has_saved = after.status().snapshots_saved > before.status().snapshots_saved;
                 has_saved && after.status().snapshot == before.status().snapshot
             }
+            Self::Repeated => {
+                let forwards = seen
+                    .outputs
+                    .iter()
+                    .any(|output| matches!(output, Output::Send { message: Message::Forward(_), .. }));
+                let was_sent = before.sessions().next().is_some() && before.status().pending > 0;
+                was_sent && after.applied() > before.applied() && forwards
+            }
             Self::TimedOut => after.state().1.timeout == Some((true, 0)),
             _ => false,
         }
@@ -481,9 +493,13 @@ impl Goal {
             Self::Restored => is_applied && node.status().snapshots_restored > 0,
             Self::LeadershipEnded => fails(Error::NotApplied(Cause::LeadershipEnded)),
             Self::PageRead => matches!(notice, Notice::Page { .. }) && node.status().snapshots_restored > 0,
-            Self::Fetched | Self::TimedOut | Self::DoubtRemains | Self::RetrySucceeds | Self::SavedAnew => {
-                false
-            }
+            Self::Fetched
+            | Self::TimedOut
+            | Self::DoubtRemains
+            | Self::RetrySucceeds
+            | Self::SavedAnew
+            | Self::Repeated => false,
+            Self::Shed => node.leadership().is_some() && fails(Error::NotApplied(Cause::TimedOut)),
             Self::Upgraded => node.status().version > 0,
             Self::TransferTimedOut => fails(Error::Unknown(Cause::Refused(Refusal::TimedOut))),
         }

@@ -51,8 +51,7 @@ pub struct ReplicatedSpec {
     /// Whether each step is followed by a backup and a recovery. It needs at most two voters.
     #[serde(default)]
     pub(super) checks_backups: bool,
-    /// Whether readiness is checked. It assumes that no message of the leader is delayed beyond a restart: a node takes the commit
-    /// index in such a message for the present one.
+    /// Whether readiness is checked.
     #[serde(default)]
     pub(super) checks_health: bool,
     pub(super) max_term: u64,
@@ -89,7 +88,7 @@ pub(super) enum Call {
 }
 
 impl ReplicatedSpec {
-    /// Replicas without bounds. A forward is repeated once before it times out, and sessions expire after one tick.
+    /// Replicas without bounds. A forward gets one probe before it times out, and sessions expire after one tick.
     pub(super) fn new(nodes: u64) -> Self {
         let mut raft = raft::Config::new(ClusterId(1), (0..nodes).map(NodeId));
         (raft.pre_vote, raft.check_quorum) = (false, false);

@@ -25,7 +25,9 @@ pub fn protocol() -> Protocol {
             .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
             .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
             .world("client-session", "the shipped client with two numbered commands", client_session)
-            .world("forward", "forwards that are lost, duplicated, repeated and reordered", forward)
+            .world("forward", "forwards that are lost, duplicated and reordered", forward)
+            .world("forward-probe", "a forward that its probe overtakes, or finds lost", forward_probe)
+            .world("overload", "writes that queue behind a slow one, and may time out", overload)
             .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
             .world("replaced", "a write at a leader that is deposed", replaced)
             .world("follower-read", "a read at a follower that lags", follower_read)
@@ -41,6 +43,7 @@ pub fn protocol() -> Protocol {
                 founding_mixed,
             )
             .world("caught-up", "a local read at a node that has restarted", caught_up)
+            .world("ready", "a heartbeat from before a write that arrives after a restart", ready)
             .world(
                 "response-limit",
                 "a retry whose response was dropped, also from a snapshot",
@@ -131,6 +134,19 @@ fn forward(level: Level) -> Bounded {
     (spec.bounded(1, by_level(level, 5, 6, 7), &[(1, Retry)]), limits(level, 0, 1))
 }
 
+fn forward_probe(level: Level) -> Bounded {
+    let spec = scripted(2, &[(1, Write)], &[(1, Write)], Goal::Repeated);
+    (spec.bounded(1, by_level(level, 6, 7, 8), &[(1, Retry)]), limits(level, 0, by_level(level, 0, 1, 1)))
+}
+
+/// With so small a table, the window begins with one place.
+fn overload(level: Level) -> Bounded {
+    let calls = [(0, numbered(0, 0)), (0, Write), (0, numbered(0, 0))];
+    let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Shed)
+        .configured(|config| config.max_pending_requests = 2);
+    (spec.bounded(2, by_level(level, 7, 8, 7), &[(0, Retry)]), limits(level, by_level(level, 0, 1, 0), 0))
+}
+
 fn forward_restart(level: Level) -> Bounded {
     let spec = scripted(2, &[(1, Write)], &[(1, Write)], Goal::Forwarded);
     (spec.bounded(1, 5, &[(0, Raft(Heartbeat))]), limits(level, 1, by_level(level, 0, 1, 1)))
@@ -191,9 +207,14 @@ fn founding_mixed(level: Level) -> Bounded {
 
 fn caught_up(level: Level) -> Bounded {
     let spec = scripted(2, &[(0, Write)], &[(1, Call::ReadCaughtUp)], Goal::Read);
-    // The larger bounds repeat a message, which can then arrive after the restart.
-    let spec = ReplicatedSpec { checks_health: level == Level::Quick, ..spec };
+    let spec = ReplicatedSpec { checks_health: true, ..spec };
     (spec.bounded(1, 2, &[(0, Raft(Heartbeat))]), limits(level, 1, by_level(level, 0, 1, 1)))
+}
+
+fn ready(level: Level) -> Bounded {
+    let spec = scripted(2, &[], &[(0, Write), (1, Call::ReadCaughtUp)], Goal::Read);
+    let spec = ReplicatedSpec { checks_health: true, ..spec };
+    (spec.bounded(1, 2, &[(0, Raft(Heartbeat))]), limits(level, 1, 0))
 }
 
 fn response_limit(level: Level) -> Bounded {

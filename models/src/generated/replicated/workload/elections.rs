@@ -34,6 +34,7 @@ pub(super) struct Elections {
     /// At a leader: the members that have replied since its last check of the quorum.
     active: BTreeSet<NodeId>,
     has_had_hung_disk: bool,
+    may_retry_until: Time,
 }
 
 impl Elections {
@@ -50,6 +51,7 @@ impl Elections {
             failures: if is_registered { 0 } else { MAX_DOUBLINGS },
             active: BTreeSet::new(),
             has_had_hung_disk: false,
+            may_retry_until: Time::ZERO,
         }
     }
 
@@ -196,7 +198,14 @@ impl Elections {
         check(Timer::Raft(Heartbeat), raft.is_leader(), config.heartbeat_interval);
         check(Timer::Raft(Probe), raft.is_leader(), config.heartbeat_interval);
         check(Timer::Clock, true, replica.config().clock_interval);
-        check(Timer::Retry, replica.status().pending > 0, replica.config().retry_interval);
+        // After slow writes, the timer outlasts the last request by up to one timeout.
+        let retry_interval = replica.config().retry_interval;
+        if replica.status().pending > 0 {
+            self.may_retry_until = step.now.after(replica.config().request_timeout + retry_interval * 2);
+            check(Timer::Retry, true, retry_interval);
+        } else if step.now > self.may_retry_until {
+            check(Timer::Retry, false, retry_interval);
+        }
         if !raft.is_leader() {
             check(Timer::Raft(Disk), false, Duration::ZERO);
         }

@@ -126,6 +126,9 @@ impl Fixture {
             fixture.begin_run(id);
             fixture.end_step(id, Trigger::Other);
         }
+        for id in NODES {
+            fixture.catch_up(id);
+        }
         fixture.run_for(ms(300));
         fixture.is_lossy = true;
         fixture
@@ -208,10 +211,11 @@ impl Fixture {
     fn begin_run(&mut self, id: NodeId) {
         let replica = self.cluster.machine(id);
         let now = self.cluster.now;
+        let committed = self.moment().commit;
         let judges = Judges {
             elections: Elections::new(replica.raft(), now),
             replication: Replication::default(),
-            monitor: self.dice.one_in(2).then(|| Monitor::new(replica, now)),
+            monitor: self.dice.one_in(2).then(|| Monitor::new(replica, committed, now)),
             hangs_until: Time::ZERO,
         };
         self.judges.insert(id, judges);
@@ -398,6 +402,14 @@ impl Fixture {
         self.consensus.on_restart(id);
         self.begin_run(id);
         self.step(id, Input::Start);
+        self.catch_up(id);
+    }
+
+    /// A loop that reports the health of its node sends this request after each start.
+    fn catch_up(&mut self, id: NodeId) {
+        if self.vitals(id).is_some() {
+            self.step(id, Input::Request(Request::CatchUp));
+        }
     }
 
     fn member(&mut self, me: NodeId) -> Member {

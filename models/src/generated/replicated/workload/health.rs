@@ -27,6 +27,9 @@ pub(super) struct Monitor {
     contact: Option<(NodeId, Time)>,
     has_known_leader: bool,
     has_been_current: bool,
+    has_been_ready: bool,
+    /// The last entry that any node had committed when this run began.
+    committed_before: Index,
     /// The least room that each peer has reported.
     rooms: BTreeMap<NodeId, u64>,
     has_lost_long_messages: bool,
@@ -42,7 +45,7 @@ struct Behind {
 }
 
 impl Monitor {
-    pub(super) fn new(replica: &Replica, now: Time) -> Self {
+    pub(super) fn new(replica: &Replica, committed_before: Index, now: Time) -> Self {
         Self {
             watch: Watch::default(),
             vitals: Watch::first_vitals(replica, now),
@@ -52,6 +55,8 @@ impl Monitor {
             contact: None,
             has_known_leader: false,
             has_been_current: false,
+            has_been_ready: false,
+            committed_before,
             rooms: BTreeMap::new(),
             has_lost_long_messages: false,
             behind: BTreeMap::new(),
@@ -141,13 +146,19 @@ impl Monitor {
                 Some(shown) == raft.received_chunks().map(progress).map(Condition::Receiving).as_ref()
             }
             Condition::Ready => {
+                assert!(
+                    replica.applied() >= self.committed_before,
+                    "a ready node has all entries before its start"
+                );
+                self.has_been_ready = true;
                 // One period to reach a goal, and another one for the next goal.
                 let is_recent = |(_, since): &(Index, Time)| now.since(*since) <= patience(raft) * 2;
                 own.is_some() && self.has_been_current && self.unapplied.front().is_none_or(is_recent)
             }
             Condition::CatchingUp(shown) => {
                 let has_all = self.unapplied.is_empty() && (raft.is_leader() || !self.may_miss_commits);
-                let is_ready = own.is_some() && has_own_term && has_all;
+                // The first readiness also needs a read, which faults can delay. It is required once the cluster is at rest.
+                let is_ready = self.has_been_ready && own.is_some() && has_own_term && has_all;
                 !is_ready && *shown == progress((replica.applied().0, self.commit.0))
             }
             _ => false,
@@ -238,7 +249,8 @@ impl Monitor {
         assert!(!hangs || shown.is_live() == (busy_for < MINUTE), "the liveness of {shown:?}");
 
         let unanswered = dice.pick(&[None, Some(patience(raft) - ms(1)), Some(patience(raft))]);
-        let is_cut = vitals.condition == Condition::Ready && unanswered != Some(patience(raft) - ms(1));
+        let follows = matches!(vitals.condition, Condition::Ready | Condition::CatchingUp(_));
+        let is_cut = follows && unanswered != Some(patience(raft) - ms(1));
         let unreachable = raft.leader().filter(|_| is_cut && !raft.is_leader());
         let expected = unreachable.map_or(vitals.condition.clone(), Condition::LeaderUnreachable);
         assert_eq!(vitals.clone().with_connections(|_| unanswered).condition, expected);

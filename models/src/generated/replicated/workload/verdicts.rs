@@ -26,6 +26,8 @@ pub(super) struct Verdicts {
     changes: BTreeMap<u64, Change>,
     /// The sessions that no client has received, with their nodes and entries.
     unclaimed: BTreeMap<SessionId, (NodeId, Index)>,
+    /// The most responses of each session.
+    session_limits: BTreeMap<SessionId, u64>,
     /// The sessions of clients.
     pub(super) sessions: Vec<SessionId>,
     log_time: BTreeMap<Term, Duration>,
@@ -147,7 +149,8 @@ impl Verdicts {
             Some((Operation::Write { command, number }, outcome)) => {
                 self.on_write(command, *number, entry.term, &outcome);
             }
-            Some((Operation::Open { node, .. }, Outcome::Opened(id))) => {
+            Some((Operation::Open { node, limits }, Outcome::Opened(id))) => {
+                self.session_limits.insert(id, limits.max_responses.into());
                 self.unclaimed.insert(id, (*node, index));
             }
             Some((Operation::Advance { elapsed_ms }, _)) => {
@@ -253,8 +256,13 @@ impl Verdicts {
                 Request::Write { command, .. } | Request::WriteInTerm { command, .. },
                 Cause::Refused(Refusal::TooLarge { .. }),
             ) => command.size() > config.raft.max_command_bytes,
+            // An overloaded node refuses such an attempt without an entry. A client that stays within the limit is never refused.
+            (Request::Write { number: Some(sent), .. }, Cause::SessionFull) => self
+                .session_limits
+                .get(&sent.session)
+                .is_some_and(|limit| sent.number >= sent.acknowledged + limit),
             (Request::Write { command, .. }, Cause::SessionExpired | Cause::ResponseNotRetained)
-            | (Request::Write { command, number: Some(_), .. }, Cause::SessionFull | Cause::Acknowledged) => {
+            | (Request::Write { command, number: Some(_), .. }, Cause::Acknowledged) => {
                 self.change(command.id).failures.contains(&cause)
             }
             (Request::ReadPage { page, .. }, Cause::NoSuchPage(_)) => *page >= replica.state().summary.pages,
