@@ -17,6 +17,7 @@ fn a_follower_that_receives_no_entries_ceases_to_be_ready() {
         let Message::Raft(raft::Message::AppendEntries { entries, .. }) = message else { return false };
         to == follower && !entries.is_empty()
     };
+    bench.cluster.request(follower, Request::CatchUp);
     let mut watch = Watch::default();
     let mut condition_after = |Bench { cluster, .. }: &mut Bench, millis| {
         let end = cluster.now.after(Duration::from_millis(millis));

@@ -15,9 +15,11 @@ mod health;
 mod ids;
 mod leadership;
 mod levels;
+mod overload;
 mod quota;
 mod responses;
 mod sessions;
+mod slow_writes;
 mod snapshots;
 mod sources;
 #[path = "../support/tier.rs"]

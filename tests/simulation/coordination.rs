@@ -6,6 +6,7 @@ mod jobs;
 mod keys;
 mod locks;
 mod operators;
+mod overload;
 mod recovery;
 mod registry;
 mod scenarios;

@@ -4,6 +4,8 @@
 
 #[cfg(all(feature = "resilience", feature = "tokio"))]
 mod admission;
+#[cfg(any(feature = "coordination", all(feature = "histories", feature = "raft")))]
+mod bursts;
 #[cfg(feature = "rpc")]
 mod calls;
 #[cfg(feature = "coordination")]

@@ -13,6 +13,7 @@ mod journal;
 mod leadership;
 mod links;
 mod network;
+mod overload;
 mod peers;
 mod requests;
 mod restores;

@@ -1,0 +1,101 @@
+//! Under overload a service serves its capacity, and healthy programs do not pay for that.
+
+#[path = "../../benches/overload/cluster.rs"]
+mod cluster;
+#[path = "../../benches/overload/load.rs"]
+mod load;
+
+use std::time::Duration;
+
+use quorate::id::NodeId;
+
+use cluster::{Cluster, Costs, NODES};
+use load::{Bottleneck, FAST};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DISTANT: Costs = Costs { round_trip: Duration::from_millis(300), ..FAST };
+
+#[test]
+fn a_thin_link_serves_its_capacity_and_recovers() {
+    assert_holds(&Bottleneck::link(1, 30_000));
+}
+
+#[test]
+fn a_slow_state_machine_serves_its_capacity() {
+    let goodput = Bottleneck::apply(Duration::from_millis(8)).goodput(2.0);
+    assert!(goodput >= 0.75, "{goodput}");
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn each_bottleneck_serves_its_capacity_and_recovers() {
+    Bottleneck::all().iter().for_each(assert_holds);
+}
+
+fn assert_holds(bottleneck: &Bottleneck) {
+    for load in [2.0, 10.0] {
+        let goodput = bottleneck.goodput(load);
+        assert!(goodput >= 0.75, "{}: {goodput} at a load of {load}", bottleneck.name);
+    }
+    let recovery = bottleneck.recovery();
+    assert!(recovery.is_some_and(|time| time <= 15 * SECOND), "{}: {recovery:?}", bottleneck.name);
+}
+
+/// Three such commands take longer than a timeout. If each timeout freed a place, the backlog would grow for ever.
+#[test]
+fn a_write_that_has_timed_out_retains_its_place() {
+    let mut cluster = Cluster::new(Costs { sent_byte: Duration::from_micros(8), ..FAST });
+    for node in NODES.into_iter().cycle().take(100) {
+        cluster.write(node, 500_000);
+        cluster.run_for(SECOND);
+    }
+    cluster.run_for(20 * SECOND);
+    assert!(batch_succeeds(&mut cluster, NODES[0], 1));
+}
+
+#[test]
+fn a_sudden_batch_at_a_distance_succeeds_in_its_order() {
+    let mut cluster = Cluster::new(DISTANT);
+    for node in NODES {
+        assert!(batch_succeeds(&mut cluster, node, 500), "at {node}");
+    }
+}
+
+/// The limit delays the first batch. That delay must not renew the limit for each later one.
+#[test]
+fn periodic_batches_recover_from_one_slow_write() {
+    for node in NODES {
+        let mut cluster = Cluster::new(DISTANT);
+        cluster.costs.sync = 2 * SECOND;
+        cluster.write(node, 1);
+        cluster.run_for(SECOND);
+        cluster.costs = DISTANT;
+        cluster.run_for(4 * SECOND);
+        batch_succeeds(&mut cluster, node, 200);
+        batch_succeeds(&mut cluster, node, 200);
+        assert!(batch_succeeds(&mut cluster, node, 200), "at {node}");
+    }
+}
+
+#[test]
+fn syncs_of_a_second_fail_no_write_of_a_light_load() {
+    let mut cluster = Cluster::new(FAST);
+    cluster.costs.sync = SECOND;
+    for node in NODES.into_iter().cycle().take(144) {
+        cluster.write(node, 30_000);
+        cluster.run_for(SECOND / 4);
+    }
+    cluster.run_for(6 * SECOND);
+    assert_eq!(cluster.answers.iter().filter(|answer| answer.result.is_ok()).count(), 144);
+}
+
+/// Whether `count` writes of 30 kB at once all succeed, in their order, and in a third of their timeout. Takes 8 s.
+fn batch_succeeds(cluster: &mut Cluster, node: NodeId, count: usize) -> bool {
+    cluster.answers.clear();
+    let deadline = cluster.now.after(5 * SECOND / 3);
+    let ids: Vec<_> = (0..count).map(|_| cluster.write(node, 30_000)).collect();
+    cluster.run_for(8 * SECOND);
+    cluster.answers.retain(|answer| answer.result.is_ok() && answer.ended <= deadline);
+    cluster.answers.sort_by_key(|answer| answer.result.ok());
+    cluster.answers.iter().map(|answer| answer.id).eq(ids)
+}

@@ -1,0 +1,123 @@
+//! What a node sends, and what it answers, while its writes are slow.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use quorate::id::{NodeId, RequestId};
+use quorate::replicated::Error::{NotApplied, Unknown};
+use quorate::replicated::{Cause, CommandNumber, Message, Notice, Operation, Request};
+
+use crate::bench::{Bench, Item, item};
+
+type Packet = (NodeId, NodeId, Message);
+
+#[test]
+fn a_slow_write_is_sent_once() {
+    let mut bench = with_open_session();
+    bench.submit(bench.follower);
+    let held = hold_forwards(&mut bench, 4);
+    bench.cluster.delivered.clear();
+    bench.cluster.network.extend(held);
+    assert_eq!(bench.result(bench.follower), Ok(2));
+    assert_eq!(commands(&bench.cluster.delivered), [item()]);
+}
+
+#[test]
+fn a_lost_write_is_repeated_once_for_many_probes() {
+    let mut bench = with_open_session();
+    bench.submit(bench.follower);
+    let held = hold_forwards(&mut bench, 4);
+    bench.cluster.delivered.clear();
+    bench.cluster.network.extend(held.into_iter().filter(|packet| commands([packet]).is_empty()));
+    assert_eq!(bench.result(bench.follower), Ok(2));
+    assert_eq!(commands(&bench.cluster.delivered), [item()]);
+}
+
+#[test]
+fn a_write_that_only_queued_is_not_applied() {
+    let mut bench = with_open_session();
+    let session = bench.open(bench.follower);
+    let mut held = fill_window(&mut bench);
+    submit(&mut bench, item(), None);
+    submit(&mut bench, item(), Some(CommandNumber { session, number: 0, acknowledged: 0 }));
+    held.extend(hold_forwards(&mut bench, 6));
+    assert_eq!(commands(&held), [large()]);
+    let results = [(); 3].map(|()| bench.result(bench.follower));
+    assert_eq!(results, [Unknown, NotApplied, Unknown].map(|error| Err(error(Cause::TimedOut))));
+
+    // The large write was lost. A probe shows that, and frees its place.
+    let began = bench.cluster.now;
+    assert_eq!(bench.write(bench.follower, item()), Ok(2));
+    assert!(bench.cluster.now.since(began) < Duration::from_secs(1));
+}
+
+#[test]
+fn a_queued_retry_is_answered_from_its_session() {
+    let mut bench = with_open_session();
+    let session = bench.open(bench.follower);
+    assert_eq!(bench.numbered(bench.follower, session, 0, 0), Ok(2));
+    fill_window(&mut bench);
+    bench.cluster.delivered.clear();
+    assert_eq!(bench.numbered(bench.follower, session, 0, 0), Ok(2));
+    assert_eq!(bench.numbered(bench.follower, session, 4096, 0), Err(Unknown(Cause::SessionFull)));
+    assert_eq!(commands(&bench.cluster.delivered), []);
+}
+
+#[test]
+fn writes_that_waited_for_a_leader_begin_together() {
+    let mut bench = with_open_session();
+    bench.cluster.network.partition([bench.follower]);
+    bench.wait(1);
+    for _ in 0..10 {
+        submit(&mut bench, large(), None);
+    }
+    bench.wait(3);
+    bench.cluster.network.heal();
+    let held = hold_forwards(&mut bench, 1);
+    assert_eq!(commands(&held).len(), 10);
+    bench.cluster.network.extend(held);
+    assert!(matches!(bench.answer(bench.follower), Notice::Applied { .. }));
+}
+
+fn with_open_session() -> Bench {
+    let mut bench = Bench::new(|_| {});
+    assert_eq!(bench.write(bench.follower, item()), Ok(1));
+    bench
+}
+
+/// One such command fills an empty window.
+fn large() -> Item {
+    Item::Text("x".repeat(20_000))
+}
+
+fn fill_window(bench: &mut Bench) -> Vec<Packet> {
+    submit(bench, large(), None);
+    hold_forwards(bench, 3)
+}
+
+fn submit(bench: &mut Bench, command: Item, number: Option<CommandNumber>) {
+    bench.cluster.request(bench.follower, Request::Write { id: RequestId(1), command, number });
+}
+
+/// Lets time pass, and returns the forwards instead of delivering them.
+fn hold_forwards(bench: &mut Bench, seconds: u64) -> Vec<Packet> {
+    let held = RefCell::new(Vec::new());
+    let end = bench.cluster.now.after(Duration::from_secs(seconds));
+    while bench.cluster.now < end {
+        bench.cluster.expire_next();
+        bench.cluster.deliver_except(|from, to, message| {
+            let is_forward = matches!(message, Message::Forward(_));
+            held.borrow_mut().extend(is_forward.then(|| (from, to, message.clone())));
+            is_forward
+        });
+    }
+    held.into_inner()
+}
+
+fn commands<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> Vec<Item> {
+    let command = |(_, _, message): &Packet| match message {
+        Message::Forward(Operation::Write { command, .. }) => command.decode(),
+        _ => None,
+    };
+    packets.into_iter().filter_map(command).collect()
+}
