@@ -40,6 +40,12 @@
 //! |---|---|---|
 //! | `transactions`, `transactions-replicated` | as above, with the receipts of unfinished branches | `transactions.rs`, `transactions/replicated.rs` |
 //! | `crdt` | two replicas with the ends of pruned epochs, and a retired one that lacks the prunings | `crdt/ends.rs` |
+//!
+//! So has that of `4e5f66b4`.
+//!
+//! | archive | content | tested in |
+//! |---|---|---|
+//! | `disk` | three nodes with a state on disk, entries that their databases lack, and a backup | `disk.rs` |
 #![cfg(all(
     feature = "commit",
     feature = "crdt",
@@ -52,6 +58,7 @@
 
 #[cfg(feature = "derive")]
 mod crdt;
+mod disk;
 #[cfg(feature = "events")]
 mod events;
 mod fixture;
