@@ -204,6 +204,8 @@ pub struct Raft<C> {
     /// leader is known.
     blocks_election: bool,
     lineage: Lineage,
+    /// Whether this node has given up a pre-vote for that of a lower id, in this term and since its start.
+    has_yielded: bool,
     #[cfg_attr(feature = "serde", serde(skip))]
     layer: layer::Layer,
 }
@@ -273,6 +275,7 @@ impl<C: Payload> Raft<C> {
             snapshots: Snapshots::default(),
             log_repair: None,
             blocks_election: false,
+            has_yielded: false,
             lineage: Lineage::default(),
             layer: layer::Layer::default(),
         })

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "crdt")]
 mod distant_crdts;
+mod failovers;
 mod families;
 mod fixture;
 mod lagging;
@@ -14,6 +15,8 @@ mod removals;
 mod replicas;
 mod service;
 mod slow_followers;
+#[path = "../support/tier.rs"]
+mod tier;
 #[cfg(feature = "std")]
 mod with_driver;
 #[cfg(feature = "std")]

@@ -3,7 +3,7 @@
 use quorate::raft::{Message, Role, Term, Timer};
 
 use crate::cluster::{Cluster, n};
-use crate::messages::{vote, vote_reply};
+use crate::messages::{pre_vote, vote, vote_reply};
 
 #[test]
 fn three_nodes_elect_the_one_that_asks_first() {
@@ -14,6 +14,34 @@ fn three_nodes_elect_the_one_that_asks_first() {
     for follower in [2, 3] {
         assert_eq!(*cluster.node(follower).machine.role(), Role::Follower { leader: Some(n(1)) });
         assert_eq!(cluster.node(follower).machine.term(), Term(1));
+    }
+}
+
+#[test]
+fn of_two_pre_candidates_only_the_lower_id_campaigns() {
+    let mut cluster = Cluster::new(3);
+    cluster.network.cut_off = vec![n(3)];
+    cluster.election_timeout(2);
+    cluster.election_timeout(1);
+    cluster.deliver_all();
+    assert_eq!(cluster.leaders(), [1]);
+    assert_eq!(cluster.current_terms(), [1, 1, 0]);
+}
+
+#[test]
+fn a_pre_candidate_gives_up_one_round_in_each_term() {
+    let mut cluster = Cluster::new(3);
+    for term in 1..=2 {
+        let mut gives_up_for = |rival, asked_term| {
+            cluster.election_timeout(2);
+            cluster.deliver_to(n(2), n(rival), pre_vote(asked_term, (0, 0)));
+            *cluster.node(2).machine.role() == Role::Follower { leader: None }
+        };
+        assert!(!gives_up_for(3, term), "a higher id");
+        assert!(!gives_up_for(1, term - 1), "a refused pre-vote");
+        assert!(gives_up_for(1, term));
+        assert!(!gives_up_for(1, term), "a second round");
+        cluster.deliver_to(n(2), n(3), vote_reply(term, false));
     }
 }
 

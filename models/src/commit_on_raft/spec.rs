@@ -288,7 +288,8 @@ impl Environment<Self> for CommitOnRaftSpec {
 impl ReductionClaims<Self> for CommitOnRaftSpec {
     /// Replicas are interchangeable, and so are participants. The first leader is recognised by its state.
     fn is_symmetric(&self) -> bool {
-        !self.is_in_order()
+        // The order of ids breaks a tie between pre-candidates.
+        !self.is_in_order() && !self.raft.pre_vote
     }
 
     fn kind(&self, node: NodeId) -> u8 {

@@ -401,7 +401,9 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
 
 impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     fn is_symmetric(&self) -> bool {
-        self.candidates.is_empty()
+        // The order of ids breaks a tie between pre-candidates.
+        !self.config.pre_vote
+            && self.candidates.is_empty()
             && self.member_changes.is_empty()
             && self.cut_links.is_empty()
             && !self.checks_reads

@@ -43,7 +43,7 @@ pub struct Config {
     /// A follower that stores nothing for this long delays no snapshot, and does not count as [live](super::ChangeError::NoLiveMajority).
     pub disk_timeout: Duration,
     /// Pre-vote: a node asks whether it would be elected before it campaigns, so that a node that was cut off does not
-    /// depose a leader (thesis, 9.6).
+    /// depose a leader (thesis, 9.6). Of two nodes that ask at the same time, the one with the higher id gives way, once in a term.
     pub pre_vote: bool,
     /// Check-quorum: a leader that receives nothing from a quorum for an election timeout steps down (thesis, 6.2).
     pub check_quorum: bool,

@@ -166,6 +166,7 @@ impl<C: Payload> Raft<C> {
         cx.set_timer(Timer::Election, self.failed_campaigns.backoff(self.config.election_timeout));
         self.failed_campaigns.increment();
         let Some(term) = self.next_term() else { return };
+        self.has_yielded = false;
         self.term = term;
         self.vote = Some(self.me);
         self.persist_hard_state(cx);
@@ -211,6 +212,19 @@ impl<C: Payload> Raft<C> {
         let granted = term > self.term && last >= self.last() && !is_bound;
         let term = if granted { term } else { self.term };
         cx.send_immediate(from, Message::PreVoteReply { term, granted });
+        if granted && from < self.me {
+            self.yield_round();
+        }
+    }
+
+    /// Gives up this node's own pre-vote. Two nodes that grant each other's would both campaign, and split the vote.
+    ///
+    /// The rival may reach no quorum, and ask again and again. So a node yields only once in a term, and its timer keeps running.
+    fn yield_round(&mut self) {
+        if matches!(self.role, Role::PreCandidate { .. }) && !self.has_yielded {
+            self.has_yielded = true;
+            self.role = Role::Follower { leader: None };
+        }
     }
 
     pub(super) fn on_pre_vote_reply(
@@ -313,6 +327,7 @@ impl<C: Payload> Raft<C> {
         if term > self.term {
             self.term = term;
             self.vote = None;
+            self.has_yielded = false;
             if leader.is_none() {
                 self.failed_campaigns.increment();
             }

@@ -24,6 +24,9 @@ no_nodes_inside!(
 );
 
 /// The renaming must map the first voters to each other, so a list of all of them stays as it is.
+///
+/// With [`pre_vote`](super::Config::pre_vote), the lower id wins a tie. Such nodes are not interchangeable, so their worlds must claim
+/// no symmetry.
 impl<C: Payload + Permute> Permute for Raft<C> {
     fn permute(&mut self, by: &Permutation<'_>) {
         let before = Arc::clone(self.membership());

@@ -177,6 +177,9 @@ fn the_campaign_after_a_split_vote_elects_a_leader() {
         cluster.network.cut_off = vec![n(1)];
         cluster.election_timeout(2);
         cluster.election_timeout(3);
+        // Node 3 gives way to node 2, but its timer expires again before the replies arrive.
+        cluster.deliver_round();
+        cluster.election_timeout(3);
         cluster.deliver_all();
         assert_eq!(
             (&cluster.roles()[1..], &cluster.current_terms()[1..]),
