@@ -315,6 +315,11 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         !self.ready.is_empty() || (self.writing == 0 && self.has_pending())
     }
 
+    /// The outputs that may leave, in order.
+    pub(crate) fn ready_outputs(&self) -> impl ExactSizeIterator<Item = &Output<M, N>> {
+        self.ready.iter()
+    }
+
     /// Whether a load is among the outputs that may leave.
     pub(crate) fn has_ready_load(&self) -> bool {
         self.ready.iter().any(|output| matches!(output, Output::Load { .. }))

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use quorate::durable::{Image, Record, Recover};
-use quorate::id::{CellId, LogId, NodeId};
+use quorate::id::{CellId, LogId, NodeId, RequestId};
 use quorate::machine::{Effect, Release};
-use quorate::node::{TypedAction, TypedNode};
+use quorate::node::{TypedAction, TypedNode, WireAction};
+use quorate::replicated::{Replica, Request};
 use quorate::testing::conformance::{self, Observation, Probe};
 use quorate::time::{Delay, Time};
 
 use crate::fixture::{Carrier, Net, ONE, TWO, send};
+use crate::replicas::{Lines, member};
 
 fn started(me: NodeId) -> TypedNode<Probe> {
     let mut node = TypedNode::new(me, Probe::recover((), &Image::default(), 0).unwrap(), 7);
@@ -79,6 +81,34 @@ fn long_work_pauses_so_that_the_loop_can_receive() {
         rounds.push(std::iter::from_fn(|| node.poll(Time::ZERO)).count());
     }
     assert!(rounds.len() > 5 && rounds.iter().sum::<usize>() == 100, "{rounds:?}");
+}
+
+/// The clock stands still in a round, as in the loop of the manual. So no time slice ends the work.
+#[test]
+fn a_round_applies_only_a_few_steps_of_a_backlog() {
+    const WRITES: usize = 2000;
+
+    let mut net = Net::<Replica<Lines>>::new(Carrier::Datagrams);
+    net.boot(ONE, member(ONE, |config| config.raft.voters = vec![ONE]));
+    net.until(Duration::from_secs(2), |_| None::<()>);
+    let now = net.now;
+    let node = &mut net.host(ONE).node;
+    for id in (0..).map(RequestId).take(WRITES) {
+        node.request(Request::Write { id, command: String::new(), number: None }, now);
+    }
+    let calls_per_step = node.machine().config().max_calls_per_step;
+    let mut applied = 0;
+    while node.deadline().is_some_and(|deadline| deadline <= now) {
+        while let Some(action) = node.poll(now) {
+            if let WireAction::Write(records) = action {
+                node.written(records);
+            }
+        }
+        let calls = node.machine().state().0.len() - applied;
+        assert!(calls <= 2 * calls_per_step, "one round has applied {calls} commands");
+        applied += calls;
+    }
+    assert_eq!(applied, WRITES);
 }
 
 #[test]

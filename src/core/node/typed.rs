@@ -7,14 +7,14 @@ use core::{fmt, mem};
 use super::draws::Draws;
 use super::duties::{Departure, Duties, Format};
 use crate::id::{LogId, NodeId};
-use crate::ledger::{Ledger, LedgerOf};
+use crate::ledger::{Ledger, LedgerOf, Output, OutputOf};
 use crate::machine::{Codec, Input, InputOf, Machine, Origin, RecordOf};
 use crate::time::Time;
 
 /// The most records of one batch, by default.
 const BATCH_RECORDS: usize = 4096;
 /// The most timers of a [`Round`], and the most loopbacks and loads.
-const ROUND_WORK: u32 = 16;
+const ROUND_WORK: usize = 16;
 /// The longest time between two measurements of the disk. Other programs fill and free it as well.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -72,6 +72,8 @@ pub struct TypedNode<Mc: Machine> {
     spare_records: Vec<RecordOf<Mc>>,
     is_started: bool,
     round: Round,
+    /// The timers that have expired in this round.
+    expired: Vec<Mc::Timer>,
     /// When to measure the disk; `None` if the machine has no use for that.
     measure_at: Option<Time>,
     /// The steps since [`take_steps`](Self::take_steps).
@@ -80,11 +82,15 @@ pub struct TypedNode<Mc: Machine> {
 
 /// The work since `poll` last returned `None`. It is limited, because one piece can cause the next, for example while a snapshot is
 /// saved. Heartbeats must not wait for the end of that.
+///
+/// A machine continues long work by setting a timer again, or by answering a loopback with another. Each such step may be as long as
+/// the machine allows, so the continuation waits for the next round.
 #[derive(Default)]
 struct Round {
-    timers: u32,
     /// The loopbacks and loads.
-    outputs: u32,
+    outputs: usize,
+    /// Whether a loopback has made another one ready.
+    has_continuation: bool,
     has_written: bool,
 }
 
@@ -107,6 +113,7 @@ impl<Mc: Machine> TypedNode<Mc> {
             spare_records: Vec::new(),
             is_started: false,
             round: Round::default(),
+            expired: Vec::with_capacity(ROUND_WORK),
             measure_at: Mc::space_request(0, 0).map(|_| Time::ZERO),
             steps: 0,
         }
@@ -190,7 +197,8 @@ impl<Mc: Machine> TypedNode<Mc> {
 
     /// The next action. After `None`, receive what has arrived, and wait at most until the [`deadline`](Self::deadline).
     ///
-    /// Long work also returns `None` now and then, so that it does not keep the loop from receiving.
+    /// Long work also returns `None` after two or three of its steps, so that it does not keep the loop from receiving. The deadline
+    /// is then due at once.
     pub fn poll(&mut self, now: Time) -> Option<TypedAction<Mc>>
     where
         RecordOf<Mc>: Clone,
@@ -198,11 +206,11 @@ impl<Mc: Machine> TypedNode<Mc> {
         self.start(now);
         loop {
             // Each kind of work has its own limit in a round, so none can starve another.
-            if self.round.timers < ROUND_WORK && self.expire(now, |_| true, || now) {
-                self.round.timers += 1;
-            } else if self.round.outputs < ROUND_WORK
-                && let Some(output) = self.ledger.next_output()
-            {
+            if let Some(timer) = self.due_in_round(now) {
+                self.expired.push(timer);
+                self.expire(now, |other| other == timer, || now);
+            } else if let Some(output) = self.output_in_round() {
+                let earlier_outputs = self.ledger.ready_outputs().len();
                 let departure = self.duties().route(output, || now);
                 match departure {
                     Some(Departure::Send(to, origin, message)) => {
@@ -213,7 +221,12 @@ impl<Mc: Machine> TypedNode<Mc> {
                         self.round.outputs += 1;
                         return Some(TypedAction::Load { log, from, upto });
                     }
-                    None => self.round.outputs += 1,
+                    None => {
+                        self.round.outputs += 1;
+                        let mut caused = self.ledger.ready_outputs().skip(earlier_outputs);
+                        self.round.has_continuation =
+                            caused.any(|output| matches!(output, Output::Loopback(_)));
+                    }
                 }
             } else if self.measure_at.is_some_and(|at| at <= now) {
                 // The machine learns the space before it writes more.
@@ -228,9 +241,25 @@ impl<Mc: Machine> TypedNode<Mc> {
                 return Some(TypedAction::Write(records));
             } else {
                 self.round = Round::default();
+                self.expired.clear();
                 return None;
             }
         }
+    }
+
+    /// The earliest timer that is due, and may still expire in this round.
+    fn due_in_round(&self, now: Time) -> Option<Mc::Timer> {
+        let (due, timer) = self.next_timer(|timer| !self.expired.contains(&timer))?;
+        (due <= now && self.expired.len() < ROUND_WORK).then_some(timer)
+    }
+
+    /// Takes the next output, unless it must wait for the next round.
+    fn output_in_round(&mut self) -> Option<OutputOf<Mc>> {
+        let is_loopback = matches!(self.ledger.ready_outputs().next()?, Output::Loopback(_));
+        if self.round.outputs >= ROUND_WORK || (is_loopback && self.round.has_continuation) {
+            return None;
+        }
+        self.ledger.next_output()
     }
 }
 
