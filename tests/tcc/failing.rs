@@ -1,11 +1,14 @@
 //! Failing confirmations and cancellations: retried, then stuck, then resolved by an operator.
 
+use std::time::Duration;
+
 use quorate::commit::Outcome;
 use quorate::commit::participant::{Phase, Refusal};
-use quorate::commit::tcc::coordinator;
 use quorate::commit::tcc::service::{Notice, Request, Timer};
+use quorate::commit::tcc::{Config, coordinator};
 use quorate::either::Either;
 use quorate::either::Notice::{Left, Right};
+use quorate::id::ClusterId;
 
 use crate::application::Reservation;
 use crate::bench::{Bench, C, n, tx};
@@ -40,6 +43,25 @@ fn a_failed_confirmation_is_retried_until_it_succeeds() {
     bench.deliver_all();
     assert_eq!(bench.reservation(n(3), tx(1)), Some(Reservation::Confirmed));
     assert!(bench.ended(tx(1)));
+}
+
+#[test]
+fn the_default_attempts_outlast_an_outage_of_an_hour() {
+    let defaults = Config::new(ClusterId(7), [C]);
+    let mut bench = Bench::with(2, |config| config.max_attempts = defaults.max_attempts);
+    bench.works(n(3), false);
+    bench.begin();
+    bench.deliver_all();
+    let mut outage = Duration::ZERO;
+    while outage < Duration::from_secs(60 * 60) {
+        assert!(bench.node(n(3)).is_set(Either::Right(Timer::Retry)), "stuck after {outage:?}");
+        bench.fire(n(3), Either::Right(Timer::Retry));
+        outage += defaults.retry_interval.min;
+    }
+    bench.works(n(3), true);
+    bench.expire(n(3), Timer::Retry);
+    bench.deliver_all();
+    assert_eq!(bench.reservation(n(3), tx(1)), Some(Reservation::Confirmed));
 }
 
 #[test]

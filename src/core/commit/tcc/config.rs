@@ -42,14 +42,14 @@ pub struct Config {
 
 impl Config {
     /// A configuration for `members` with the default timing and limits: those of
-    /// [`commit::Config`](crate::commit::Config), a retry each second, stuck after 16 attempts, and reservations that
-    /// do not expire.
+    /// [`commit::Config`](crate::commit::Config), a retry every two to three seconds, stuck after 2,000 attempts (more than an
+    /// hour), and reservations that do not expire.
     #[must_use]
     pub fn new(cluster: ClusterId, members: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
             commit: inner::Config::new(cluster, members),
             retry_interval: Delay::between(Duration::from_secs(1), Duration::from_millis(1_500)),
-            max_attempts: 16,
+            max_attempts: 2_000,
             reservation_timeout: None,
         }
     }
