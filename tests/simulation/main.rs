@@ -24,6 +24,8 @@ mod harness;
 mod history;
 #[cfg(all(feature = "commit", feature = "raft", feature = "saga"))]
 mod long_lists;
+#[cfg(any(feature = "commit", all(feature = "saga", feature = "tokio")))]
+mod queueing;
 #[cfg(all(feature = "histories", feature = "leaderless"))]
 mod registers;
 #[cfg(all(feature = "saga", feature = "tokio"))]

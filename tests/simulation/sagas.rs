@@ -1,6 +1,7 @@
 //! Sagas, in one directory and on three replicas.
 
 mod archive;
+mod backlog;
 mod cluster;
 mod distance;
 mod elections;
@@ -17,6 +18,7 @@ mod stopped;
 mod timeouts;
 mod versions;
 mod waits;
+mod warehouse;
 mod workload;
 
 use std::time::Duration;

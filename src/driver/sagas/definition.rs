@@ -91,6 +91,10 @@ impl<I: Value> Saga<I> {
     /// Compensates a saga that has not called its pivot (or, without one, ended) this long after its start.
     ///
     /// The deadline bounds the decision, and not the end: a compensation waits for a service that is down.
+    ///
+    /// Under overload, sagas that can still finish go first. Once the first call of a step has queued for half of the time that its
+    /// saga had left, it waits behind the calls that have not. Pivots keep their order. Set the step's
+    /// [`concurrency`](Self::concurrency) to what its service can do, so that the queue forms here and not in that service.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.defined.deadline = Some(deadline);

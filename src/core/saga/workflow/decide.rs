@@ -44,6 +44,16 @@ impl Workflow {
         self.can_compensate(plan).then(|| clock.end_of(self.started_at, deadline))
     }
 
+    /// When a call that enters its [lane](super::lanes) now goes behind the others: halfway to the deadline.
+    ///
+    /// Two calls keep their place, because omitting them saves no work. A step that may have had an effect needs its compensation
+    /// anyway. And the call of the pivot ends the deadline, so it is never in vain.
+    pub(super) fn late_at(&self, id: StepId, plan: &Plan, clock: Clock) -> Option<WallTime> {
+        let deadline = self.deadline(plan, clock)?;
+        let keeps_place = self.step(id)?.may_have_effect || plan.definition.pivot() == Some(id);
+        (!keeps_place).then(|| WallTime(clock.now.0.midpoint(deadline.0)))
+    }
+
     /// Whether the compensation may still start.
     pub(super) fn can_compensate(&self, plan: &Plan) -> bool {
         self.progress.can_start_compensation(&plan.definition) || self.uncalled_pivot(plan).is_some()

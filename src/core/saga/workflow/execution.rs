@@ -97,7 +97,8 @@ impl Engine {
                     Due::Call if saga.queued.contains(step) => {}
                     Due::Call => {
                         saga.queued.insert(step);
-                        self.lanes.push(&self.config, &saga.state, step);
+                        let late_at = saga.state.late_at(step, plan, self.clock);
+                        self.lanes.push(&self.config, &saga.state, step, late_at);
                     }
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
                     Due::Event(_) | Due::Answer | Due::Paused => {}

@@ -4,6 +4,10 @@
 //! lane takes a place only while it holds fewer than are free. So a hung service occupies half of the places, and a second one half
 //! of the rest. One place is reserved for each lane without a call, so that many hung services stop no other one.
 //!
+//! Under overload, a queue in strict order would call each step just before its saga's deadline. Each call would then need a
+//! compensation, and no saga would complete. So a first call is *late* once it has queued for half of the time that its saga had left.
+//! Late calls keep their order, behind all others. Only the deadline fails them, so a batch that fits its deadline completes.
+//!
 //! A *suspect* is a step that was running at several restarts, and may have caused them. Few suspects run at once, so that the
 //! others do not reach the limit of restarts with the one that crashes. That exclusion ends after a *probation*, or one slow
 //! suspect would hold up all others.
@@ -77,6 +81,8 @@ struct Lane {
     rate: Option<CallRate>,
     /// The waiting steps, in the order of their arrival. An entry may be outdated.
     ready: VecDeque<Waiting>,
+    /// The steps that were late when they reached the front of `ready`.
+    late: VecDeque<Waiting>,
     suspects: VecDeque<Waiting>,
     calls: usize,
     /// Whether its step runs at most once in any version.
@@ -97,6 +103,7 @@ pub(super) struct Waiting {
     pub(super) key: Key,
     /// For a suspect, the restarts until it fails.
     restarts_left: Option<u16>,
+    late_at: Option<WallTime>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -171,16 +178,18 @@ impl Lanes {
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = Key> {
         let lanes = self.turns.iter().filter_map(|id| self.lanes.get(id));
-        lanes.flat_map(|lane| lane.ready.iter().chain(&lane.suspects)).map(|waiting| waiting.key)
+        lanes
+            .flat_map(|lane| lane.ready.iter().chain(&lane.late).chain(&lane.suspects))
+            .map(|waiting| waiting.key)
     }
 
-    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId) {
+    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId, late_at: Option<WallTime>) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         let restarts = saga.step(step).map_or(0, |step| step.restarts);
         let is_suspect = restarts >= config.max_restarts.div_ceil(2);
         let restarts_left = is_suspect.then(|| config.max_restarts.saturating_sub(restarts));
-        let waiting = Waiting { key: (saga.id, step), restarts_left };
+        let waiting = Waiting { key: (saga.id, step), restarts_left, late_at };
         if lane.is_empty() {
             self.turns.push_back(id);
         }
@@ -194,9 +203,10 @@ impl Lanes {
     pub(super) fn remove(&mut self, config: &Config, saga: &Workflow, step: StepId) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
-        for queue in [&mut lane.ready, &mut lane.suspects] {
+        for queue in [&mut lane.late, &mut lane.ready, &mut lane.suspects] {
             if let Some(at) = queue.iter().position(|waiting| waiting.key == (saga.id, step)) {
                 queue.remove(at);
+                break;
             }
         }
         if lane.is_empty() {
@@ -223,7 +233,7 @@ impl Lanes {
                 max_suspects = max_suspects.min(probation.limit);
             }
             let suspect = if self.probations.len() < max_suspects { lane.suspects.pop_front() } else { None };
-            Some((turn, *id, suspect.or_else(|| lane.ready.pop_front())?))
+            Some((turn, *id, suspect.or_else(|| lane.pop(now))?))
         })?;
         self.turns.remove(turn);
         if self.lanes.get(&id).is_some_and(|lane| !lane.is_empty()) {
@@ -285,7 +295,18 @@ impl Lanes {
 
 impl Lane {
     fn is_empty(&self) -> bool {
-        self.ready.is_empty() && self.suspects.is_empty()
+        self.ready.is_empty() && self.late.is_empty() && self.suspects.is_empty()
+    }
+
+    /// Removes the oldest step that is not late, or else the oldest late one.
+    fn pop(&mut self, now: WallTime) -> Option<Waiting> {
+        while let Some(first) = self.ready.pop_front() {
+            if first.late_at.is_none_or(|at| at > now) {
+                return Some(first);
+            }
+            self.late.push_back(first);
+        }
+        self.late.pop_front()
     }
 
     fn has_room(&self, share: usize, now: WallTime) -> bool {
