@@ -1,5 +1,6 @@
 //! Two-phase commit, with local and remote resources.
 
+mod backlog;
 #[cfg(feature = "raft")]
 mod convoys;
 mod databases;
