@@ -45,6 +45,8 @@ pub struct Options {
     /// The most connections for work. As many are for commits and aborts. 8 by default.
     ///
     /// Transactions over one set of resources get [three quarters](Resource::max_concurrent_prepares) of those for work.
+    ///
+    /// One open session is reserved for commits and aborts, so the server must admit at least two.
     pub connections: usize,
     /// The limit for one call, including the wait for a connection. It is also the `statement_timeout` of sessions that
     /// have none, and the time after which an idle connection or transaction ends. 10 s by default.

@@ -1,6 +1,9 @@
 //! The connections of one database, on a thread of their own. So callers need no particular runtime.
+//!
+//! A full server admits no further session. If work had all of ours, it could wait for a lock whose commit finds none. So one
+//! session is reserved for commits and rollbacks: unless one of them runs, work leaves the newest idle session alone.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -10,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, OnceCell, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, OnceCell, Semaphore, mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::tls::MakeTlsConnect;
@@ -22,7 +25,7 @@ use crate::session::Session;
 use crate::{Error, Options, hosts};
 
 /// Work may wait for locks that only the end of a prepared transaction releases, so each has its own connections.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Work,
     Ending,
@@ -44,6 +47,10 @@ pub(crate) struct Connections {
     has_own_sessions: OnceCell<()>,
     /// Each with the end of its last call.
     idle: RefCell<Vec<(Session, Instant)>>,
+    /// The calls of [`Lane::Ending`] that have a session.
+    endings: Cell<usize>,
+    /// The right to the reserved session.
+    reserve: Mutex<()>,
     lanes: [Arc<Semaphore>; 2],
     /// Ordinary transactions may wait for locks, so they leave a quarter of the connections for work to prepares.
     ordinary: Semaphore,
@@ -85,6 +92,8 @@ impl Pool {
                 terminating: Mutex::new(()),
                 has_own_sessions: OnceCell::new(),
                 idle: RefCell::default(),
+                endings: Cell::new(0),
+                reserve: Mutex::new(()),
                 lanes,
                 ordinary: Semaphore::new(connections - connections / 4),
                 timeout,
@@ -149,13 +158,11 @@ impl Connections {
         call: impl AsyncFnOnce(&Session) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let place = self.in_time(begun, Arc::clone(&self.lanes[lane as usize]).acquire_owned()).await?;
-        self.close_unused();
-        let idle = self.idle.borrow_mut().pop();
-        let session = match idle {
-            Some((session, _)) => session,
-            None => self.in_time(begun, self.open()).await??,
-        };
+        let (session, _reserve) = self.in_time(begun, self.session_for(lane)).await??;
+        let own_endings = usize::from(lane == Lane::Ending);
+        self.endings.update(|count| count + own_endings);
         let ended = self.in_time(begun, catching(call(&session))).await;
+        self.endings.update(|count| count - own_endings);
         let result = match ended {
             Ok(Ok(result)) => result,
             Ok(Err(error)) | Err(error) => {
@@ -179,6 +186,34 @@ impl Connections {
             self.idle.borrow_mut().push((session, Instant::now()));
         }
         result
+    }
+
+    /// An idle session, or a new one. The caller holds the guard, if any, until it has returned that session.
+    async fn session_for(&self, lane: Lane) -> Result<(Session, Option<MutexGuard<'_, ()>>), Error> {
+        let reserve = self.reserve.try_lock().ok().filter(|_| lane == Lane::Ending);
+        if let Some(session) = self.take_idle(reserve.as_ref()) {
+            return Ok((session, reserve));
+        }
+        match self.open().await {
+            Ok(session) => Ok((session, reserve)),
+            // Without a queue, the rollbacks of refused prepares could take the session before each attempt of a commit.
+            Err(error) if lane == Lane::Ending && reserve.is_none() => {
+                let reserve = self.reserve.lock().await;
+                let session = self.take_idle(Some(&reserve)).ok_or(error)?;
+                Ok((session, Some(reserve)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The newest idle session that the caller may use.
+    fn take_idle(&self, reserve: Option<&MutexGuard<'_, ()>>) -> Option<Session> {
+        self.close_unused();
+        let reserved = usize::from(reserve.is_none() && self.endings.get() == 0);
+        let mut idle = self.idle.borrow_mut();
+        let at = idle.len().checked_sub(1 + reserved)?;
+        let (session, _) = idle.remove(at);
+        Some(session)
     }
 
     /// Limits a part of the call that has `begun` at this time.

@@ -92,6 +92,8 @@ pub(crate) fn a_hidden_setting_reaches_no_later_call(fixture: &mut Fixture) {
     for ((more, change), number) in variants.into_iter().zip(1..) {
         let database = fixture.connect(more);
         prepare(&database, number, change).unwrap();
+        // The session of that branch is reserved for commits until another call has ended.
+        database.transaction(async |_| Ok(())).wait().unwrap();
         let settings = database.transaction(async |client| {
             let query = "SELECT current_user || ' ' || current_setting('synchronous_commit')";
             Ok(client.query_one(query, &[]).await?.get::<_, String>(0))

@@ -128,3 +128,33 @@ pub(crate) fn ordinary_transactions_leave_room_for_branches(fixture: &mut Fixtur
         call.wait().unwrap();
     }
 }
+
+pub(crate) fn commits_have_a_session_on_a_full_server(fixture: &mut Fixture) {
+    let mut admin = fixture.admin();
+    admin.batch_execute("CREATE USER crowded; GRANT ALL ON entry TO crowded").unwrap();
+    let database = &fixture.connect("user=crowded");
+    prepare(database, 1, LOCK).unwrap();
+    for number in 2..=4 {
+        prepare(database, number, "").unwrap();
+    }
+
+    // The server admits no further session. Work takes those that it can get, and waits for the first branch.
+    admin.batch_execute("ALTER USER crowded CONNECTION LIMIT 0").unwrap();
+    let waiting =
+        [(); 4].map(|()| database.transaction(async |client| Ok(client.batch_execute(LOCK).await?)));
+    wait("work to meet the lock", || lock_waits(fixture) > 0);
+
+    // The commit that has the session waits for the standby, so the others must queue for it.
+    fixture.standby.stop();
+    thread::scope(|scope| {
+        let commits = [2, 3, 4].map(|number| scope.spawn(move || commit(database, number)));
+        wait("a commit", || fixture.waiting() > 0 || commits.iter().any(|commit| commit.is_finished()));
+        fixture.standby.start();
+        for commit in commits {
+            commit.join().unwrap().unwrap();
+        }
+    });
+    commit(database, 1).unwrap();
+    assert_eq!(entries(&mut admin), [1, 2, 3, 4]);
+    assert!(waiting.map(|call| call.wait().is_ok()).contains(&true));
+}
