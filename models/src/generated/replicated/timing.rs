@@ -27,7 +27,7 @@ const fn is_forwarded_write(message: &Message) -> bool {
     matches!(message, Message::Forward(Operation::Write { .. }))
 }
 
-/// A forwarded write is repeated after 2, 4, 8, ... intervals until it times out, and at once for a new leader.
+/// A forwarded write is repeated soon after its loss, and at once for a new leader. Silence alone causes no copy.
 fn forwarding(dice: &mut Dice) {
     let request_timeout = ms(dice.pick(&[500, 1000]));
     let mut group = Group::new(dice, 3, &|config| config.request_timeout = request_timeout);
@@ -40,15 +40,21 @@ fn forwarding(dice: &mut Dice) {
     let mut attempts = Vec::new();
     while group.replica(SECOND).status().pending > 0 {
         match group.next_event(began.after(request_timeout + HEARTBEAT)).expect("a request times out") {
-            Event::Arrival((.., message)) if is_forwarded_write(&message) => {
-                attempts.push(group.cluster.now.since(began));
+            Event::Arrival((.., Message::Forward(Operation::Write { command, .. }))) => {
+                attempts.extend(command.decode::<Command>().map(|_| group.cluster.now.since(began)));
             }
             event => group.perform(event),
         }
     }
-    let expected: Vec<_> =
-        [0, 200, 400, 800].map(ms).into_iter().filter(|at| *at < request_timeout).collect();
-    assert_eq!((attempts, group.answer(SECOND, id)), (expected, Some(Err(Error::Unknown(Cause::TimedOut)))));
+    assert_eq!(attempts, [Duration::ZERO], "a write that may be slow is sent once");
+    assert_eq!(group.answer(SECOND, id), Some(Err(Error::Unknown(Cause::TimedOut))));
+
+    let began = group.cluster.now;
+    let id = group.submit(SECOND, Command::default());
+    group.cluster.network.intercept(|_, _, message| is_forwarded_write(message));
+    assert_eq!(group.result(SECOND, id), Ok(()));
+    let taken = group.cluster.now.since(began);
+    assert!((HEARTBEAT..=HEARTBEAT * 2).contains(&taken), "a lost write is repeated after {taken:?}");
 
     group.lose(|to, message| to == LEADER && is_forwarded_write(message));
     let began = group.cluster.now;

@@ -125,7 +125,8 @@ impl Judge {
             return ensure(term == entry.term, DATA);
         }
         let Some(Operation::Write { command, number }) = entry.command() else { return Ok(()) };
-        if number.is_some_and(|number| !self.is_first_attempt(index, number)) {
+        // Session 0 never exists, so its writes do not run.
+        if number.is_some_and(|number| number.session.0 == 0 || !self.is_first_attempt(index, number)) {
             return Ok(());
         }
         let value = command.decode().as_ref().and_then(value_of).ok_or(DATA)?;

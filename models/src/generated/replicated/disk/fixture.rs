@@ -87,6 +87,9 @@ impl Fixture {
             short_log(config);
             configure(config);
         });
+        // As under the driver, the node was ready before its outage.
+        fixture.event(lagging, Event::Call(Request::CatchUp));
+        fixture.cluster.deliver_all();
         fixture.event(lagging, Event::Isolate(true));
         fixture.write_many(leader, 30);
         fixture.wait(1);
