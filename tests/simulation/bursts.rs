@@ -19,44 +19,49 @@ const RECOVERY: Duration = Duration::from_secs(30);
 const JUDGED: Duration = Duration::from_secs(5);
 
 /// `write` sends one command of [`COMMAND_BYTES`].
-pub async fn assert_recovery<H: Daemon, E: Debug>(
-    sim: Sim,
-    nodes: &SimNodes<H>,
-    write: impl AsyncFn(&H) -> Result<(), E>,
-) {
-    nodes.retry(&write).await;
+pub async fn assert_recovery<H: Daemon, F, T, E>(sim: Sim, nodes: &SimNodes<H>, write: fn(&H) -> F)
+where
+    F: Future<Output = Result<T, E>> + Send + 'static,
+    T: Debug,
+    E: Debug,
+{
+    nodes.retry(async |node| write(node).await).await;
     sim.set_links(Duration::from_millis(20), Some(SLOWEST));
     let (writes, length) = sim.pick(&[(60, SECOND), (200, SECOND), (400, 10 * SECOND)]);
     sim.note(format_args!("a burst of {writes} writes in {length:?}"));
     let recovered = length + RECOVERY;
     let steady = (0..).map(|at| STEADY_INTERVAL * at).take_while(|time| *time < recovered + JUDGED);
-    let arrivals: Vec<_> = steady.chain((0..writes).map(|at| length * at / writes)).collect();
+    let mut arrivals: Vec<_> = steady.chain((0..writes).map(|at| length * at / writes)).collect();
+    arrivals.sort();
 
-    let all = nodes.all();
-    let caller = async |at: usize| {
-        sim.sleep(arrivals[at]).await;
-        let began = sim.now();
-        let result = all[at % all.len()].call(&write).await;
-        let taken = sim.now() - began;
-        if !matches!(result, Ok(Ok(()))) || taken > 2 * SECOND {
-            assert!(
-                arrivals[at] < recovered,
-                "a write at {:?} ends with {result:?} after {taken:?}",
-                arrivals[at]
-            );
+    let start = sim.now();
+    let judge = move |arrival: Duration, reply: F| async move {
+        let result = reply.await;
+        let taken = sim.now() - start - arrival;
+        if result.is_err() || taken > 2 * SECOND {
+            assert!(arrival < recovered, "a write at {arrival:?} ends with {result:?} after {taken:?}");
             sim.count(OVERLOADED);
         }
     };
     // A reset loses the writes that wait in the connections.
-    let mishap = async || {
-        sim.delay(length + 5 * SECOND).await;
-        if sim.one_in(2) {
-            sim.inject(Fault::Reset(nodes.any().host()));
+    if sim.one_in(2) {
+        let host = nodes.any().host();
+        drop(sim.spawn(async move {
+            sim.delay(length + 5 * SECOND).await;
+            sim.inject(Fault::Reset(host));
+        }));
+    }
+    let all = nodes.all();
+    let callers = async |node: &H, first: usize| {
+        let mut tasks = Vec::new();
+        for arrival in arrivals.iter().skip(first).step_by(all.len()) {
+            sim.sleep((start + *arrival).saturating_sub(sim.now())).await;
+            tasks.push(sim.spawn(judge(*arrival, write(node))));
+        }
+        for task in tasks {
+            task.await.unwrap();
         }
     };
-    sim.concurrently(
-        arrivals.len() + 1,
-        async |at| if at < arrivals.len() { caller(at).await } else { mishap().await },
-    )
-    .await;
+    sim.concurrently(all.len(), async |at| all[at].call(async |node| callers(node, at).await).await.unwrap())
+        .await;
 }

@@ -13,8 +13,8 @@ pub struct Limits {
     /// Received messages that wait for the machine. At this limit the node stops reading from connections.
     pub messages_in: usize,
     /// Messages that wait to be sent to one peer, and as many that are [urgent](crate::machine::Machine::is_urgent). Beyond
-    /// this limit the oldest are dropped. Keep it above Raft's `max_inflight_messages`: otherwise a follower that is far behind
-    /// catches up by only one message in two round trips.
+    /// this limit the oldest are dropped. Services, sagas and transactions lower Raft's `max_inflight_messages` to half of it.
+    /// Do the same for a Raft machine of your own.
     pub messages_out: usize,
     /// Requests that wait for the machine. At this limit new requests are refused.
     pub requests: usize,

@@ -159,7 +159,7 @@ impl Setup {
             raft.voters.clear();
         }
         let mut member = on_raft::Member::new(Member { me, config: Arc::new(raft) }, Self::ENGINE, engine);
-        transport::limit_members(&mut member.raft, &self.options)?;
+        transport::fit_to_transport(&mut member.raft, &self.options)?;
         member.max_pending_steps =
             member.max_pending_steps.saturating_add(max_requests).saturating_add(config.max_calls);
         member.max_level = self.max_level;

@@ -9,6 +9,7 @@ use super::members::View;
 use super::node::SharedNode;
 use super::router::Router;
 use super::storage::ReplicaStore;
+use super::transport::fit_window;
 use super::{Event, Location, Node, Served, Service, Setup};
 use crate::config::ConfigError;
 use crate::driver::event_loop::error::StartError;
@@ -79,6 +80,7 @@ pub(super) struct Site {
     nodes: BTreeMap<NodeId, Location>,
     is_host: bool,
     message_bytes: usize,
+    messages_out: usize,
     pub(super) runtime: Runtime,
     #[cfg(feature = "driver-tls")]
     pub(super) tls: Option<crate::driver::network::tls::Tls>,
@@ -91,6 +93,7 @@ impl Site {
             nodes,
             is_host,
             message_bytes: options.limits.message_bytes as usize,
+            messages_out: options.limits.messages_out,
             runtime: options.runtime.clone(),
             #[cfg(feature = "driver-tls")]
             tls: options.tls.clone(),
@@ -106,6 +109,7 @@ impl Site {
     ) -> Result<(Hosted, Router), RecoverError> {
         // `Hosted` reads the clock after each call.
         config.max_calls_per_step = 1;
+        fit_window(&mut config.raft, self.messages_out);
         let mut member = Member { me: self.me, config: Arc::new(config) };
         // The limits were checked, so this lowers none. The leader learns how long a list of members may be.
         Replica::<Erased>::fit_to_messages(&mut member, self.message_bytes).map_err(RecoverError::config)?;

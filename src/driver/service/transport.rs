@@ -44,16 +44,22 @@ pub(in crate::driver) fn check_message_limit(
 }
 
 /// Tells Raft the longest message, so that a leader refuses a list of members that would not fit. Call [`check_message_limit`] first:
-/// this then lowers no limit.
+/// this then lowers no size. It also [fits the window](fit_window).
 #[cfg(any(feature = "commit", feature = "saga"))]
-pub(in crate::driver) fn limit_members(
+pub(in crate::driver) fn fit_to_transport(
     member: &mut raft::Member,
     options: &Options,
 ) -> Result<(), ConfigError> {
     use crate::machine::Machine;
 
+    fit_window(std::sync::Arc::make_mut(&mut member.config), options.limits.messages_out);
     // The type of the commands does not matter.
     raft::Raft::<u64>::fit_to_messages(member, options.limits.message_bytes as usize)
+}
+
+/// Lets Raft's appends take at most half of the queue to a peer. A full queue drops its oldest message, and so wastes each append behind it.
+pub(in crate::driver) fn fit_window(raft: &mut raft::Config, messages_out: usize) {
+    raft.max_inflight_messages = raft.max_inflight_messages.min(messages_out.div_ceil(2));
 }
 
 pub(super) fn check_limits(raft: &raft::Config, limits: &Limits) -> Result<(), ConfigError> {

@@ -13,10 +13,10 @@ const PORT: u16 = 7100;
 /// A seed draws no `request_timeout` that is shorter than this many round trips.
 #[cfg(feature = "raft")]
 const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
-/// A seed draws no window that carries fewer entries in a second. A few callers with short leases, and the forwards that they repeat,
-/// can append 18 or more. In a narrower window than that, the log would fall behind for good.
+/// A seed draws no window that carries fewer entries in a second. Three nodes append up to 18 beside their writes: for log time, digests,
+/// acknowledgements and probes. No limit of the writes would help a narrower window.
 #[cfg(feature = "raft")]
-const ENTRIES_A_SECOND_MIN: u128 = 50;
+const ENTRIES_A_SECOND_MIN: u128 = 20;
 
 pub(super) fn address(node: NodeId) -> String {
     format!("n{}:{PORT}", node.0)
@@ -125,7 +125,7 @@ impl Boot {
     }
 
     /// Lets the seed shrink the messages, windows, caches and chunks of Raft. On [distant links](Sim::set_links), a window still carries
-    /// 50 entries a second.
+    /// 20 entries a second.
     #[cfg(feature = "raft")]
     pub fn vary_raft(&self, raft: &mut crate::raft::Config) {
         vary!(
@@ -162,11 +162,8 @@ impl Boot {
         let needed = self.sim.world().links().round_trip.saturating_mul(ROUND_TRIPS_OF_A_REQUEST);
         let shortest_timeout = needed.min(config.request_timeout);
         let raft = &mut config.raft;
+        crate::driver::service::transport::fit_window(raft, setup.options.limits.messages_out);
         self.vary_raft(raft);
-        if raft.max_inflight_messages > setup.options.limits.messages_out {
-            // A full window overflows the queue, so a follower that is behind gets only one probe in two round trips.
-            raft.max_append_entries = raft.max_append_entries.max(self.least_window().saturating_mul(2));
-        }
         if raft.max_inflight_messages < self.least_window() {
             // Each append needs several entries, and one from the disk has only those of one load.
             setup.options.limits.load_bytes = Limits::default().load_bytes;

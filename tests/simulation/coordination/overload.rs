@@ -16,7 +16,7 @@ fn workload_with_a_burst() {
         let mut limits = nodes.retry(async |node| node.status().await).await.limits;
         limits.max_history_bytes = 1024;
         nodes.retry(async |node| node.set_limits(limits).await).await;
-        let write = async |node: &KeyspaceNode| node.put("key", vec![0; COMMAND_BYTES]).await.map(drop);
+        let write = |node: &KeyspaceNode| node.put("key", vec![0; COMMAND_BYTES]).into_future();
         assert_recovery(sim, &nodes, write).await;
     });
 }

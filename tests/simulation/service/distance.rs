@@ -87,7 +87,7 @@ fn no_seed_draws_a_window_that_one_caller_fills() {
             let raft = &setup.config.raft;
             if raft.max_inflight_messages == 1 {
                 sim.count("one message in flight");
-                assert!(raft.max_append_entries >= 15, "fewer than 50 entries a second");
+                assert!(raft.max_append_entries >= 6, "fewer than 20 entries a second");
             }
             super::start_with(boot, setup)
         });

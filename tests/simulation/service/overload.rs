@@ -13,7 +13,7 @@ use crate::sites::SLOWEST;
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_with_a_burst() {
     Simulation::new(0..12).must_reach([OVERLOADED]).run(async |sim| {
-        let write = async |service: &Service<Sink>| service.write("x".repeat(COMMAND_BYTES)).await;
+        let write = |service: &Service<Sink>| service.write("x".repeat(COMMAND_BYTES));
         assert_recovery(sim, &sim.service(3), write).await;
     });
 }

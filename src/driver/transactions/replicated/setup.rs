@@ -171,7 +171,7 @@ impl<W: Work> Setup<W> {
         let hosted_config = Arc::new(self.hosted_config(raft, *coordinator));
         let node = Member { me: self.options.identity.node, config: Arc::new(raft.clone()) };
         let mut member = on_raft::Member::new(node, *coordinator, hosted_config);
-        transport::limit_members(&mut member.raft, &self.options)?;
+        transport::fit_to_transport(&mut member.raft, &self.options)?;
         let steps = self.config.max_transactions.saturating_mul(STEPS_PER_TRANSACTION);
         // Requests may fill a third of the entries, and messages another. Timers need the rest.
         member.max_pending_steps = steps.max(member.max_pending_steps).min(raft.max_uncommitted_entries / 3);
