@@ -3,6 +3,8 @@
 //! An acknowledged request survives, and a rejected one has no effect. Each saga ends or asks for an operator. A completed saga has
 //! each of its effects once, and a compensated one has none.
 
+mod burst;
+
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use quorate::id::NodeId;
 use quorate::saga::{Cause, Resolution};
 use quorate::testing::simulation::{Boot, Down, Fault, Sim, SimNodes, Simulation};
 
+use self::burst::Burst;
 use super::shop::{APPROVAL, LONGEST_LATENCY, Shop, Token};
 use crate::sites::{assert_ready_nodes_serve, draw_links};
 
@@ -22,7 +25,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DEPOSITION: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(120);
 
-const PATHS: [&str; 10] = [
+const PATHS: [&str; 11] = [
+    "burst",
     "completed",
     "cancelled",
     "deadline exceeded",
@@ -53,7 +57,9 @@ async fn place_orders(sim: Sim, replicas: usize) {
     let shop = Shop::new(sim);
     let saga = shop.saga();
     let defined = saga.clone();
-    let nodes = sim.nodes(replicas, move |boot| Ok(open(boot, &defined)?));
+    let burst = Burst::new(sim);
+    let sale = burst.saga.clone();
+    let nodes = sim.nodes(replicas, move |boot| Ok(open(boot, Setup::new().with(&defined).with(&sale))?));
     let customers = Customers {
         sim,
         shop,
@@ -79,11 +85,11 @@ async fn place_orders(sim: Sim, replicas: usize) {
     }))
     .await;
     sim.timeout(PATIENCE, customers.check_recovery()).await.expect("the store does not recover");
+    burst.run(&customers.nodes).await;
 }
 
-fn open(boot: &Boot, saga: &Saga<Token>) -> Result<Sagas, StartError> {
+fn open(boot: &Boot, mut setup: Setup) -> Result<Sagas, StartError> {
     let sim = boot.sim();
-    let mut setup = Setup::new().with(saga);
     if boot.members().len() > 1 {
         setup = setup.replicated(boot.cluster(), boot.me(), boot.members());
     }

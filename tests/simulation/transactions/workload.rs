@@ -2,6 +2,7 @@
 //!
 //! A transfer commits everywhere or nowhere, each verdict that a caller receives is true, and no branch stays prepared.
 
+mod burst;
 #[cfg(feature = "raft")]
 mod replicas;
 
@@ -46,6 +47,7 @@ fn a_transfer_commits_everywhere_or_nowhere() {
         "aborted",
         "unknown, but committed",
         "busy",
+        "overloaded",
         "commit repeated",
         "orphan aborted",
         "in doubt",
@@ -69,6 +71,7 @@ fn a_transfer_commits_everywhere_or_nowhere() {
         for coordinator in coordinators.all() {
             coordinator.call(async |transactions| bank.check_recovery(transactions).await).await.unwrap();
         }
+        coordinators.any().call(async |transactions| bank.check_overload(transactions).await).await.unwrap();
         for server in servers.all() {
             server.call(async |server| check_health(&server.health())).await.unwrap();
         }

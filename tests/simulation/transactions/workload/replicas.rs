@@ -62,6 +62,7 @@ fn transfers_are_atomic_beside_deposed_leaders() {
         let transfer = async |replica: &Transactions<Transfer>| bank.transfer(replica, &ALL).await.map(drop);
         assert_ready_nodes_serve(sim, &replicas, health, transfer).await;
         bank.settle().await;
+        replicas.any().call(async |transactions| bank.check_overload(transactions).await).await.unwrap();
         bank.judge();
     });
 }
