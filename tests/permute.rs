@@ -2,6 +2,7 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate::id::{NodeId, Permutation, Permute};
 
@@ -94,4 +95,15 @@ fn sorted_containers_stay_sorted() {
     assert_eq!(swapped(set), BTreeSet::from([N(1), N(2)]));
     let map = BTreeMap::from([(N(0), N(1)), (N(1), N(5))]);
     assert_eq!(swapped(map), BTreeMap::from([(N(0), N(5)), (N(1), N(0))]));
+}
+
+#[test]
+fn arrays_pointers_and_triples_are_renamed() {
+    assert_eq!(swapped([N(0), N(2)]), [N(1), N(2)]);
+    assert_eq!(swapped((N(0), N(1), N(0))), (N(1), N(0), N(1)));
+    assert_eq!(*swapped(Box::new(N(0))), N(1));
+    assert_eq!(*swapped(Arc::<[NodeId]>::from([N(0)])), [N(1)]);
+    let shared = Arc::new(N(0));
+    assert_eq!(*swapped(Arc::clone(&shared)), N(1));
+    assert_eq!(*shared, N(0));
 }

@@ -1,8 +1,10 @@
 //! Renaming of nodes, for symmetry reduction: a model checker treats states that differ only by the names of
 //! interchangeable nodes as one.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::mem::take;
@@ -37,7 +39,7 @@ use crate::time::Time;
 /// ```
 ///
 /// Implement the trait by hand if renaming must do more. For example, a `Vec` that is sorted by node must be sorted
-/// again.
+/// again, and the items of an array that is indexed by node must change their places.
 pub use quorate_derive::Permute;
 
 /// A permutation of the nodes `0..len`; all other ids stay unchanged.
@@ -87,7 +89,7 @@ impl Permute for NodeId {
 }
 
 no_nodes_inside!((), bool, char, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
-no_nodes_inside!(String, Duration, Infallible);
+no_nodes_inside!(str, Arc<str>, String, Duration, Infallible);
 no_nodes_inside!(CellId, ClusterId, GroupId, LogId, RequestId, Time, Never, Release);
 
 impl<T: Permute> Permute for Option<T> {
@@ -111,6 +113,45 @@ impl<A: Permute, B: Permute> Permute for (A, B) {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.0.permute(by);
         self.1.permute(by);
+    }
+}
+
+impl<A: Permute, B: Permute, C: Permute> Permute for (A, B, C) {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        self.0.permute(by);
+        self.1.permute(by);
+        self.2.permute(by);
+    }
+}
+
+impl<T: Permute> Permute for [T] {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        self.iter_mut().for_each(|item| item.permute(by));
+    }
+}
+
+impl<T: Permute, const N: usize> Permute for [T; N] {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        self.as_mut_slice().permute(by);
+    }
+}
+
+impl<T: Permute + ?Sized> Permute for Box<T> {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        T::permute(self, by);
+    }
+}
+
+/// A shared value is copied first, so its other owners retain the old names.
+impl<T: Permute + Clone> Permute for Arc<T> {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        Self::make_mut(self).permute(by);
+    }
+}
+
+impl<T: Permute + Clone> Permute for Arc<[T]> {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        Self::make_mut(self).permute(by);
     }
 }
 
