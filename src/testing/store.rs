@@ -12,7 +12,7 @@ const IDS: [u8; 4] = [0, 1, 2, u8::MAX];
 /// Checks that an implementation of [`Store`] has the semantics of [`Image`], also after it is opened again.
 ///
 /// `create` returns a new, empty store. `reopen` closes a store, and opens its data again. The suite covers cells, appends,
-/// truncation, discarding, the next index of an empty log, large values, the limits of loads, and invalid records. It cannot
+/// truncation, discarding, the next index of an empty log, large values, a long log, the limits of loads, and invalid records. It cannot
 /// see whether a store really syncs, or whether it detects damage.
 ///
 /// ```
@@ -59,6 +59,7 @@ fn cases() -> Vec<(String, Vec<Batch>)> {
         vec![remove(0), put(1, &"large".repeat(60_000)), remove(u8::MAX), put(u8::MAX, "c")],
     ];
     let mut cases = vec![("cells".to_owned(), cells), ("random records".to_owned(), random_batches())];
+    cases.push(("a long log".to_owned(), long_log()));
     for log in [LogId(0), LogId(1)] {
         let (truncate, discard) =
             (|from| Record::Truncate { log, from }, |upto| Record::Discard { log, upto });
@@ -91,6 +92,16 @@ fn cases() -> Vec<(String, Vec<Batch>)> {
         cases.extend(logs.map(|(case, batches)| (format!("{case} ({log})"), batches)));
     }
     cases
+}
+
+/// More entries than a page of a scan usually has. In their middle, at 65,536, the two low bytes of the index wrap around, so keys
+/// in a wrong byte order sort differently.
+fn long_log() -> Vec<Batch> {
+    let log = LogId(0);
+    vec![
+        vec![append(log, 64_986, 1100)],
+        vec![Record::Discard { log, upto: 65_500 }, Record::Truncate { log, from: 65_570 }],
+    ]
 }
 
 fn random_batches() -> Vec<Batch> {

@@ -14,6 +14,8 @@ enum Bug {
     ContinuesAfterError,
     HasNoLastEntry,
     VisitsFromStart,
+    HasLittleEndianKeys,
+    ScansOnePage,
     ClearsBuffer,
     LoadsPastRange,
     LoadsNothing,
@@ -36,7 +38,19 @@ impl DurableState<String, String> for Broken {
         from: u64,
         visit: &mut dyn FnMut(u64, String) -> bool,
     ) -> Result<(), RecoverError> {
-        self.inner.entries(log, if self.bug == Bug::VisitsFromStart { 0 } else { from }, visit)
+        let from = if self.bug == Bug::VisitsFromStart { 0 } else { from };
+        let mut rows = Vec::new();
+        self.inner.entries(log, from, &mut |index, entry| {
+            rows.push((index, entry));
+            true
+        })?;
+        match self.bug {
+            Bug::HasLittleEndianKeys => rows.sort_by_key(|(index, _)| index.to_le_bytes()),
+            Bug::ScansOnePage => rows.truncate(1024),
+            _ => {}
+        }
+        rows.into_iter().all(|(index, entry)| visit(index, entry));
+        Ok(())
     }
 
     fn last_entry(&self, log: LogId) -> Result<Option<(u64, String)>, RecoverError> {
@@ -78,6 +92,8 @@ fn each_rule_detects_a_broken_store() {
         (Bug::ContinuesAfterError, "a write after a failed one is accepted"),
         (Bug::HasNoLastEntry, "the last entry of"),
         (Bug::VisitsFromStart, "a visit of"),
+        (Bug::HasLittleEndianKeys, "a long log, batch 0: a visit of"),
+        (Bug::ScansOnePage, "a long log, batch 0: a visit of"),
         (Bug::ClearsBuffer, "must only append"),
         (Bug::LoadsPastRange, "returns other entries"),
         (Bug::LoadsNothing, "must return the first entry"),
