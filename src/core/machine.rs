@@ -21,7 +21,7 @@ use crate::time::{Delay, Time};
 
 pub use capabilities::Capabilities;
 pub use codec::Codec;
-pub(crate) use inner::InnerContext;
+pub use inner::InnerContext;
 
 /// A distributed protocol, or one node of it, as a pure state machine.
 ///
@@ -49,6 +49,10 @@ pub trait Machine: Sized {
 
     /// The optional messages that this release can decode. A driver announces them to each peer.
     const CAPABILITIES: Capabilities = Capabilities::NONE;
+
+    /// Whether a node leaves its clock out of the random numbers. Only for the conformance suite: the clock would hide a fixed seed.
+    #[doc(hidden)]
+    const DRAWS_FROM_SEED_ALONE: bool = false;
 
     /// Adapts `message` to a receiver that has announced the capabilities `peer`. `None` if the message has no form that the
     /// receiver can decode: it then counts as lost. A driver calls this for every message to another node.
@@ -272,6 +276,8 @@ pub type EffectOf<Mc> = Effect<
 pub type RecordOf<Mc> = Record<<Mc as Machine>::Cell, <Mc as Machine>::Entry>;
 
 /// The environment of one step: the current time, a source of choices, and a sink for effects.
+///
+/// To step one machine inside another, use an [`InnerContext`].
 pub trait Context<Mc: Machine> {
     /// The time on the node's monotonic clock. It must be read after the input has arrived. Safety holds even if the clock
     /// goes back, except for leases, which state their bound on the clock error.

@@ -59,6 +59,11 @@ pub struct Net<M: Machine> {
     /// For the nodes that boot from now on; `None` for the default.
     pub max_fragmented_bytes: Option<usize>,
     pub carrier: Carrier,
+    /// Whether a node is not polled while its batch is being written.
+    pub waits_for_disk: bool,
+    /// The bug that each start under the conformance suite has the same seed.
+    pub has_fixed_seed: bool,
+    seed: u64,
     packets: Vec<(NodeId, NodeId, Vec<u8>)>,
     random: Rand32,
 }
@@ -70,6 +75,9 @@ impl<M: Hosted> Net<M> {
             now: Time::ZERO,
             max_fragmented_bytes: None,
             carrier,
+            waits_for_disk: false,
+            has_fixed_seed: false,
+            seed: options(ONE).seed,
             packets: Vec::new(),
             random: Rand32::new(1),
         }
@@ -82,6 +90,7 @@ impl<M: Hosted> Net<M> {
 
     pub fn boot_on(&mut self, id: NodeId, config: M::Config, image: Image<M::Cell, M::Entry>) {
         let mut options = options(id);
+        options.seed = self.seed;
         options.max_fragmented_bytes = self.max_fragmented_bytes.unwrap_or(options.max_fragmented_bytes);
         let host = Host {
             node: WireNode::recover(options, config, &image, 0).unwrap(),
@@ -116,6 +125,9 @@ impl<M: Hosted> Net<M> {
         let now = self.now;
         let host = self.hosts.get_mut(&id).unwrap();
         while host.is_up && host.node.deadline().is_some_and(|deadline| deadline <= now) {
+            if self.waits_for_disk && host.batch.is_some() {
+                return;
+            }
             match host.node.poll(now) {
                 Some(WireAction::Send { to, packet, .. }) => {
                     assert!(packet.len() <= MTU);
@@ -200,8 +212,14 @@ impl Driver for Net<Probe> {
         self.boot(node, ());
     }
 
+    fn waits_for_disk(&self) -> bool {
+        self.waits_for_disk
+    }
+
     fn crash(&mut self, node: NodeId) {
         self.stop(node);
+        // The next start must not repeat the random numbers of this one.
+        self.seed += u64::from(!self.has_fixed_seed);
     }
 
     fn request(&mut self, node: NodeId, request: Script) {

@@ -31,6 +31,26 @@ fn a_wire_node_conforms_on_datagrams_and_streams() {
 }
 
 #[test]
+fn a_loop_that_waits_for_its_disk_conforms() {
+    let verdict = conformance::check(|| {
+        let mut net = Net::<Probe>::new(Carrier::FaultyDatagrams);
+        net.waits_for_disk = true;
+        net
+    });
+    assert_eq!(verdict, Ok(()));
+}
+
+#[test]
+fn a_fixed_seed_does_not_conform_although_the_clock_runs_on() {
+    let verdict = conformance::check(|| {
+        let mut net = Net::<Probe>::new(Carrier::Datagrams);
+        net.has_fixed_seed = true;
+        net
+    });
+    assert_eq!(verdict.unwrap_err().rule, "each node and each start draws other random numbers");
+}
+
+#[test]
 fn the_deadline_is_due_while_an_action_is_ready() {
     let mut node = started(ONE);
     let mark = Effect::Notify { notice: Observation::Mark(1), release: Release::AfterPersist };

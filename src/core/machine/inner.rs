@@ -5,6 +5,10 @@ use crate::time::Time;
 
 /// The context of a machine inside another one, `Outer`. Passes each effect of the inner machine to `emit`, which
 /// translates it into effects of the outer one.
+///
+/// It forwards the clock and the choices, and whether a model check forbids random ids. A [`Context`] of your own would lack the last.
+/// If the inner machine has peers, also call [`with_encoding`](Self::with_encoding). The guide to checking wraps Raft in this way.
+#[allow(missing_debug_implementations, reason = "it contains a closure")]
 pub struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,
     emit: F,

@@ -241,7 +241,7 @@ impl<Mc: Machine> TypedNode<Mc> {
     pub(crate) fn start(&mut self, now: Time) {
         if !mem::replace(&mut self.is_started, true) {
             // If a seed is reused, the clock may still distinguish two starts.
-            self.draws.mix(now.0);
+            self.draws.mix(if Mc::DRAWS_FROM_SEED_ALONE { 0 } else { now.0 });
             self.step(Input::Start, now);
         }
     }

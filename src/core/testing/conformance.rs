@@ -31,6 +31,8 @@ pub const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 /// A driver that runs a [`Probe`] on each of [`NODES`]. At first the nodes are down, and their disks are empty.
 pub trait Driver {
     /// Recovers a node that is down from its disk, and starts it. The disk is [`Disk::Working`] from now on.
+    ///
+    /// Each start needs another seed, as in production.
     fn start(&mut self, node: NodeId);
 
     /// Stops a node as in a crash, unless it has stopped by itself. Its notices may be lost.
@@ -44,6 +46,13 @@ pub trait Driver {
 
     /// Changes the behaviour of a node's disk.
     fn set_disk(&mut self, node: NodeId, disk: Disk);
+
+    /// Whether a node does nothing else until its write has completed. That is safe, but a slow disk delays its heartbeats.
+    ///
+    /// The suite then expects no immediate effect and no expiry of a timer while a disk is [paused](Disk::Paused).
+    fn waits_for_disk(&self) -> bool {
+        false
+    }
 }
 
 /// The behaviour of a disk.

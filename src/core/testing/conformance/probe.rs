@@ -70,6 +70,7 @@ impl Machine for Probe {
     type Notice = Observation;
 
     const CAPABILITIES: Capabilities = Capabilities::bit(32);
+    const DRAWS_FROM_SEED_ALONE: bool = true;
 
     fn for_peer(message: u64, peer: Capabilities) -> Option<u64> {
         Some(match message {

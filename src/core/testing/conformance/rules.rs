@@ -74,10 +74,16 @@ fn notices_wait(driver: &mut dyn Driver) -> Outcome {
 }
 
 fn immediate_effects(driver: &mut dyn Driver) -> Outcome {
+    if driver.waits_for_disk() {
+        driver.request(ONE, vec![put(1), mark(2, Immediate)]);
+        expect(driver, ONE, &Mark(2))?;
+        return transmit(driver, 0, Immediate);
+    }
     driver.set_disk(ONE, Disk::Paused);
     driver.request(ONE, vec![put(1), mark(1, AfterPersist), mark(2, Immediate)]);
-    expect(driver, ONE, &Mark(2))?;
-    transmit(driver, 0, Immediate)
+    let outcome = expect(driver, ONE, &Mark(2)).and_then(|()| transmit(driver, 0, Immediate));
+    outcome
+        .map_err(|found| found + ". If the loop waits on purpose, return true from `Driver::waits_for_disk`")
 }
 
 fn messages_wait(driver: &mut dyn Driver) -> Outcome {
@@ -85,7 +91,15 @@ fn messages_wait(driver: &mut dyn Driver) -> Outcome {
     (0..2).try_for_each(|message| transmit(driver, message, AfterPersist))?;
     driver.set_disk(ONE, Disk::Paused);
     driver.request(ONE, vec![put(1), send(TWO, 4, AfterPersist), send(TWO, 5, AfterPersist)]);
-    (2..4).try_for_each(|message| transmit(driver, message, Immediate))?;
+    if driver.waits_for_disk() {
+        while let Some(found) = driver.next_notice(TWO, MOMENT) {
+            if !matches!(found, Received(ONE, 0..2)) {
+                return Err(format!("{TWO}: expected only late copies, found {found:?}"));
+            }
+        }
+    } else {
+        (2..4).try_for_each(|message| transmit(driver, message, Immediate))?;
+    }
     driver.set_disk(ONE, Disk::Working);
     transmit(driver, 6, AfterPersist)
 }
@@ -112,7 +126,9 @@ fn loads(driver: &mut dyn Driver) -> Outcome {
 }
 
 fn timers(driver: &mut dyn Driver) -> Outcome {
-    driver.set_disk(ONE, Disk::Paused);
+    if !driver.waits_for_disk() {
+        driver.set_disk(ONE, Disk::Paused);
+    }
     driver.request(ONE, vec![put(1), set_timer(1, MOMENT)]);
     expect_expiry(driver, 1)
 }
@@ -180,7 +196,7 @@ fn random_numbers(driver: &mut dyn Driver) -> Outcome {
     expect_nothing(driver, ONE)?;
     restart(driver, ONE, &Started(None, Vec::new()))?;
     if first == draw(driver, ONE)? {
-        return Err(format!("{ONE} drew {first:?} again after a restart"));
+        return Err(format!("{ONE} drew {first:?} again after a restart: give each start a new seed"));
     }
     Ok(())
 }

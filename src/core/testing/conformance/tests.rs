@@ -15,6 +15,7 @@ enum Bug {
     NotifiesEarly,
     BlocksOnDisk,
     SendsEarly,
+    SendsAndThenWaits,
     LoopsBackEarly,
     LoadsTooMuch,
     ExpiresEarly,
@@ -51,7 +52,7 @@ impl Driver for Broken {
         script.retain_mut(|effect| {
             match (self.1, effect) {
                 (NotifiesEarly, Effect::Notify { release, .. })
-                | (SendsEarly, Effect::Send { release, .. }) => *release = Immediate,
+                | (SendsEarly | SendsAndThenWaits, Effect::Send { release, .. }) => *release = Immediate,
                 (BlocksOnDisk, Effect::Send { release, .. }) => *release = AfterPersist,
                 (LoopsBackEarly, Effect::Send { to, message, .. }) if *to == node => {
                     self.0.deliver_to(node, node, *message);
@@ -86,6 +87,10 @@ impl Driver for Broken {
 
     fn next_notice(&mut self, node: NodeId, timeout: Duration) -> Option<Observation> {
         self.0.next_notice(node, timeout)
+    }
+
+    fn waits_for_disk(&self) -> bool {
+        self.1 == SendsAndThenWaits
     }
 
     fn set_disk(&mut self, node: NodeId, disk: Disk) {
@@ -123,4 +128,10 @@ fn each_rule_detects_a_broken_driver() {
     let violated =
         bugs.map(|bug| check(|| Broken(Cluster::new(1), bug)).err().map(|violation| violation.rule));
     assert_eq!(violated.to_vec(), rules::ALL.iter().map(|(rule, _)| Some(*rule)).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_driver_that_waits_for_its_disk_may_not_send_early() {
+    let violation = check(|| Broken(Cluster::new(1), SendsAndThenWaits)).err();
+    assert_eq!(violation.map(|it| it.rule), Some("a message waits for the records before it"));
 }
