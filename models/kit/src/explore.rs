@@ -19,7 +19,7 @@
 //! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
 //! - **A crash keeps a prefix of the pending effects**, possibly of several steps. The prefix ends at a record, between
 //!   two entries of a record, at a notice, or at the end. A prefix that ends between two sends equals a longer one
-//!   whose last messages are lost.
+//!   whose last messages are lost. On a network without losses, the prefix may end before each send too.
 //! - **A flush makes one record durable.** A batch equals several flushes, and a torn batch a crash among them.
 //! - **Crash and restart are one action.** A node that is down does nothing, so a longer downtime equals a later crash.
 //! - **A timer that is set may expire at any time.** Every expiry must be safe, so states contain no due times.

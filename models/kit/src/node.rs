@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use quorate::durable::{ApplyError, Image};
 use quorate::id::{LogId, NodeId, Permutation, Permute};
 use quorate::ledger::{LedgerOf, Output, PendingEffect};
-use quorate::machine::{Codec, Context, Effect, EffectOf, InputOf, Machine, RecordOf};
+use quorate::machine::{Codec, Context, Effect, EffectOf, InputOf, Machine, RecordOf, Release};
 use quorate::time::{Delay, Time};
 use smallvec::SmallVec;
 
@@ -86,6 +86,9 @@ pub struct Node<S: Spec> {
     /// The [true time](Self::true_time) of the latest start.
     pub started_at: Time,
     disk: Arc<Disk<CellOf<S>, EntryOf<S>>>,
+    /// Whether the network loses nothing, so that the order of held sends decides which of them a crash loses. Each step copies this
+    /// from the spec, and comparisons ignore it.
+    pub(crate) keeps_send_order: bool,
 }
 
 impl<S: Spec> Node<S> {
@@ -94,7 +97,16 @@ impl<S: Spec> Node<S> {
     pub fn new(id: NodeId, machine: S::Machine, image: ImageOf<S>, applied: u64, now: Time) -> Self {
         let disk = Arc::new(Disk::new(image));
         let ledger = LedgerOf::<S::Machine>::new(id);
-        Self { machine, ledger, inbox: VecDeque::new(), applied, now, started_at: Time::ZERO, disk }
+        Self {
+            machine,
+            ledger,
+            inbox: VecDeque::new(),
+            applied,
+            now,
+            started_at: Time::ZERO,
+            disk,
+            keeps_send_order: false,
+        }
     }
 
     /// The node that follows this one after a restart. Its clock begins at zero.
@@ -182,7 +194,7 @@ impl<S: Spec> Node<S> {
     ///
     /// A crash among sends equals a crash after them with those messages lost, and loss costs no budget.
     /// Loopbacks and loaded entries are lost in a crash anyway. So a crash point matters only before a record,
-    /// between the entries of a record, before a notice, and at the end.
+    /// between the entries of a record, before a notice, and at the end. On a network without losses, it also matters before each send.
     pub fn crash_points(&self) -> impl Iterator<Item = usize> {
         let mut end = 0;
         let before = self.ledger.pending().flat_map(move |held| {
@@ -190,10 +202,18 @@ impl<S: Spec> Node<S> {
             end += held.changes();
             match held {
                 PendingEffect::Record(_) | PendingEffect::Output(Output::Notify(_)) => start..end,
+                PendingEffect::Output(Output::Send { .. }) if self.keeps_send_order => start..end,
                 PendingEffect::Output(_) => end..end,
             }
         });
         before.chain([self.ledger.pending_changes()])
+    }
+
+    /// Sorts the held sends, unless a crash can show their order.
+    pub(crate) fn sort_held_sends(&mut self) {
+        if !self.keeps_send_order {
+            self.ledger.canonicalize();
+        }
     }
 
     /// Clears the due times of timers. Explorers expire timers at any time, so without a clock, due times would
@@ -210,6 +230,7 @@ impl<S: Spec> Node<S> {
         input: InputOf<S::Machine>,
         script: &[u32],
     ) -> StepOutcome<TimerOf<S>> {
+        self.keeps_send_order = !spec.extensions().environment.loses_messages();
         let outcome = StepOutcome {
             choice_ranges: Vec::new(),
             timers_set: SmallVec::new(),
@@ -252,6 +273,17 @@ struct ScriptedContext<'a, S: Spec> {
     outcome: StepOutcome<TimerOf<S>>,
 }
 
+impl<S: Spec> ScriptedContext<'_, S> {
+    /// Whether this message is held, with only sends behind it.
+    fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
+        let mut sends = self.ledger.pending().rev().map_while(|held| match held {
+            PendingEffect::Output(Output::Send { to, message }) => Some((*to, message)),
+            _ => None,
+        });
+        sends.any(|send| send == (to, message))
+    }
+}
+
 impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
     fn can_draw(&self) -> bool {
         false
@@ -282,6 +314,12 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
             Effect::CancelTimer { .. } => {}
             _ => self.outcome.has_effect = true,
         }
+        // Equal messages in flight merge. Without this, a timer that repeats a broadcast would fill the ledger for ever.
+        if let Effect::Send { to, message, release: Release::AfterPersist } = &effect
+            && self.is_among_last_sends(*to, message)
+        {
+            return;
+        }
         // A timer may safely expire at any time, so explorers expire it whenever they like. Jitter would only
         // split states that behave alike.
         let mut port = self.ledger.context(self.now, || 0);
@@ -299,6 +337,7 @@ impl<S: Spec> Clone for Node<S> {
             now: self.now,
             started_at: self.started_at,
             disk: Arc::clone(&self.disk),
+            keeps_send_order: self.keeps_send_order,
         }
     }
 }
@@ -349,7 +388,7 @@ impl<S: Spec> Permute for Node<S> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.machine.permute(by);
         self.ledger.permute(by);
-        self.ledger.canonicalize();
+        self.sort_held_sends();
         self.inbox.iter_mut().for_each(|owed| owed.permute(by));
         let mut image = self.disk.image.clone();
         image.permute(by);

@@ -203,8 +203,10 @@ impl<S: Spec> Rules<S> {
         }
         let World { nodes, ghost_state, .. } = world;
         let Some(place) = nodes.get_mut(node_index(id)) else { return };
-        if let Some((node, history)) = self.spec.extensions().reductions.canonicalize(id, place, ghost_state)
+        if let Some((mut node, history)) =
+            self.spec.extensions().reductions.canonicalize(id, place, ghost_state)
         {
+            node.keeps_send_order = place.keeps_send_order;
             *place = Arc::new(Frozen::new(node));
             *ghost_state = Arc::new(GhostState::new(history));
         }

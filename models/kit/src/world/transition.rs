@@ -459,7 +459,7 @@ impl<S: Spec> StepRunner<'_, S> {
         if let Some(bound) = spec.extensions().environment.exceeded_bound(&node.machine) {
             return Err(Refused::Bound(bound));
         }
-        node.ledger.canonicalize();
+        node.sort_held_sends();
         if spec.extensions().environment.ticks().is_empty() {
             node.clear_due_times();
         }
