@@ -19,6 +19,7 @@
 //!
 //! # What is not shown
 //! - Time is frozen at zero, and a timer that is set may expire at any moment.
+//! - Other inputs can overtake a message to the node itself only while at most four such messages wait.
 //! - A crash does not cut a record of several entries, nor separate the outputs of one action.
 //! - A message has no [origin](Machine::origin), so [`Machine::admit_message`] receives `None`. It is not encoded, and not passed to
 //!   [`Machine::for_peer`].
@@ -69,6 +70,9 @@ impl<M> Explorable for M where
 {
 }
 
+/// The most messages of a node to itself that wait. Without a limit, a timer that sends one would make each model infinite.
+const LOOPBACKS_MAX: usize = 4;
+
 type Disk<M> = Image<<M as Machine>::Cell, <M as Machine>::Entry>;
 type Recovery<M> = dyn Fn(NodeId, &Disk<M>) -> Result<M, RecoverError> + Send + Sync;
 
@@ -82,6 +86,7 @@ pub struct MachineActor<M: Explorable> {
     first_disk: Disk<M>,
     requests: fn(&ActorState<M>) -> Vec<M::Request>,
     is_retained: fn(&M::Notice) -> bool,
+    notice_copies: usize,
     can_expire: fn(M::Timer) -> bool,
 }
 
@@ -99,6 +104,8 @@ pub enum LocalAction<T> {
     Release,
     /// The machine receives the oldest entries that it has asked to read back.
     Load,
+    /// The machine receives its oldest message to itself.
+    Loopback,
 }
 
 impl<M: Explorable> MachineActor<M> {
@@ -112,6 +119,7 @@ impl<M: Explorable> MachineActor<M> {
             first_disk: Image::default(),
             requests: |_| Vec::new(),
             is_retained: |_| false,
+            notice_copies: 1,
             can_expire: |_| true,
         }
     }
@@ -129,9 +137,17 @@ impl<M: Explorable> MachineActor<M> {
     }
 
     /// Selects the notices that [`Storage::notices`] retains for properties. By default it retains none, since each adds states.
+    ///
+    /// Equal notices count as one. For a property such as "each item arrives once", add [`with_repeated_notices`](Self::with_repeated_notices).
     #[must_use]
     pub fn with_notices(self, is_retained: fn(&M::Notice) -> bool) -> Self {
         Self { is_retained, ..self }
+    }
+
+    /// Retains up to `copies_max` equal notices, instead of one. Two show a repetition, and the model stays finite.
+    #[must_use]
+    pub fn with_repeated_notices(self, copies_max: usize) -> Self {
+        Self { notice_copies: copies_max.max(1), ..self }
     }
 
     /// Selects the timers that ever expire, to bound the model. By default all do.
@@ -152,16 +168,24 @@ impl<M: Explorable> MachineActor<M> {
         actions.extend(state.ledger.has_pending().then_some(LocalAction::Flush));
         actions.extend((!state.outputs.is_empty()).then_some(LocalAction::Release));
         actions.extend((!state.loaded.is_empty()).then_some(LocalAction::Load));
+        actions.extend((!state.loopbacks.is_empty()).then_some(LocalAction::Loopback));
         actions
     }
 
-    /// Carries out the outputs that may leave. A message to the node itself is stepped at once, as in the event loop.
+    /// Carries out the outputs that may leave. A message to the node itself waits, since an event loop may step other inputs first.
     fn release(&self, state: &mut ActorState<M>, out: &mut Out<Self>) {
         while let Some(output) = state.outputs.pop_front() {
             match output {
                 Output::Send { to, message } => out.send(actor_id(to), message),
-                Output::Loopback(message) => state.step(Input::Message { from: state.id, message }),
-                Output::Notify(notice) if (self.is_retained)(&notice) => state.retain(notice),
+                Output::Loopback(message) => {
+                    state.loopbacks.push_back(message);
+                    if state.loopbacks.len() > LOOPBACKS_MAX {
+                        state.loop_back();
+                    }
+                }
+                Output::Notify(notice) if (self.is_retained)(&notice) => {
+                    state.retain(notice, self.notice_copies);
+                }
                 Output::Notify(_) => {}
                 Output::Load { log, from, upto } => state.read(log, from..=upto),
             }
@@ -244,6 +268,7 @@ impl<M: Explorable> Actor for MachineActor<M> {
             LocalAction::Flush => next.flush(),
             LocalAction::Release => {}
             LocalAction::Load => next.load(),
+            LocalAction::Loopback => next.loop_back(),
         }
         if *action != LocalAction::Flush {
             self.release(&mut next, out);

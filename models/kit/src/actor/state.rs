@@ -22,6 +22,8 @@ pub struct ActorState<M: Explorable> {
     pub(super) outputs: VecDeque<Output<M::Message, M::Notice>>,
     /// The reads that the machine has not received: the log, the first index and the entries of each.
     pub(super) loaded: VecDeque<(LogId, u64, Vec<M::Entry>)>,
+    /// The messages to the node itself that are released, and that the machine has not received.
+    pub(super) loopbacks: VecDeque<M::Message>,
     pub(super) storage: Arc<Storage<M>>,
 }
 
@@ -62,6 +64,7 @@ impl<M: Explorable> ActorState<M> {
             ledger: Ledger::new(id),
             outputs: VecDeque::new(),
             loaded: VecDeque::new(),
+            loopbacks: VecDeque::new(),
             storage: Arc::new(storage),
         }
     }
@@ -116,8 +119,15 @@ impl<M: Explorable> ActorState<M> {
         }
     }
 
-    pub(super) fn retain(&mut self, notice: M::Notice) {
-        if !self.storage.notices.contains(&notice) {
+    /// Passes the oldest message of the node to itself to the machine.
+    pub(super) fn loop_back(&mut self) {
+        if let Some(message) = self.loopbacks.pop_front() {
+            self.step(Input::Message { from: self.id, message });
+        }
+    }
+
+    pub(super) fn retain(&mut self, notice: M::Notice, copies_max: usize) {
+        if self.storage.notices.iter().filter(|known| **known == notice).count() < copies_max {
             Arc::make_mut(&mut self.storage).notices.push(notice);
         }
     }
@@ -143,7 +153,7 @@ impl<M: Explorable> Storage<M> {
     }
 
     /// The [selected](super::MachineActor::with_notices) notices that the application has received in all starts, oldest first.
-    /// A repeated notice is listed once.
+    /// A repeated notice is listed once, unless the actor [retains repetitions](super::MachineActor::with_repeated_notices).
     #[must_use]
     pub fn notices(&self) -> &[M::Notice] {
         &self.notices
