@@ -49,6 +49,7 @@
 // |---|---|
 // | `subject.rs` | the trait `Subject`: what a machine provides to be fuzzed |
 // | `steps.rs` | one machine with arbitrary inputs, a disk and crashes |
+// | `circumstances.rs` | the time, the choices and the origin of an input |
 // | `recovery.rs` | recovery from arbitrary disk contents |
 // | `decode.rs` | decoders: they return a value or a typed error, and each value has one encoding |
 // | `state.rs` | serialized machines |
@@ -64,6 +65,7 @@
 // | `start.rs`, `vacuity.rs` | find a machine that never starts, and the gaps of a world |
 
 mod choice;
+mod circumstances;
 mod decode;
 mod events;
 mod frame;

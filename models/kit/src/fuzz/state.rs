@@ -7,6 +7,7 @@ use quorate::machine::{InputOf, Machine, Recorder};
 use quorate::time::Time;
 
 use super::Outcome;
+use super::circumstances::Circumstances;
 use super::decode::{Data, decode_mutated_with};
 use super::events::{record, record_input};
 use super::start::run_target;
@@ -31,16 +32,18 @@ where
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
         let rest = u.take_rest();
-        let Some(machine) = decode_mutated_with(rest, |u| arbitrary_machine(&subject, u))? else {
+        let Some(machine) =
+            decode_mutated_with(rest, |u| arbitrary_machine(&subject, u).map(|(machine, _)| machine))?
+        else {
             return Ok(None);
         };
         record(format_args!("the machine is decoded as {machine:?}"));
         let rest = rest.get(rest.len() / 2..).unwrap_or_default();
-        run(&subject, machine, DiskOrigin::Foreign, &mut Unstructured::new(rest)).map(Some)
+        run(&subject, machine, Time::ZERO, DiskOrigin::Foreign, &mut Unstructured::new(rest)).map(Some)
     })
 }
 
-/// Feeds arbitrary inputs to a machine that has run before, and checks its invariants after each. Without a disk and
+/// Feeds arbitrary inputs, times and choices to a machine that has run before, and checks its invariants after each. Without a disk and
 /// crashes, this is several times faster than [`steps`](super::steps).
 ///
 /// # Errors
@@ -52,8 +55,8 @@ pub fn inputs<S: Subject<Machine: Debug>>(bytes: &[u8]) -> Outcome {
     run_target::<S, _>(&|| {
         let mut u = Unstructured::new(bytes);
         let Ok(subject) = S::arbitrary(&mut u) else { return Ok(None) };
-        let Ok(machine) = arbitrary_machine(&subject, &mut u) else { return Ok(None) };
-        run(&subject, machine, DiskOrigin::Own, &mut u).map(Some)
+        let Ok((machine, now)) = arbitrary_machine(&subject, &mut u) else { return Ok(None) };
+        run(&subject, machine, now, DiskOrigin::Own, &mut u).map(Some)
     })
 }
 
@@ -61,34 +64,46 @@ pub fn inputs<S: Subject<Machine: Debug>>(bytes: &[u8]) -> Outcome {
 fn run<S: Subject<Machine: Debug>>(
     subject: &S,
     mut machine: MachineOf<S>,
+    mut now: Time,
     origin: DiskOrigin,
     u: &mut Unstructured<'_>,
 ) -> Outcome {
     origin.check(subject, &machine)?;
     let mut steps = 1;
     while !u.is_empty() {
-        let Ok(input) = draw_input(subject, &machine, u) else { break };
-        feed::<S>(&mut machine, input.clone(), steps);
+        let Ok(input) = feed(subject, &mut machine, &mut now, u) else { break };
         origin.check(subject, &machine).map_err(|what| format!("{what}, after {input:?}: {machine:?}"))?;
         steps += 1;
     }
     Ok(steps)
 }
 
-/// A machine that recovered from its own disk and then received a few inputs.
-fn arbitrary_machine<S: Subject>(subject: &S, u: &mut Unstructured<'_>) -> Drawn<MachineOf<S>> {
+/// A machine that recovered from its own disk and then received a few inputs, with the time of the last.
+fn arbitrary_machine<S: Subject>(subject: &S, u: &mut Unstructured<'_>) -> Drawn<(MachineOf<S>, Time)> {
     let (disk, applied) = subject.arbitrary_disk(u)?;
     record(format_args!("recovery from {disk:?}, applied {applied}"));
     let mut machine = recover(subject, &disk, applied).map_err(|_| arbitrary::Error::IncorrectFormat)?;
-    for step in 0..u.int_in_range(0..=STEPS_MAX)? {
-        let input = draw_input(subject, &machine, u)?;
-        feed::<S>(&mut machine, input, step);
+    let mut now = Time::ZERO;
+    for _ in 0..u.int_in_range(0..=STEPS_MAX)? {
+        feed(subject, &mut machine, &mut now, u)?;
     }
-    Ok(machine)
+    Ok((machine, now))
 }
 
-/// The clock advances by a nanosecond for each step.
-fn feed<S: Subject>(machine: &mut MachineOf<S>, input: InputOf<MachineOf<S>>, step: u64) {
-    record_input(&input, Time(step), &[]);
-    machine.step(input, &mut Recorder::new(Time(step), &[]));
+/// Draws an input, moves the clock, and steps the machine if it admits the input. Returns the input.
+fn feed<S: Subject>(
+    subject: &S,
+    machine: &mut MachineOf<S>,
+    now: &mut Time,
+    u: &mut Unstructured<'_>,
+) -> Drawn<InputOf<MachineOf<S>>> {
+    let mut circumstances = Circumstances::of_next_input(u);
+    let input = draw_input(subject, machine, u)?;
+    *now = circumstances.time_after(*now);
+    if circumstances.admits(subject, machine, &input) {
+        let choices = circumstances.choices();
+        record_input(&input, *now, &choices);
+        machine.step(input.clone(), &mut Recorder::new(*now, &choices));
+    }
+    Ok(input)
 }

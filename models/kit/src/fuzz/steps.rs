@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::durable::Recover;
 use quorate::ledger::{LedgerOf, Output};
-use quorate::machine::{Context, Effect, Input, InputOf, Machine, Recorder};
+use quorate::machine::{Capabilities, Context, Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
+use super::circumstances::Circumstances;
 use super::events::{self, record_input};
 use super::start::run_target;
 use super::subject::{DiskOf, MachineOf, Subject, draw_input, label, recover};
@@ -61,7 +62,8 @@ impl From<Tally> for u64 {
     }
 }
 
-/// Drives a machine as `bytes` determine, until they are used up.
+/// Drives a machine as `bytes` determine, until they are used up. A message of another node is stepped only if the machine
+/// [admits](Machine::admit_message) it.
 ///
 /// After every step, the invariants of the machine must hold, and its state must match the records it emitted. After
 /// every record, it must recover from the records so far. Every request that has a [key](Subject::request_key) must be
@@ -166,9 +168,10 @@ impl<'s, S: Subject> Harness<'s, S> {
     /// Runs until the bytes are used up.
     pub(super) fn run(&mut self, u: &mut Unstructured<'_>) -> Result<Tally, String> {
         while !u.is_empty() {
+            let circumstances = Circumstances::of_next_input(u);
             // Drawing an event may use up the bytes.
             let Ok(happening) = self.arbitrary_event(u) else { break };
-            self.handle_event(happening)?;
+            self.handle_event(happening, circumstances)?;
         }
         self.finish()?;
         Ok(std::mem::take(&mut self.tally))
@@ -191,10 +194,19 @@ impl<'s, S: Subject> Harness<'s, S> {
         })
     }
 
-    fn handle_event(&mut self, happening: Event<InputOf<S::Machine>>) -> Result<(), String> {
+    fn handle_event(
+        &mut self,
+        happening: Event<InputOf<S::Machine>>,
+        mut circumstances: Circumstances,
+    ) -> Result<(), String> {
         match happening {
             Event::Input(input, now, choices) => {
                 self.now = now;
+                if !circumstances.admits(self.subject, &mut self.machine, &input) {
+                    // The machine may remember its refusal.
+                    self.disk_origin.check(self.subject, &self.machine)?;
+                    return self.machine.check_durable_state(&self.emitted).map_err(str::to_owned);
+                }
                 if let Input::Request(request) = &input
                     && let Some(ticket) = self.subject.request_key(request)
                 {
@@ -269,7 +281,13 @@ impl<'s, S: Subject> Harness<'s, S> {
                 Output::Send { to, .. } if to == self.subject.node().0 => {
                     return Err("a message of the node to itself was sent to the network".to_owned());
                 }
-                Output::Send { .. } => {}
+                Output::Send { message, .. } => {
+                    // An event loop calls these for each message, so they must not panic either.
+                    let _ = self.machine.origin();
+                    let _ = S::Machine::is_urgent(&message);
+                    let _ = S::Machine::for_peer(message.clone(), Capabilities::NONE);
+                    let _ = S::Machine::for_peer(message, S::Machine::CAPABILITIES);
+                }
                 Output::Loopback(message) => {
                     self.inbox.push_back(Input::Message { from: self.subject.node().0, message });
                 }

@@ -10,6 +10,7 @@ use quorate::ledger::OutputOf;
 use quorate::machine::{Effect, Input, InputOf, Machine, Recorder};
 use quorate::time::Time;
 
+use super::circumstances::Circumstances;
 use super::events::{record, record_input};
 
 /// The most steps before the last restart, and the most of their records that became durable.
@@ -212,8 +213,10 @@ pub fn disk_of_earlier_run<S: Subject>(subject: &S, u: &mut Unstructured<'_>) ->
     let mut next = Input::Start;
     for _ in 0..EARLIER_STEPS_MAX {
         let mut cx = Recorder::new(Time::ZERO, &[]);
-        record_input(&next, Time::ZERO, &[]);
-        machine.step(next, &mut cx);
+        if Circumstances::of_next_input(u).admits(subject, &mut machine, &next) {
+            record_input(&next, Time::ZERO, &[]);
+            machine.step(next, &mut cx);
+        }
         for effect in cx.effects {
             match effect {
                 Effect::Persist(_) if records == 0 => return Ok((disk, applied)),
