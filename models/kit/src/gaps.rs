@@ -6,7 +6,9 @@ use crate::basics::Kind;
 use crate::erased::AnyRules;
 use crate::report::{Report, Verdict, failed};
 use crate::spec::Waiver;
-use crate::world::{CHOICES_DECLARED, COMMON_PROPERTIES, HISTORIES_HASH, INPUTS_HASH, NODES_HASH};
+use crate::world::{
+    CHOICES_ARE_FEW, CHOICES_DECLARED, COMMON_PROPERTIES, HISTORIES_HASH, INPUTS_HASH, NODES_HASH,
+};
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
 const CLOCK_MOVES: &str = "the clock that the steps read moves";
@@ -100,7 +102,14 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
         KINDS_ARE_CHECKED => "no search checks a `Property` of `Kind::Eventually`: write it as a `LeadsTo`",
         HAS_CLAIMS => "implement `Liveness::leads_to`, and name the trait in `Spec::extensions`",
         CHOICES_DECLARED => {
-            "return true from `Environment::makes_choices`, and name the trait in `Spec::extensions`"
+            "if your machine wraps Raft, Raft has drawn an id: step it through `quorate::machine::InnerContext`, and begin with \
+             `Member::registered_records` on each disk. With a `Context` of your own, return `Waiver::Admission` from `Spec::waivers`. \
+             For a choice of your own, return true from `Environment::makes_choices`, and name the trait in `Spec::extensions`"
+        }
+        CHOICES_ARE_FEW => {
+            "a search tries each result of `cx.choose`. Make the range a setting, and small in this world, or call `assert_walks_hold`, \
+             which draws a result. If your machine wraps Raft, step it through `quorate::machine::InnerContext`, and begin with \
+             `Member::registered_records` on each disk"
         }
         _ => return None,
     })

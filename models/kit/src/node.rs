@@ -223,22 +223,26 @@ impl<S: Spec> Node<S> {
         set.into_iter().for_each(|timer| self.ledger.timers_mut().set(timer, Time::ZERO));
     }
 
-    /// Steps the machine with `input`. Its effects go to the ledger, its choices come from `script`.
+    /// Steps the machine with `input`. Its effects go to the ledger, its choices come from `script`. `choice_ranges` receives
+    /// the range (`upto`) of each choice, also if the step then panics.
     pub(crate) fn step(
         &mut self,
         spec: &S,
         input: InputOf<S::Machine>,
         script: &[u32],
+        choice_ranges: &mut Vec<u32>,
     ) -> StepOutcome<TimerOf<S>> {
         self.keeps_send_order = !spec.extensions().environment.loses_messages();
-        let outcome = StepOutcome {
-            choice_ranges: Vec::new(),
-            timers_set: SmallVec::new(),
-            has_read_clock: Cell::new(false),
-            has_effect: false,
+        let outcome =
+            StepOutcome { timers_set: SmallVec::new(), has_read_clock: Cell::new(false), has_effect: false };
+        let mut port = ScriptedContext::<S> {
+            spec,
+            ledger: &mut self.ledger,
+            now: self.now,
+            script,
+            choice_ranges,
+            outcome,
         };
-        let mut port =
-            ScriptedContext::<S> { spec, ledger: &mut self.ledger, now: self.now, script, outcome };
         self.machine.step(input, &mut port);
         port.outcome
     }
@@ -255,8 +259,6 @@ pub(crate) type TimersSet<T> = SmallVec<[(T, Delay); 1]>;
 
 /// The results of a step beside its effects.
 pub(crate) struct StepOutcome<T> {
-    /// The range (`upto`) of each choice.
-    pub(crate) choice_ranges: Vec<u32>,
     /// The timers it set.
     pub(crate) timers_set: TimersSet<T>,
     pub(crate) has_read_clock: Cell<bool>,
@@ -270,6 +272,7 @@ struct ScriptedContext<'a, S: Spec> {
     ledger: &'a mut LedgerOf<S::Machine>,
     now: Time,
     script: &'a [u32],
+    choice_ranges: &'a mut Vec<u32>,
     outcome: StepOutcome<TimerOf<S>>,
 }
 
@@ -298,7 +301,7 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
         if upto < 2 {
             return 0;
         }
-        let asked = &mut self.outcome.choice_ranges;
+        let asked = &mut *self.choice_ranges;
         let scripted = self.script.get(asked.len()).copied().unwrap_or(0);
         asked.push(upto);
         scripted.checked_rem(upto).unwrap_or(0)

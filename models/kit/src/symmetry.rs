@@ -192,6 +192,7 @@ fn rename<S: Spec>(world: &World<S>, renaming: &Renaming, memory: &mut RenameCac
         nodes,
         network,
         spent: world.spent,
+        counted: world.counted.clone(),
         ghost_state: typed(ghost_state),
         violated_property: world.violated_property,
         reason: world.reason.clone(),

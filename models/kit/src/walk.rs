@@ -5,7 +5,7 @@
 
 use crate::replay::{Trace, TraceOf};
 use crate::spec::Spec;
-use crate::world::{Action, ActionOf, Rules, Withheld, World};
+use crate::world::{Action, ActionOf, Rules, TOO_WIDE, World, draws_from};
 
 /// How often each kind of action is picked, out of [`WEIGHTS_TOTAL`]. Actions that make progress are frequent,
 /// faults are rare. If a kind has no possible action, its share goes to the next kind that has one. So timers
@@ -101,11 +101,13 @@ impl<S: Spec> Walk<S> {
     #[must_use]
     pub fn report(&self, rules: &Rules<S>) -> Option<String> {
         let property = self.violated?;
+        let rules = &rules.for_traces_of_walks();
         let lines = rules.render(&self.short_trace(rules, property));
         Some(violation_text(property, self.steps(), &lines))
     }
 
-    /// A short trace from the same initial world that violates `property` too.
+    /// A short trace from the same initial world that violates `property` too. The rules must be
+    /// [those for such traces](Rules::for_traces_of_walks).
     pub(crate) fn short_trace(&self, rules: &Rules<S>, property: &str) -> TraceOf<S> {
         let origin = self.trace.origin;
         let Some(start) = rules.initial_world(origin) else { return self.trace.clone() };
@@ -162,24 +164,28 @@ pub(crate) fn walk_from<S: Spec>(
     choices: impl IntoIterator<Item = u16>,
     mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
+    let world = world.counting();
     let trace = Trace { origin, actions: Vec::new() };
     let violated = rules.violated(&world);
     let mut walk = Walk { choices: Vec::new(), trace, violated, withheld: 0, world };
-    let (mut actions, mut withheld) = (Vec::new(), Withheld::new());
+    let mut actions = Vec::new();
     for choice in choices {
         if walk.violated.is_some() {
             break;
         }
         actions.clear();
-        rules.actions(&walk.world, &mut actions, &mut withheld);
-        let Some(action) = pick(&actions, choice) else { break };
-        let Ok(next) = rules.apply_keeping_names(&walk.world, action) else {
+        rules.actions_of_walk(&walk.world, &mut actions);
+        let Some(mut action) = pick(&actions, choice).cloned() else { break };
+        if action.choices() == TOO_WIDE {
+            rules.fill_in_choices(&walk.world, &mut action, &mut draws_from(&(choice, walk.steps())));
+        }
+        let Ok(next) = rules.apply_keeping_names(&walk.world, &action) else {
             walk.withheld += 1;
             continue;
         };
-        visit(&walk.world, action, &next);
+        visit(&walk.world, &action, &next);
         walk.violated = rules.violated(&next);
-        walk.trace.actions.push(action.clone());
+        walk.trace.actions.push(action);
         walk.choices.push(choice);
         walk.world = next;
     }

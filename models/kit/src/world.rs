@@ -2,6 +2,7 @@
 
 mod apply;
 mod breach;
+mod choices;
 mod enabled;
 mod interner;
 mod limits;
@@ -30,6 +31,7 @@ use crate::symmetry::RenameCache;
 
 pub(crate) use breach::Breach;
 use breach::Reason;
+pub(crate) use choices::{CHOICES_ARE_FEW, TOO_WIDE, draws_from};
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
 use interner::Interner;
@@ -154,6 +156,9 @@ pub struct World<S: Spec> {
     pub(crate) nodes: SmallVec<[Arc<Frozen<S>>; INLINE_NODES]>,
     pub(crate) network: Network<MessageOf<S>>,
     pub(crate) spent: Spent,
+    /// In a walk, what was spent with or without a limit. Comparisons and hashes ignore it. Behind a thin pointer, because each world
+    /// has room for one.
+    pub(crate) counted: Option<Box<Spent>>,
     pub(crate) ghost_state: Arc<GhostState<S::History>>,
     pub(crate) violated_property: Option<&'static str>,
     /// Why a common property is violated. Comparisons and hashes ignore it.
@@ -191,7 +196,15 @@ impl<S: Spec> World<S> {
     /// How much of each budget was spent.
     #[must_use]
     pub const fn spent(&self) -> &Spent {
-        &self.spent
+        match &self.counted {
+            Some(counted) => counted,
+            None => &self.spent,
+        }
+    }
+
+    /// The same world, which also counts the requests and faults without a limit from now on.
+    pub(crate) fn counting(self) -> Self {
+        Self { counted: Some(Box::new(*self.spent())), ..self }
     }
 
     /// The ghost state of the properties.
@@ -255,6 +268,7 @@ impl<S: Spec> Clone for World<S> {
             nodes: self.nodes.clone(),
             network: self.network.clone(),
             spent: self.spent,
+            counted: self.counted.clone(),
             ghost_state: Arc::clone(&self.ghost_state),
             violated_property: self.violated_property,
             reason: self.reason.clone(),
@@ -293,7 +307,16 @@ struct WithoutFaults<'a, S: Spec>(&'a World<S>);
 
 impl<S: Spec> Hash for WithoutFaults<'_, S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let World { nodes, network, spent, ghost_state, violated_property, reason: _, silent_node } = self.0;
+        let World {
+            nodes,
+            network,
+            spent,
+            counted: _,
+            ghost_state,
+            violated_property,
+            reason: _,
+            silent_node,
+        } = self.0;
         state.write_usize(nodes.len());
         for node in nodes {
             state.write_u64(node.fingerprint());
@@ -340,6 +363,8 @@ pub struct Rules<S: Spec> {
     is_simulation: bool,
     /// Whether messages carry an origin, and receivers are asked to admit them.
     has_admission: bool,
+    /// Whether traces count as walks do: see [`Spent`].
+    replays_walks: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
 }
@@ -368,6 +393,7 @@ impl<S: Spec> Rules<S> {
             layers: late_losses,
             is_simulation: false,
             has_admission,
+            replays_walks: false,
             rename_cache: PerThread::default(),
             step_cache: PerThread::default(),
         }
@@ -471,6 +497,11 @@ impl<S: Spec> Rules<S> {
         let Self { spec, limits, properties, rename_cache, step_cache, .. } =
             Self::new(self.spec.clone(), self.limits);
         Self { spec, limits, properties, rename_cache, step_cache, ..*self }
+    }
+
+    /// The rules under which the trace of a walk has the same [`Spent`] as the walk.
+    pub(crate) fn for_traces_of_walks(&self) -> Self {
+        Self { replays_walks: true, ..self.with_empty_caches() }
     }
 
     /// What the steps did to which these rules were applied so far.

@@ -18,9 +18,10 @@ use crate::world::{Limits, Rules};
 
 /// Describes how `walk` violates `property`, and writes the files that the text names.
 pub(super) fn failure_text<S: Spec>(rules: &Rules<S>, walk: &Walk<S>, property: &'static str) -> String {
+    let rules = &rules.for_traces_of_walks();
     let short = AnyTrace::of::<S>(&walk.short_trace(rules, property));
     // The command line replays under the usual rules, and a fuzz target may have turned symmetry off.
-    let usual = Rules::new(rules.spec().clone(), *rules.limits());
+    let usual = Rules::new(rules.spec().clone(), *rules.limits()).for_traces_of_walks();
     match translated(&short, rules, &usual, property) {
         Some(trace) => described(&usual, &usual, trace, property, walk.steps()),
         None => described(rules, rules, short, property, walk.steps()),

@@ -76,10 +76,10 @@ fn steps_without_violation<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
 
 /// The first walk does not depend on the number of initial worlds, so a corpus retains its meaning when a spec gains some.
 fn walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Vec<Walk<S>> {
-    let worlds = rules.initial_worlds();
-    assert!(!worlds.is_empty(), "the protocol has no initial world");
-    let walk = |origin: usize, bytes: &[u8]| {
-        walk_from(rules, origin, worlds[origin].clone(), choices_of(bytes), |_, _, _| {})
+    let worlds = rules.starts_of_walks();
+    let walk = |start: usize, bytes: &[u8]| {
+        let (origin, world) = worlds[start].clone();
+        walk_from(rules, origin, world, choices_of(bytes), |_, _, _| {})
     };
     let mut walks = vec![walk(0, bytes)];
     if let Some((choice, rest)) = bytes.split_first_chunk()

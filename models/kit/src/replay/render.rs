@@ -11,7 +11,7 @@ use crate::network::Envelope;
 use crate::node::{Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
 use crate::spec::{CellOf, EntryOf, MessageOf, NoticeOf, Shown, Spec};
-use crate::world::{Action, ActionOf, Mistake, Refused, Rules, World};
+use crate::world::{Action, ActionOf, Mistake, Refused, Rules, TOO_WIDE, World};
 
 impl<S: Spec> Rules<S> {
     /// A trace, one readable line for each action.
@@ -210,6 +210,7 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
     };
     match action.choices() {
         [] => line,
+        choices if choices == TOO_WIDE => line,
         choices => format!("{line}  (choices {choices:?})"),
     }
 }

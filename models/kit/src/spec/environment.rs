@@ -95,6 +95,8 @@ pub trait Environment<S: Spec> {
 
     /// Whether steps make choices ([`Context::choose`](quorate::machine::Context::choose)). Choices are enumerated only
     /// then, since that costs a second step. A choice that was not announced here is a violation.
+    ///
+    /// A search fails at a step with more than 65,536 results. A walk draws one of them.
     fn makes_choices(&self) -> bool {
         false
     }

@@ -6,7 +6,7 @@ use quorate::id::NodeId;
 use quorate::time::Time;
 
 use super::transition::{Cause, Sent, Transition};
-use super::{Action, ActionOf, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, World, node_index};
+use super::{Action, ActionOf, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, Spent, World, node_index};
 use crate::ghost_state::GhostState;
 use crate::node::Frozen;
 use crate::panics::catch_property_panic;
@@ -120,7 +120,7 @@ impl<S: Spec> Rules<S> {
             }
             Action::Duplicate(envelope, script) => {
                 let flying = next.network.get(envelope).cloned().ok_or(Refused::Impossible)?;
-                spend(&mut next.spent.duplicates, self.limits.duplicates, "duplicates")?;
+                next.spend(|spent| &mut spent.duplicates, self.limits.duplicates, "duplicates")?;
                 passage = Some(self.apply_event(next, envelope.to, &Cause::Message(&flying), script)?);
                 envelope.to
             }
@@ -135,7 +135,7 @@ impl<S: Spec> Rules<S> {
                 *id
             }
             Action::Request(id, request, script) => {
-                spend(&mut next.spent.requests, self.limits.requests, "requests")?;
+                next.spend(|spent| &mut spent.requests, self.limits.requests, "requests")?;
                 passage = Some(self.apply_event(next, *id, &Cause::Request(request), script)?);
                 *id
             }
@@ -148,7 +148,7 @@ impl<S: Spec> Rules<S> {
                 *id
             }
             Action::Crash(id, kept, script) => {
-                spend(&mut next.spent.crashes, self.limits.crashes, "crashes")?;
+                next.spend(|spent| &mut spent.crashes, self.limits.crashes, "crashes")?;
                 passage = Some(self.apply_event(next, *id, &Cause::Crash(*kept), script)?);
                 *id
             }
@@ -156,12 +156,12 @@ impl<S: Spec> Rules<S> {
                 check_possible(self.allows_wrong_start(next, *id, *mistake))?;
                 // A simulation has no such bound: it asks the protocol which wrong starts it survives.
                 let most = (!self.is_simulation).then(|| self.limits.wrong_starts_max());
-                spend(&mut next.spent.wrong_starts, most, "wrong_starts")?;
+                next.spend(|spent| &mut spent.wrong_starts, most, "wrong_starts")?;
                 passage = Some(self.apply_event(next, *id, &Cause::WrongStart(*mistake), script)?);
                 *id
             }
             Action::Tick(id, by) => {
-                spend(&mut next.spent.ticks, self.limits.ticks, "ticks")?;
+                next.spend(|spent| &mut spent.ticks, self.limits.ticks, "ticks")?;
                 self.tick(next, *id, *by)?;
                 *id
             }
@@ -255,14 +255,23 @@ fn check_possible(holds: bool) -> Result<(), Refused> {
     if holds { Ok(()) } else { Err(Refused::Impossible) }
 }
 
-/// Spends one unit of a budget. Nothing is counted if there is no limit.
-fn spend(spent: &mut u64, limit: Option<u64>, bound: &'static str) -> Result<(), Refused> {
-    match limit {
-        None => Ok(()),
-        Some(most) if *spent < most => {
-            *spent += 1;
-            Ok(())
+impl<S: Spec> World<S> {
+    /// Spends one unit of a budget. Without a limit, only a walk counts it.
+    fn spend(
+        &mut self,
+        budget: fn(&mut Spent) -> &mut u64,
+        limit: Option<u64>,
+        bound: &'static str,
+    ) -> Result<(), Refused> {
+        let spent = budget(&mut self.spent);
+        match limit {
+            None => {}
+            Some(most) if *spent < most => *spent += 1,
+            Some(_) => return Err(Refused::Bound(bound)),
         }
-        Some(_) => Err(Refused::Bound(bound)),
+        if let Some(counted) = &mut self.counted {
+            *budget(counted) += 1;
+        }
+        Ok(())
     }
 }

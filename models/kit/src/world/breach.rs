@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate::durable::{ApplyError, RecoverError};
 
-use super::STEPS_NEVER_PANIC;
+use super::{CHOICES_DECLARED, STEPS_NEVER_PANIC};
 use crate::node::{RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::last_suppressed;
 
@@ -33,6 +33,10 @@ impl Breach {
     /// A method of the machine has just panicked on this thread.
     pub(crate) fn machine_panicked() -> Self {
         Self::because(STEPS_NEVER_PANIC, format!("It {}", last_panic()))
+    }
+
+    pub(crate) fn undeclared_choices(ranges: &[u32]) -> Self {
+        Self::because(CHOICES_DECLARED, format!("It calls `cx.choose` with {ranges:?}"))
     }
 
     /// Recovery has just panicked on this thread.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf, Machine as _};
 
-use super::{Action, ActionOf, Rules, Script, World};
+use super::choices::{SEARCH_SCRIPTS_MAX, WALK_SCRIPTS_MAX};
+use super::{Action, ActionOf, Rules, World};
 use crate::network::{Envelope, InFlight};
 use crate::node::{Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
@@ -17,9 +18,15 @@ pub type Withheld = BTreeMap<&'static str, u64>;
 impl<S: Spec> Rules<S> {
     /// Adds all possible actions in `world`, in a fixed order. Counts those that a budget withholds.
     ///
-    /// [`apply`](Self::apply) may still refuse an action because of a bound.
+    /// [`apply`](Self::apply) may still refuse an action because of a bound. A step whose choices have more than 65,536 results
+    /// yields one action, which violates a property.
     pub fn actions(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>, withheld: &mut Withheld) {
-        self.add_actions(world, actions, withheld, true);
+        self.add_actions(world, actions, withheld, true, SEARCH_SCRIPTS_MAX);
+    }
+
+    /// The actions among which a walk picks. It must draw the choices of one that has the script [`TOO_WIDE`](super::TOO_WIDE).
+    pub(crate) fn actions_of_walk(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>) {
+        self.add_actions(world, actions, &mut Withheld::new(), true, WALK_SCRIPTS_MAX);
     }
 
     /// Like [`actions`](Self::actions), with or without message losses.
@@ -29,6 +36,7 @@ impl<S: Spec> Rules<S> {
         actions: &mut Vec<ActionOf<S>>,
         withheld: &mut Withheld,
         losses: bool,
+        scripts_max: u32,
     ) {
         if world.violated_property.is_some() {
             return;
@@ -36,7 +44,7 @@ impl<S: Spec> Rules<S> {
         if losses && self.spec.extensions().environment.loses_messages() {
             actions.extend(world.network.iter().map(|envelope| Action::Drop(envelope.clone())));
         }
-        self.add_message_actions(world, actions, withheld);
+        self.add_message_actions(world, actions, withheld, scripts_max);
         for (id, node) in world.ids().zip(world.nodes()) {
             for (timer, _) in node.ledger.timers().iter() {
                 if !self.spec.extensions().environment.can_expire(id, &timer) {
@@ -44,7 +52,8 @@ impl<S: Spec> Rules<S> {
                 }
                 self.for_each_script(
                     node,
-                    || Some(Input::Timer(timer)),
+                    scripts_max,
+                    || Input::Timer(timer),
                     |script| {
                         actions.push(Action::Fire(id, timer, script));
                     },
@@ -54,17 +63,25 @@ impl<S: Spec> Rules<S> {
                 actions.push(Action::Flush(id));
             }
             if let Some(owed) = node.inbox.front() {
-                let input = || Some(into_input::<S>(id, owed.clone()));
-                self.for_each_script(node, input, |script| actions.push(Action::Inbox(id, script)));
+                let input = || into_input::<S>(id, owed.clone());
+                self.for_each_script(node, scripts_max, input, |script| {
+                    actions.push(Action::Inbox(id, script));
+                });
             }
-            self.add_request_actions(world, id, node, actions, withheld);
-            self.add_crash_actions(world, id, node, actions, withheld);
-            self.add_wrong_start_actions(world, id, node, actions, withheld);
+            self.add_request_actions(world, id, node, actions, withheld, scripts_max);
+            self.add_crash_actions(world, id, node, actions, withheld, scripts_max);
+            self.add_wrong_start_actions(world, id, node, actions, withheld, scripts_max);
             self.add_tick_actions(world, id, actions, withheld);
         }
     }
 
-    fn add_message_actions(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>, withheld: &mut Withheld) {
+    fn add_message_actions(
+        &self,
+        world: &World<S>,
+        actions: &mut Vec<ActionOf<S>>,
+        withheld: &mut Withheld,
+        scripts_max: u32,
+    ) {
         let again = self.limits.duplicates.is_none_or(|most| world.spent.duplicates < most);
         for flying in world.network.messages() {
             let envelope = flying.envelope();
@@ -75,8 +92,8 @@ impl<S: Spec> Rules<S> {
                 None
             };
             let node = admitting.as_ref().unwrap_or(node);
-            let input = || Some(Input::Message { from: envelope.from, message: envelope.message.clone() });
-            self.for_each_script(node, input, |script| {
+            let input = || Input::Message { from: envelope.from, message: envelope.message.clone() };
+            self.for_each_script(node, scripts_max, input, |script| {
                 actions.push(Action::Deliver(envelope.clone(), script.clone()));
                 if again {
                     actions.push(Action::Duplicate(envelope.clone(), script));
@@ -102,6 +119,7 @@ impl<S: Spec> Rules<S> {
         node: &Node<S>,
         actions: &mut Vec<ActionOf<S>>,
         withheld: &mut Withheld,
+        scripts_max: u32,
     ) {
         let mut requests = Vec::new();
         self.spec.requests(world, id, &mut requests);
@@ -109,7 +127,8 @@ impl<S: Spec> Rules<S> {
         for request in requests {
             self.for_each_script(
                 node,
-                || Some(Input::Request(request.clone())),
+                scripts_max,
+                || Input::Request(request.clone()),
                 |script| {
                     if more {
                         actions.push(Action::Request(id, request.clone(), script));
@@ -128,6 +147,7 @@ impl<S: Spec> Rules<S> {
         node: &Node<S>,
         actions: &mut Vec<ActionOf<S>>,
         withheld: &mut Withheld,
+        scripts_max: u32,
     ) {
         let more = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
         for kept in node.crash_points() {
@@ -141,7 +161,8 @@ impl<S: Spec> Rules<S> {
                 let node = reborn.as_ref().unwrap_or(node);
                 self.for_each_script(
                     node,
-                    || Some(Input::Start),
+                    scripts_max,
+                    || Input::Start,
                     |script| {
                         actions.push(Action::Crash(id, kept, script));
                     },
@@ -160,6 +181,7 @@ impl<S: Spec> Rules<S> {
         node: &Node<S>,
         actions: &mut Vec<ActionOf<S>>,
         withheld: &mut Withheld,
+        scripts_max: u32,
     ) {
         let most = self.limits.wrong_starts_max();
         if most == 0 {
@@ -177,7 +199,8 @@ impl<S: Spec> Rules<S> {
             };
             self.for_each_script(
                 reborn.as_ref().unwrap_or(node),
-                || Some(Input::Start),
+                scripts_max,
+                || Input::Start,
                 |script| actions.push(Action::WrongStart(id, mistake, script)),
             );
         }
@@ -197,40 +220,6 @@ impl<S: Spec> Rules<S> {
             } else {
                 count_withheld(withheld, "ticks");
             }
-        }
-    }
-
-    /// Calls `each` with every script of choices that a step can follow. If machines make no choices, calls it
-    /// once with an empty script, without stepping the machine.
-    pub(super) fn for_each_script(
-        &self,
-        node: &Node<S>,
-        input: impl Fn() -> Option<InputOf<S::Machine>>,
-        mut each: impl FnMut(Script),
-    ) {
-        if !self.spec.extensions().environment.makes_choices() {
-            return each(Script::new());
-        }
-        self.enumerate_scripts(node, &input, &mut each);
-    }
-
-    /// Takes no generic closures, so that it is compiled once for all kinds of actions.
-    fn enumerate_scripts(
-        &self,
-        node: &Node<S>,
-        input: &dyn Fn() -> Option<InputOf<S::Machine>>,
-        each: &mut dyn FnMut(Script),
-    ) {
-        let mut script = Script::new();
-        loop {
-            let Some(input) = input() else { return };
-            let asked = self.choice_ranges(node, input, &script);
-            script.resize(asked.len(), 0);
-            each(script.clone());
-            // The next script in lexicographic order: increment the last choice that has another value.
-            let Some(at) = (0..script.len()).rev().find(|&at| script[at] + 1 < asked[at]) else { return };
-            script.truncate(at + 1);
-            script[at] += 1;
         }
     }
 
@@ -270,22 +259,9 @@ impl<S: Spec> Rules<S> {
             Action::Crash(..) | Action::WrongStart(..) => Input::Start,
             Action::Drop(_) | Action::Flush(_) | Action::Tick(..) => return,
         };
-        let mut script = Script::new();
-        // Later choices can depend on earlier ones.
-        while let Some(upto) = self.choice_ranges(node, input.clone(), &script).get(script.len()) {
-            script.push(draw(*upto));
-        }
         if let Some(place) = action.script_mut() {
-            *place = script;
+            *place = self.drawn_script(node, &input, draw);
         }
-    }
-
-    /// The range of each choice in a step. Empty if the step panics: applying the action reports that.
-    fn choice_ranges(&self, node: &Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Vec<u32> {
-        let mut node = node.clone();
-        catch_panic(|| node.step(&self.spec, input, script))
-            .map(|stepped| stepped.choice_ranges)
-            .unwrap_or_default()
     }
 }
 

@@ -105,8 +105,10 @@ impl Limits {
     }
 }
 
-/// How much of each budget a world has spent. Faults without a limit are not counted, because otherwise equal
-/// worlds would count as different.
+/// How much of each budget a world has spent. A walk and a fuzzed world count everything.
+///
+/// A search counts only what has a limit, because otherwise equal worlds would count as different. So a spec that numbers its
+/// requests by this count needs [`Limits::requests`] there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spent {
     /// Messages that were delivered but stayed in flight.

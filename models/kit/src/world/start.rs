@@ -13,8 +13,9 @@ use quorate::machine::Input;
 use quorate::time::Time;
 use smallvec::SmallVec;
 
+use super::choices::SEARCH_SCRIPTS_MAX;
 use super::transition::Cause;
-use super::{Breach, Rules, Script, Spent, Withheld, World};
+use super::{Breach, CHOICES_ARE_FEW, Rules, Script, Spent, TOO_WIDE, Withheld, World, draws_from};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
@@ -26,6 +27,8 @@ const PROLOGUE_ACTIONS: usize = 256;
 const SETTLING_ROUNDS: usize = 64;
 /// The largest number of combinations of the choices at the first start. All are built before the search can be stopped.
 const STARTS_MAX: usize = 4096;
+/// The number of results of a wide choice at the first start of a node, among which walks pick.
+const WIDE_START_SAMPLES: u8 = 2;
 
 impl<S: Spec> Rules<S> {
     /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
@@ -51,7 +54,18 @@ impl<S: Spec> Rules<S> {
     /// The initial world with this index. The further ones can be many, so they are computed only if needed.
     pub(crate) fn initial_world(&self, origin: usize) -> Option<World<S>> {
         let usual = self.usual_worlds().into_iter().nth(origin);
-        usual.or_else(|| self.initial_worlds().into_iter().nth(origin))
+        let world = usual.or_else(|| self.initial_worlds().into_iter().nth(origin))?;
+        Some(if self.replays_walks { world.counting() } else { world })
+    }
+
+    /// The initial worlds in which a walk can begin, each with its index.
+    pub(crate) fn starts_of_walks(&self) -> Vec<(usize, World<S>)> {
+        let worlds = self.initial_worlds().into_iter().enumerate();
+        let starts: Vec<_> = worlds
+            .filter(|(origin, world)| *origin == 0 || world.violated_property != Some(CHOICES_ARE_FEW))
+            .collect();
+        assert!(!starts.is_empty(), "the protocol has no initial world");
+        starts
     }
 
     fn usual_worlds(&self) -> Vec<World<S>> {
@@ -87,19 +101,25 @@ impl<S: Spec> Rules<S> {
     fn all_starts(&self, recovered: World<S>) -> Vec<World<S>> {
         let mut worlds = vec![recovered.clone()];
         for (id, node) in recovered.ids().zip(recovered.nodes()) {
+            let mut scripts = Vec::new();
+            self.for_each_script(node, SEARCH_SCRIPTS_MAX, || Input::Start, |script| scripts.push(script));
+            // A trace names its initial world by an index, so a walk cannot draw these choices itself.
+            if scripts.iter().any(|script| **script == TOO_WIDE) {
+                let sample = |number| self.drawn_script(node, &Input::Start, &mut draws_from(&(id, number)));
+                scripts.extend((0..WIDE_START_SAMPLES).map(sample));
+            }
             for world in std::mem::take(&mut worlds) {
-                self.for_each_script(
-                    node,
-                    || Some(Input::Start),
-                    |script| {
-                        let mut started = world.clone();
-                        if self.apply_event(&mut started, id, &Cause::Start, &script).is_ok() {
-                            worlds.push(started);
-                        }
-                        assert!(worlds.len() <= STARTS_MAX, "the choices of the first start have more than {STARTS_MAX} combinations: choose among fewer values, \
-                             or return `Waiver::FirstStart` from `Spec::waivers`");
-                    },
-                );
+                for script in &scripts {
+                    let mut started = world.clone();
+                    if self.apply_event(&mut started, id, &Cause::Start, script).is_ok() {
+                        worlds.push(started);
+                    }
+                    assert!(
+                        worlds.len() <= STARTS_MAX,
+                        "the choices of the first start have more than {STARTS_MAX} combinations: choose among fewer values, \
+                         or return `Waiver::FirstStart` from `Spec::waivers`"
+                    );
+                }
             }
         }
         worlds
@@ -112,6 +132,7 @@ impl<S: Spec> Rules<S> {
             nodes: SmallVec::new(),
             network: Network::default(),
             spent: Spent::default(),
+            counted: None,
             ghost_state: Arc::new(GhostState::new(origin.history)),
             violated_property: None,
             reason: None,

@@ -58,6 +58,7 @@ use quorate::id::NodeId;
 use smallvec::SmallVec;
 
 use super::apply::AppliedAction;
+use super::choices::SEARCH_SCRIPTS_MAX;
 use super::transition::Sent;
 use super::{Action, ActionOf, Refused, Rules, Spent, Withheld, World, count_withheld};
 use crate::network::{Envelope, Network};
@@ -93,7 +94,7 @@ impl<S: Spec> Rules<S> {
     ) {
         let covers = self.late_losses;
         let mut actions = Vec::new();
-        self.add_actions(world, &mut actions, withheld, !covers);
+        self.add_actions(world, &mut actions, withheld, !covers, SEARCH_SCRIPTS_MAX);
         if covers && self.limits.duplicates.is_none() && self.limits.in_flight.is_none() {
             actions.retain(|action| !matches!(action, Action::Deliver(..)));
         }
@@ -191,7 +192,7 @@ impl<S: Spec> World<S> {
     #[must_use]
     pub fn without_faults(&self) -> Self {
         let spent = Spent { requests: self.spent.requests, ..Spent::default() };
-        Self { network: Network::default(), spent, silent_node: None, ..self.clone() }
+        Self { network: Network::default(), spent, counted: None, silent_node: None, ..self.clone() }
     }
 
     /// Whether everything that can happen in `other` can also happen here. May be `false` although it can.

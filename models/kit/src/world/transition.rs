@@ -17,7 +17,9 @@ use smallvec::SmallVec;
 
 use super::enabled::into_input;
 use super::interner::{CACHE_CAPACITY, Interner};
-use super::{Breach, CHOICES_DECLARED, Mistake, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, node_index};
+use super::{
+    Breach, CHOICES_ARE_FEW, Mistake, OBSERVERS_NEVER_PANIC, Refused, Rules, Script, TOO_WIDE, node_index,
+};
 use crate::cache::{Cache, Shared, typed};
 use crate::coverage::{CounterIds, CoverageCounter, StepFacts};
 use crate::ghost_state::GhostState;
@@ -447,14 +449,19 @@ impl<S: Spec> StepRunner<'_, S> {
     /// Steps the machine, and performs the effects that may leave immediately.
     fn step(&mut self, mut node: Node<S>, input: InputOf<S::Machine>, script: &[u32]) -> Result<(), Refused> {
         let spec = &self.rules.spec;
+        if script == TOO_WIDE {
+            self.step.breach.get_or_insert(Breach::of(CHOICES_ARE_FEW));
+            return Ok(());
+        }
         let mut broken = None;
-        let Some(stepped) = catch_panic(|| node.step(spec, input, script)) else {
+        let mut choice_ranges = Vec::new();
+        let Some(stepped) = catch_panic(|| node.step(spec, input, script, &mut choice_ranges)) else {
             // After a panic the state is undefined, so the node stays as it was.
             self.note_panic();
             return Ok(());
         };
-        if !stepped.choice_ranges.is_empty() && !spec.extensions().environment.makes_choices() {
-            broken = Some(Breach::of(CHOICES_DECLARED));
+        if !choice_ranges.is_empty() && !spec.extensions().environment.makes_choices() {
+            broken = Some(Breach::undeclared_choices(&choice_ranges));
         }
         if let Some(bound) = spec.extensions().environment.exceeded_bound(&node.machine) {
             return Err(Refused::Bound(bound));
