@@ -73,7 +73,7 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     }
     let verdict = match Verdict::of(report) {
         Verdict::Incomplete => format!(
-            "INCOMPLETE: the search stopped after {} states. Unless a panic stopped it, raise its limits (`max_states`), \
+            "INCOMPLETE: the search stopped after {} states. Unless a panic or a lack of memory stopped it, raise its limits (`max_states`), \
              or make the world smaller, for example by fewer crashes (`max_crashes`)",
             report.unique
         ),

@@ -242,7 +242,7 @@ struct Limits {
     /// Stop a check as incomplete at this many distinct states; default for mutants: 50 million.
     #[arg(long, value_name = "N")]
     max_states: Option<u64>,
-    /// Stop a check as incomplete once the process uses this much memory.
+    /// Stop a check as incomplete once the process uses this much memory; default on Linux: 80% of the machine or container.
     #[arg(long, value_name = "GIB", value_parser = memory_limit)]
     max_memory: Option<u64>,
 }

@@ -10,7 +10,7 @@ use crate::basics::{Bounds, Level, Reductions};
 use crate::replay::Replayer;
 use crate::report::Report;
 use crate::spec::Waiver;
-use crate::usage::resident_bytes;
+use crate::usage::{is_memory_nearly_full, resident_bytes};
 use crate::world::Limits;
 
 /// A search that ends within this time prints nothing. The pause doubles after each line.
@@ -84,7 +84,7 @@ pub struct RunOptions {
     /// Stop at this number of distinct states. The report is then incomplete.
     pub max_states: Option<u64>,
     /// Stop once the process uses this much memory, or at once on a system that does not report memory. The report is
-    /// then incomplete.
+    /// then incomplete. `None` stands for four fifths of the memory of the machine or container on Linux, and for no limit elsewhere.
     pub max_memory_bytes: Option<u64>,
     /// Limits that replace those of the level, where set.
     pub limits: Limits,
@@ -98,7 +98,7 @@ impl RunOptions {
         let is_heavy = |most| resident_bytes().is_none_or(|used| used >= most);
         self.timeout.is_some_and(|timeout| began.elapsed() >= timeout)
             || self.max_states.is_some_and(|most| unique >= most)
-            || self.max_memory_bytes.is_some_and(is_heavy)
+            || self.max_memory_bytes.map_or_else(is_memory_nearly_full, is_heavy)
     }
 }
 

@@ -222,7 +222,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// The steps from the first 1,024 states are repeated 16 times, and must give equal results. That finds a random number or the order
 /// of a `HashMap`, but not a clock that counts seconds.
 ///
-/// The search has no limit of states. A long one [prints its progress](Progress::printed).
+/// The search has no limit of states, but fails [near the end of memory](RunOptions::max_memory_bytes).
+/// A long one [prints its progress](Progress::printed).
 ///
 /// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
 ///

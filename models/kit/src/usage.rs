@@ -1,6 +1,8 @@
 //! CPU time and memory use of a run, as reported by the operating system.
 
 use std::fs;
+use std::path::Path;
+use std::sync::LazyLock;
 
 /// CPU time and memory of this process at one moment; zero where unknown.
 #[derive(Clone, Copy, Debug)]
@@ -62,4 +64,53 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn resident_bytes() -> Option<u64> {
     memory_stats::memory_stats().map(|memory| memory.physical_mem as u64)
+}
+
+/// Whether this process uses four fifths of the memory of its machine or container. The rest is room for a table that doubles, and
+/// for the report. False where either size is unknown.
+pub(crate) fn is_memory_nearly_full() -> bool {
+    static CAPACITY: LazyLock<Option<u64>> =
+        LazyLock::new(|| capacity_bytes(&|path| fs::read_to_string(path).ok()));
+    CAPACITY.is_some_and(|capacity| resident_bytes().is_some_and(|used| used >= capacity / 5 * 4))
+}
+
+/// The memory of a Linux machine, or the lowest limit of this process's control groups. `read` returns the text of a file.
+fn capacity_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let number = |text: &str| text.split_whitespace().next()?.parse::<u64>().ok();
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| number(text.split_once("MemTotal:")?.1));
+    let mut limits = Vec::from_iter(machine.map(|kibibytes| kibibytes.saturating_mul(1024)));
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        // The limit of each parent applies too, and a container sees its own group as the root.
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        limits.extend(groups.filter_map(|group| number(&read(&Path::new(root).join(group).join(file))?)));
+    }
+    limits.into_iter().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_known_limit_is_the_capacity() {
+        let capacity = |groups: &str| {
+            let files = [
+                ("/proc/meminfo", "MemTotal:  8 kB\nMemFree: 1 kB"),
+                ("/proc/self/cgroup", groups),
+                ("/sys/fs/cgroup/job/step/memory.max", "max\n"),
+                ("/sys/fs/cgroup/job/memory.max", "4000\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
+            ];
+            capacity_bytes(&|path| Some(files.iter().find(|(name, _)| Path::new(name) == path)?.1.to_owned()))
+        };
+        assert_eq!(capacity("0::/"), Some(8192));
+        assert_eq!(capacity("0::/job/step"), Some(4000));
+        assert_eq!(capacity("5:cpu:/job\n4:memory:/docker/1"), Some(3000));
+        assert_eq!(capacity_bytes(&|_| None), None);
+    }
 }
