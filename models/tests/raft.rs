@@ -48,16 +48,16 @@ fn a_trace_is_readable() {
         ],
     );
     let expected = [
-        "n1: timer election  [n1: follower -> candidate with 1 of 2, t0 -> t1]",
+        "n1: timer election  [n1: follower -> candidate with 1 of 2, t0 -> t1]  (tells no known leader in t1)",
         "n1: durable: t1 with a vote for n1",
-        "n1 -> n0: RequestVote t1 last (t0,i0)  [n0: t0 -> t1]",
+        "n1 -> n0: RequestVote t1 last (t0,i0)  [n0: t0 -> t1]  (tells no known leader in t1)",
         "n0: durable: t1 with a vote for n1",
-        "n0 -> n1: RequestVoteReply t1 granted  [n1: candidate with 1 of 2 -> leader, log [] -> log [1]]",
+        "n0 -> n1: RequestVoteReply t1 granted  [n1: candidate with 1 of 2 -> leader, log [] -> log [1]]  (tells n1 leads t1)",
         "n1: asked to propose [c0]  [n1: log [1] -> log [1 1]]",
         "n1: durable: i1 = t1 noop",
         "n1: hears itself: AppendEntriesReply t1 matched i1",
-        "n1 -> n0: AppendEntries t1 prev (t0,i0) [t1 noop] commit 0  [n0: follower -> follower of n1, log [] -> log [1]]",
-        "n0: crash, after durable: i1 = t1 noop; -> n1: AppendEntriesReply t1 matched i1  [n0: follower of n1 -> follower]",
+        "n1 -> n0: AppendEntries t1 prev (t0,i0) [t1 noop] commit 0  [n0: follower -> follower of n1, log [] -> log [1]]  (tells n1 leads t1)",
+        "n0: crash, after write: i1 = t1 noop; -> n1: AppendEntriesReply t1 matched i1  [n0: follower of n1 -> follower]",
     ];
     assert_eq!(lines, expected);
 }

@@ -86,6 +86,6 @@ fn a_trace_shows_which_entries_a_crash_left() {
     let crash = Action::Crash(NodeId(0), 1, Default::default());
     let crashed = rules.apply(&asked, &crash).unwrap();
     let text = rules.describe(&asked, &crash, &crashed);
-    assert!(text.contains("after durable: ") && text.contains("losing durable: "), "{text}");
+    assert!(text.contains("after write: ") && text.contains("losing write: "), "{text}");
     assert!(rules.apply(&asked, &Action::Crash(NodeId(0), 3, Default::default())).is_err());
 }

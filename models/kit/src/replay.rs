@@ -10,7 +10,9 @@
 // | `lasso.rs` | verifies that an endless run is fair, and violates its claim |
 // | `drawing.rs` | builds a `Drawing` from a replay |
 // | `render.rs` | actions and worlds as text |
+// | `changes.rs` | the fields that a step has changed |
 
+mod changes;
 mod drawing;
 mod error;
 mod event_grouping;

@@ -32,7 +32,7 @@ pub struct Violation {
     /// The trace, one readable line for each action.
     pub steps: Vec<String>,
     /// Whether no trace has fewer actions. Losses are not counted, because they only happen when room is
-    /// needed.
+    /// needed. A trace without crashes is compared only with others of that kind.
     #[serde(skip)]
     pub shortest: bool,
     /// The state that violates the property, readable.

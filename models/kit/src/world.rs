@@ -365,6 +365,8 @@ pub struct Rules<S: Spec> {
     has_admission: bool,
     /// Whether traces count as walks do: see [`Spent`].
     replays_walks: bool,
+    /// Whether successors include crashes. Unlike a limit, this leaves the initial worlds as they are.
+    explores_crashes: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
 }
@@ -394,6 +396,7 @@ impl<S: Spec> Rules<S> {
             is_simulation: false,
             has_admission,
             replays_walks: false,
+            explores_crashes: true,
             rename_cache: PerThread::default(),
             step_cache: PerThread::default(),
         }
@@ -502,6 +505,11 @@ impl<S: Spec> Rules<S> {
     /// The rules under which the trace of a walk has the same [`Spent`] as the walk.
     pub(crate) fn for_traces_of_walks(&self) -> Self {
         Self { replays_walks: true, ..self.with_empty_caches() }
+    }
+
+    /// The same rules, under which a search tries no crash.
+    pub(crate) fn without_crashes(&self) -> Self {
+        Self { explores_crashes: false, ..self.with_empty_caches() }
     }
 
     /// What the steps did to which these rules were applied so far.

@@ -55,7 +55,7 @@ fn a_drawing_shows_every_event() {
     let crashes =
         drawing.rows.iter().filter(|row| matches!(&row.kind, RowKind::Local { kind: LocalKind::Crash, .. }));
     let lost: Vec<&Row> = crashes.collect();
-    assert!(matches!(&lost[..], [row] if row.text.contains("losing durable:")), "{lost:?}");
+    assert!(matches!(&lost[..], [row] if row.text.contains("losing write:")), "{lost:?}");
     // A message was sent before it arrives, in the last row in which its sender took a step.
     for (at, row) in drawing.rows.iter().enumerate() {
         if let RowKind::Message { from, sent, .. } = &row.kind {

@@ -99,7 +99,7 @@ fn an_invalid_action_is_reported_with_its_line_number() {
         );
         assert!(!bad.to_string().contains("line 1"), "the position within the line is useless: {bad}");
     }
-    for line in ["", "x", "[null]", "7"] {
+    for line in ["x", "[null]", "7"] {
         assert_eq!(
             wrong(&format!("{line}\n{two}")),
             TraceError { line: 2, kind: TraceErrorKind::NotAnObject },

@@ -104,8 +104,8 @@ fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<St
     let worlds: Vec<_> = protocol.flat_map(|protocol| &protocol.checks).map(|check| check.name()).collect();
     *world = given_or_only("world", place.world.as_deref(), &worlds)?;
     let header = serde_json::to_string(&header).map_err(|error| error.to_string())?;
-    let (_, actions) = text.split_once('\n').unwrap_or_default();
-    Ok(format!("{header}\n{actions}"))
+    let unnamed = text.trim_start().lines().next().unwrap_or_default();
+    Ok(text.replacen(unnamed, &header, 1))
 }
 
 /// The name that was `given` with `option`, or else the only one that is `known`.

@@ -24,6 +24,7 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn hash_collision(&self) -> Option<&'static str>;
     fn waives(&self, waiver: Waiver) -> bool;
     fn with_empty_caches(&self) -> Box<dyn AnyRules>;
+    fn without_crashes(&self) -> Box<dyn AnyRules>;
 
     fn initial_worlds(&self) -> Vec<AnyWorld>;
     fn initial_world(&self, origin: usize) -> Option<AnyWorld>;
@@ -59,6 +60,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
 
     fn message_text(&self, message: &AnyValue) -> String;
     fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String;
+    /// The notices that an action delivers, in words.
+    fn notice_texts(&self, world: &AnyWorld, action: &AnyAction) -> Vec<String>;
     fn describe_world(&self, world: &AnyWorld) -> String;
     /// The spec's summary of a node's machine, which may be empty.
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
@@ -169,6 +172,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn with_empty_caches(&self) -> Box<dyn AnyRules> {
         Box::new(self.with_empty_caches())
+    }
+
+    fn without_crashes(&self) -> Box<dyn AnyRules> {
+        Box::new(self.without_crashes())
     }
 
     fn initial_worlds(&self) -> Vec<AnyWorld> {
@@ -324,6 +331,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn action_text(&self, world: &AnyWorld, action: &AnyAction) -> String {
         self.action_text(world.typed(), &action.typed::<S>())
+    }
+
+    fn notice_texts(&self, world: &AnyWorld, action: &AnyAction) -> Vec<String> {
+        self.notice_texts(world.typed(), &action.typed::<S>())
     }
 
     fn describe_world(&self, world: &AnyWorld) -> String {

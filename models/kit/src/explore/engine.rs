@@ -56,14 +56,17 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
     }
 }
 
-/// The shortest path to a violation of `property`, if stateright's breadth-first search finds it in time.
+/// The shortest path to a violation of `property`, if stateright's breadth-first search finds it in time and within `max_states`.
+/// Also returns the number of states that the search has found.
 pub(super) fn shortest_path(
     rules: &Arc<dyn AnyRules>,
     property: &'static str,
+    max_states: u64,
     max_memory_bytes: Option<u64>,
     progress: &Progress,
-) -> Option<Vec<u32>> {
-    let (timeout, max_states) = (Some(SHORTEST_TIME), Some(SHORTEST_STATES));
+) -> (Option<Vec<u32>>, u64) {
+    let timeout = Some(SHORTEST_TIME);
+    let max_states = Some(max_states.min(SHORTEST_STATES));
     let limits = RunOptions { timeout, max_states, max_memory_bytes, ..RunOptions::default() };
     let (began, watch) = (Instant::now(), Arc::new(Watch::default()));
     let model = StaterightModel::of(Arc::clone(rules)).targeting(property).watched(&watch);
@@ -74,7 +77,8 @@ pub(super) fn shortest_path(
         progress.states.store(earlier + checker.state_count() as u64, Ordering::Relaxed);
         limits.is_exceeded(began, checker.unique_state_count() as u64)
     });
-    indices(&**rules, &checker.discovery(SAFE)?.into_vec())
+    let path = checker.discovery(SAFE).and_then(|path| indices(&**rules, &path.into_vec()));
+    (path, checker.unique_state_count() as u64)
 }
 
 /// Waits for stateright's workers, and stops them once `must_stop`. Returns whether one panicked.

@@ -9,9 +9,16 @@ use crate::engine::{Progress, RunOptions};
 use crate::erased::{AnyRules, AnyTrace};
 use crate::replay::{Header, RecordedTrace};
 use crate::report::Violation;
+use crate::world::Action;
+
+/// The search without crashes may find this many times the states of the search with them. Its world may be infinite and correct.
+const CRASHLESS_EFFORT: u64 = 8;
+/// It may find this many states in any case.
+const CRASHLESS_STATES_MIN: u64 = 20_000;
 
 /// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
-/// search for the shortest has reached its limits. A check that was stopped has no time for either.
+/// search for the shortest has reached its limits. A check that was stopped has no time for either. A trace without crashes is
+/// preferred, even if it is longer.
 pub(super) fn shortest_violation(
     rules: &Arc<dyn AnyRules>,
     path: &[u32],
@@ -24,13 +31,23 @@ pub(super) fn shortest_violation(
         // The search has met a violation on this path, and its repetition has not.
         return untraced(REPEATABLE);
     };
-    let shortest = if progress.is_stopped() {
-        None
-    } else {
-        let path = shortest_path(rules, property, options.max_memory_bytes, progress);
-        path.and_then(|path| follow(&**rules, &path))
+    let search = |rules: &Arc<dyn AnyRules>, max_states| {
+        if progress.is_stopped() {
+            return (None, 0);
+        }
+        let (path, states) = shortest_path(rules, property, max_states, options.max_memory_bytes, progress);
+        (path.and_then(|path| follow(&**rules, &path)), states)
     };
+    let (mut shortest, states) = search(rules, u64::MAX);
     let is_shortest = shortest.is_some();
+    // A crash syncs several records in one action, so it shortens traces whose bug does not need it.
+    if let Some(path) = &shortest
+        && path.moves.iter().any(|it| matches!(it.action, Action::Crash(..) | Action::WrongStart(..)))
+        && let max_states = states.saturating_mul(CRASHLESS_EFFORT).max(CRASHLESS_STATES_MIN)
+        && let (Some(crashless), _) = search(&rules.without_crashes().into(), max_states)
+    {
+        shortest = Some(crashless);
+    }
     let trace = match shortest {
         Some(path) => rules.path_to_trace(path.origin, &path.moves).ok(),
         // Minimisation cannot be stopped, and the violation would be lost if the command line abandoned the check meanwhile.

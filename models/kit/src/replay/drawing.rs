@@ -40,6 +40,9 @@ pub(super) fn drawing(
             let kind = scene.row_kind(&world, action);
             scene.rows.push(Row { step: at + 1, text, at_ns, kind });
         }
+        for notice in rules.notice_texts(&world, action) {
+            scene.extend_last_label(notice);
+        }
         scene.update_messages(&world, action, &next);
         scene.update_phases(&next);
         world = next;
@@ -117,6 +120,11 @@ impl<'a> DrawingBuilder<'a> {
         let Some(row) = self.rows.last_mut() else { return };
         row.text.push_str("; then ");
         row.text.push_str(says);
+        self.extend_last_label(named);
+    }
+
+    fn extend_last_label(&mut self, named: String) {
+        let Some(row) = self.rows.last_mut() else { return };
         match &mut row.kind {
             RowKind::Message { label, .. } => {
                 label.push_str("; ");

@@ -29,7 +29,7 @@ pub enum TraceErrorKind {
     NotATrace,
     /// The file has a version that this release does not support.
     UnsupportedVersion(u64),
-    /// The line is empty, or not a JSON object.
+    /// The line is not a JSON object.
     NotAnObject,
     /// The line is not valid JSON, or has unexpected fields.
     Json {

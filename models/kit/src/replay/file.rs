@@ -2,7 +2,7 @@
 //!
 //! The first line is the [`Header`]: the protocol, the world, and the initial world of the trace. Each further line is
 //! one action, under its name, with the choices that its step makes, if any; its virtual time, in simulations; and a
-//! description for people (`says`), which is ignored when the file is read.
+//! description for people (`says`), which is ignored when the file is read. So are blank lines.
 //!
 //! ```text
 //! {"quorate_trace":1,"protocol":"raft","world":{"kind":"check","name":"elections","bounds":"quick"},"origin":0,"property":"one leader a term"}
@@ -181,8 +181,11 @@ impl Header {
     /// # Errors
     /// The first line is not a valid header.
     pub fn read(text: &str) -> Result<Self, TraceError> {
-        let line = text.lines().next().ok_or(TraceErrorKind::Empty.at_line(1))?;
-        parse_header(line).map_err(|fault| fault.at_line(1))
+        if text.is_empty() {
+            return Err(TraceErrorKind::Empty.at_line(1));
+        }
+        let (number, line) = filled_lines(text).next().ok_or(TraceErrorKind::NotATrace.at_line(1))?;
+        parse_header(line).map_err(|fault| fault.at_line(number))
     }
 }
 
@@ -238,7 +241,7 @@ fn read_with<'a, A>(text: &'a str, convert: Convert<'_, 'a, A>) -> Result<Record
     let header = Header::read(text)?;
     let trace = Trace { origin: header.origin, actions: Vec::new() };
     let mut recorded = RecordedTrace { header, trace, times: Vec::new() };
-    for (number, line) in (1..).zip(text.lines()).skip(1) {
+    for (number, line) in filled_lines(text).skip(1) {
         if number > LINES_MAX {
             return Err(TraceErrorKind::TooManyLines.at_line(number));
         }
@@ -290,6 +293,17 @@ impl dyn AnyRules {
         }
         Ok(text)
     }
+}
+
+/// The lines that are not blank, each with its number in the file.
+fn filled_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty())
+}
+
+/// Corrects the line of an error that was counted in actions, for the blank lines of `text`.
+pub(super) fn located(error: TraceError, text: &str) -> TraceError {
+    let line = filled_lines(text).take(error.line).last().map_or(error.line, |(number, _)| number);
+    TraceError { line, ..error }
 }
 
 /// Parses the header.

@@ -6,6 +6,7 @@ use quorate::id::NodeId;
 use quorate::ledger::{Output, OutputOf, PendingEffect};
 
 use super::TraceOf;
+use super::changes::changed_fields;
 use crate::erased::{AnyAction, AnyEnvelope, AnyRules, AnyTrace, AnyWorld};
 use crate::network::Envelope;
 use crate::node::{Node, PendingInput, PendingInputOf};
@@ -45,7 +46,7 @@ impl<S: Spec> Rules<S> {
         lines.join("\n")
     }
 
-    /// One action, readable, with what it changed of the node's summary.
+    /// One action, readable, with what it changed in its machine, and the notices that it delivered.
     #[must_use]
     pub fn describe(&self, before: &World<S>, action: &ActionOf<S>, after: &World<S>) -> String {
         let before = AnyWorld::new(before.clone());
@@ -57,6 +58,13 @@ impl<S: Spec> Rules<S> {
     pub(crate) fn machine_text(&self, machine: &S::Machine) -> String {
         let summary = self.spec().extensions().rendering.summary(machine);
         if summary.is_empty() { format!("{machine:?}") } else { summary }
+    }
+
+    /// The notices that an action delivers, in words. `world` is the one before it.
+    pub(crate) fn notice_texts(&self, world: &World<S>, action: &ActionOf<S>) -> Vec<String> {
+        let Ok(Some(transition)) = self.apply_in_place(&mut world.clone(), action) else { return Vec::new() };
+        let notices = transition.outputs().filter(|output| matches!(output, Output::Notify(_)));
+        notices.map(|notice| output_text(self.spec(), notice)).collect()
     }
 
     /// An action in words, in the world before it.
@@ -97,7 +105,16 @@ impl dyn AnyRules {
             if was != is {
                 // Writing to a string cannot fail.
                 let _ = write!(line, "  [{id}: {}]", summary_diff(&was, &is));
+            } else if is.is_empty() && action.node() == Some(id) {
+                let changes = changed_fields(&self.machine_text(before, id), &self.machine_text(after, id));
+                if !changes.is_empty() {
+                    let _ = write!(line, "  [{id}: {changes}]");
+                }
             }
+        }
+        let notices = self.notice_texts(before, action);
+        if !notices.is_empty() {
+            let _ = write!(line, "  ({})", notices.join("; "));
         }
         if let Some(property) = after.violated_property() {
             let _ = write!(line, "  (violates \"{property}\")");
@@ -277,7 +294,7 @@ fn held_text<S: Spec>(
 ) -> String {
     match held {
         PendingEffect::Record(record) => {
-            format!("durable: {}", spec.extensions().rendering.show(&Shown::Record(record)))
+            format!("write: {}", spec.extensions().rendering.show(&Shown::Record(record)))
         }
         PendingEffect::Output(output) => output_text(spec, output),
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::time::Time;
 
+use super::file::located;
 use super::{LassoError, RecordedTrace, SeenBy, TraceError, TraceErrorKind, drawing};
 use crate::basics::Kind;
 use crate::draw::Drawing;
@@ -131,7 +132,7 @@ impl dyn AnyRules {
                     world = next;
                 }
                 Err(why) => {
-                    refused = Some(self.refusal(&world, &recorded, at, why));
+                    refused = Some(located(self.refusal(&world, &recorded, at, why), text));
                     break;
                 }
             }
@@ -201,7 +202,7 @@ impl dyn AnyRules {
     fn drawing(&self, text: &str) -> Result<Drawing, TraceError> {
         let recorded = self.parse_trace(text)?;
         self.origin_world(&recorded)?;
-        drawing::drawing(self, &recorded)
+        drawing::drawing(self, &recorded).map_err(|error| located(error, text))
     }
 
     /// Parses a trace file, and checks that the property in its header exists.

@@ -6,8 +6,8 @@ use super::{EntryOf, MessageOf, NoticeOf, RequestOf, Spec, TimerOf};
 
 /// How traces and sequence diagrams show a protocol. By default they use `Debug`.
 pub trait Rendering<S: Spec> {
-    /// A machine in a few words (its role, its term): shown in traces where it changes. Without a summary, only the last
-    /// state of a trace shows the machine, by `Debug`.
+    /// A machine in a few words (its role, its term): shown in traces where it changes. Without a summary, each step
+    /// shows the fields that it has changed, by `Debug`.
     fn summary(&self, machine: &S::Machine) -> String {
         let _ = machine;
         String::new()

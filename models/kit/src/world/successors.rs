@@ -98,6 +98,9 @@ impl<S: Spec> Rules<S> {
         if covers && self.limits.duplicates.is_none() && self.limits.in_flight.is_none() {
             actions.retain(|action| !matches!(action, Action::Deliver(..)));
         }
+        if !self.explores_crashes {
+            actions.retain(|action| !matches!(action, Action::Crash(..) | Action::WrongStart(..)));
+        }
         let flushes_atomically = self.flushes_atomically();
         if let Some(silent) = world.silent_node {
             actions.retain(|action| action.node() == Some(silent));

@@ -1,0 +1,105 @@
+//! The fields in which two `Debug` outputs of a machine differ.
+
+/// A longer value is cut, since the last state of a trace shows it whole.
+const VALUE_CHARACTERS_MAX: usize = 120;
+
+/// Each field that has changed, such as `log.commit: 1 -> 2`.
+pub(super) fn changed_fields(was: &str, is: &str) -> String {
+    let mut changes = Vec::new();
+    compare(&[], was, is, &mut changes);
+    changes.join(", ")
+}
+
+fn compare(path: &[&str], was: &str, is: &str, changes: &mut Vec<String>) {
+    if was == is {
+        return;
+    }
+    if let (Some(before), Some(after)) = (Compound::parse(was), Compound::parse(is))
+        && before.name == after.name
+        && before.fields.iter().map(|(key, _)| key).eq(after.fields.iter().map(|(key, _)| key))
+    {
+        for (index, ((key, was), (_, is))) in before.fields.iter().zip(&after.fields).enumerate() {
+            let index = index.to_string();
+            let mut path = path.to_vec();
+            // The only field of a newtype needs no name.
+            path.extend(key.or((before.fields.len() > 1).then_some(&index)));
+            compare(&path, was, is, changes);
+        }
+        return;
+    }
+    let colon = if path.is_empty() { "" } else { ": " };
+    changes.push(format!("{}{colon}{} -> {}", path.join("."), cut(was), cut(is)));
+}
+
+fn cut(value: &str) -> String {
+    match value.char_indices().nth(VALUE_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}...", &value[..end]),
+        None => value.to_owned(),
+    }
+}
+
+/// A struct, a tuple, a list or a map.
+struct Compound<'a> {
+    name: &'a str,
+    /// The values, each with its name or key if it has one.
+    fields: Vec<(Option<&'a str>, &'a str)>,
+}
+
+impl<'a> Compound<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (name, body) = text.strip_suffix([')', ']', '}'])?.split_once(['(', '[', '{'])?;
+        let field = |text| match split_outside_brackets(text, ':')[..] {
+            [key, value] => (Some(key), value),
+            _ => (None, text),
+        };
+        let fields = split_outside_brackets(body, ',').into_iter().map(field).collect();
+        (!body.is_empty()).then_some(Self { name, fields })
+    }
+}
+
+/// Splits at each `separator` that is neither inside brackets nor inside a string.
+fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
+    let mut characters = text.char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
+            '\\' => _ = characters.next(),
+            '"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth = depth.saturating_sub(1),
+            _ if character == separator && depth == 0 => {
+                parts.push(text[start..at].trim());
+                start = at + separator.len_utf8();
+            }
+            _ => {}
+        }
+    }
+    parts.push(text[start..].trim());
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::changed_fields;
+
+    #[test]
+    fn only_the_changed_fields_are_named() {
+        for (was, is, expected) in [
+            (
+                "A { x: 1, b: B { t: T(1), v: [] } }",
+                "A { x: 1, b: B { t: T(2), v: [7] } }",
+                "b.t: 1 -> 2, b.v: [] -> [7]",
+            ),
+            ("P(0, None)", "P(0, Some(1))", "1: None -> Some(1)"),
+            (r#"A { s: "(\", é", n: 1 }"#, r#"A { s: "(\", é", n: 2 }"#, "n: 1 -> 2"),
+            ("{1: 2}", "{3: 2}", "{1: 2} -> {3: 2}"),
+            (")(", "))", ")( -> ))"),
+        ] {
+            assert_eq!(changed_fields(was, is), expected);
+        }
+    }
+}
