@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use quorate_check::check::{Level, Progress, RunOptions};
 use quorate_check::simulate::{Campaign, Options, campaign};
+use quorate_check::spec::Liveness;
 use quorate_check::trace::Trace;
 use quorate_check::world::{Limits, Rules};
 use quorate_models::raft::{RaftSpec, protocol};
@@ -94,4 +95,24 @@ fn every_pair_of_features_meets_in_simulations() {
     assert_ne!(unmet(0..1).1, []);
     // Twelve features and five faults.
     assert_eq!(unmet(0..400), (17 * 16 / 2, vec![]));
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn a_spec_declares_only_the_claims_that_its_options_support() {
+    let pair = || RaftSpec::new(2, 1);
+    let specs = [
+        (pair(), 3),
+        (RaftSpec::new(1, 1), 2),
+        (RaftSpec { joiners: 1, ..pair() }, 2),
+        (pair().without_heartbeats(), 0),
+        (RaftSpec { has_probes: false, ..pair() }, 0),
+        (RaftSpec { cut_links: vec![(0, 1)], ..pair() }, 0),
+    ];
+    for (spec, claims) in specs {
+        assert_eq!(spec.leads_to().len(), claims, "{spec:?}");
+        if claims > 0 {
+            quorate_check::assert_all_hold(spec, Limits { requests: Some(0), ..Limits::faults(2, 0, 0) });
+        }
+    }
 }

@@ -13,6 +13,7 @@ use crate::gaps::{judged_alone, remedy};
 use crate::panics::take_property_panic;
 use crate::replay::Replayer;
 use crate::report::{Report, Verdict, Violation};
+use crate::skipped;
 use crate::spec::Waiver;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
@@ -29,6 +30,12 @@ impl Report {
     #[track_caller]
     pub fn assert_holds(&self) {
         assert_holds(self, None);
+        // A report does not know its spec, so it can name only the kind.
+        match self.explorer {
+            "dfs" | "stateright" => eprintln!("NOT JUDGED in a safety world: any `LeadsTo`"),
+            "lasso" => eprintln!("NOT JUDGED in a liveness world: any `sometimes`"),
+            _ => {}
+        }
     }
 }
 
@@ -55,6 +62,11 @@ impl dyn Check + '_ {
         if let Some(failure) = failure(report, rules.as_deref()) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
+        for line in
+            self.skipped_claims(Level::Quick).into_iter().map(skipped::text).chain(report.reservation())
+        {
+            skipped::announce(&line);
+        }
     }
 }
 
@@ -63,6 +75,9 @@ impl dyn Check + '_ {
 pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     if let Some(failure) = failure(report, rules) {
         panic!("{failure}");
+    }
+    if let Some(line) = report.reservation() {
+        skipped::announce(&line);
     }
 }
 
@@ -80,6 +95,7 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),
         verdict => verdict.text(),
     };
+    let verdict = report.with_reservation(verdict);
     let remedy = remedy(Verdict::of(report));
     let verdict = verdict + &remedy.map(|remedy| format!("\n{remedy}")).unwrap_or_default();
     let Some(violation) = &report.violation else { return Some(verdict) };

@@ -1,6 +1,6 @@
 //! Marks a world that both engines explore by default.
 
-use crate::basics::{Bounds, Level};
+use crate::basics::{Bounds, Kind, Level};
 use crate::engine::{Check, Progress, RunOptions};
 use crate::replay::Replayer;
 use crate::report::Report;
@@ -33,6 +33,10 @@ impl Check for CrossChecked {
 
     fn supports_reductions(&self) -> bool {
         self.0.supports_reductions()
+    }
+
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        self.0.skipped_claims(level)
     }
 
     fn waives(&self, waiver: Waiver) -> bool {

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::basics::{Bounds, Level, Reductions};
+use crate::basics::{Bounds, Kind, Level, Reductions};
 use crate::replay::Replayer;
 use crate::report::Report;
 use crate::spec::Waiver;
@@ -40,6 +40,13 @@ pub trait Check: Send + Sync {
     /// Whether [`Reductions`] have an effect on this check.
     fn supports_reductions(&self) -> bool {
         true
+    }
+
+    /// The claims of the spec that [`run`](Self::run) does not judge: each `LeadsTo` in a safety world, and each `sometimes` in a
+    /// liveness world. `assert_holds` prints them, and so does the command line unless another world has judged them.
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        let _ = level;
+        Vec::new()
     }
 
     /// Whether the spec of this world has `waiver`.

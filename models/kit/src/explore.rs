@@ -64,6 +64,7 @@ use crate::erased::AnyRules;
 use crate::gaps::{add_gaps, judged_alone};
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
+use crate::skipped;
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules, bounds};
@@ -77,7 +78,7 @@ pub(crate) use shortest::violation_at_end;
 
 /// The search that explores a world.
 #[derive(Clone, Copy)]
-enum Explorer {
+pub(crate) enum Explorer {
     Builtin,
     Stateright,
 }
@@ -186,6 +187,10 @@ impl<S: Spec> Check for WorldCheck<S> {
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        skipped::claims(&self.rules(level), skipped::BY_SEARCH)
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         (self.setup)(Level::Quick).0.waivers().contains(&waiver)
     }
@@ -213,6 +218,7 @@ pub(crate) fn serve(explored: StaterightModel, port: u16) {
 /// are empty.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
+    skipped::mention(&rules, skipped::BY_SEARCH);
     let waives_premises = rules.waives(Waiver::UnmetPremises);
     judged_alone(run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress), waives_premises)
 }
@@ -225,7 +231,7 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// The search has no limit of states, but fails [near the end of memory](RunOptions::max_memory_bytes).
 /// A long one [prints its progress](Progress::printed).
 ///
-/// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
+/// It prints each `LeadsTo` of the spec as not judged. [`assert_all_hold`](crate::assert_all_hold) judges those too.
 ///
 /// # Panics
 /// If a property is violated, a `sometimes` property is never reached, a premise is never met, a step is not deterministic, or nothing
@@ -233,7 +239,7 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Builtin);
+    assert_search(spec, limits, Explorer::Builtin, skipped::BY_SEARCH);
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine.
@@ -242,13 +248,17 @@ pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
 /// As [`assert_holds`].
 #[track_caller]
 pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Stateright);
+    assert_search(spec, limits, Explorer::Stateright, skipped::BY_SEARCH);
 }
 
+/// `unjudged` has the kinds of claims that the caller does not judge either.
 #[track_caller]
-fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
+pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer, unjudged: &[Kind]) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
+    for claim in skipped::claims(&*rules, unjudged) {
+        skipped::announce(&skipped::text(claim));
+    }
     let report = Progress::printed(|progress| {
         repeat_and_search(rules.clone(), explorer, &header, &RunOptions::default(), progress)
     });

@@ -61,6 +61,7 @@
 // | `ledger.rs`, `ledger/` | the ledger, against a reference implementation |
 // | `events.rs` | lists the events of a failed run of one machine |
 // | `world.rs` | a world whose initial state and actions are chosen by the bytes |
+// | `seeded.rs` | the same from seeds, without a fuzzer |
 // | `trace_file.rs` | the violation in such a world as a trace file and a drawing |
 // | `start.rs`, `vacuity.rs` | find a machine that never starts, and the gaps of a world |
 
@@ -73,6 +74,7 @@ mod image;
 mod ledger;
 pub mod pick;
 mod recovery;
+pub(crate) mod seeded;
 mod start;
 mod state;
 mod steps;

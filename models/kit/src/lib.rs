@@ -6,6 +6,8 @@
 //! search, deterministic simulation with fault injection, random walks in property tests, and fuzzing. A
 //! failing run is a trace, which can be replayed, minimised, drawn and kept as a regression test.
 //!
+//! Begin with [`assert_all_hold`] in a small world, and [`assert_walks_hold`] in a large one.
+//!
 //! | module | content |
 //! |---|---|
 //! | [`spec`] | the traits to implement for your protocol; [`prelude`] imports them |
@@ -71,6 +73,7 @@ mod registry;
 mod replay;
 mod report;
 pub mod simulate;
+mod skipped;
 pub mod spec;
 #[cfg(feature = "state-machine")]
 pub mod state_machine;
@@ -78,7 +81,10 @@ pub mod symmetry;
 pub mod trace;
 mod usage;
 pub mod walk;
+mod whole_spec;
 pub mod world;
 
 pub use explore::{assert_holds, assert_holds_with_stateright};
+pub use fuzz::seeded::{WalkSummary, assert_walks_hold};
 pub use stateright;
+pub use whole_spec::{assert_all_hold, assert_all_hold_with_stateright};

@@ -48,7 +48,8 @@ use crate::erased::{AnyClaim, AnyRules};
 use crate::explore::{Setup, StaterightModel, impurity_unless_waived, premises_met, serve};
 use crate::gaps::{HAS_CLAIMS, add_gaps, judged_alone};
 use crate::replay::{Header, RecordedTrace, Replayer, WorldRef};
-use crate::report::{PropertyReport, Report, Violation, failed};
+use crate::report::{FAIR_SUFFIX, PropertyReport, Report, Violation, failed};
+use crate::skipped;
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules, bounds};
@@ -60,7 +61,7 @@ use graph::Graph;
 
 /// The name of this search in reports and traces.
 const EXPLORER: &str = "lasso";
-/// The largest number of liveness claims for one world.
+/// The largest number of liveness claims for one search. A world with more is searched several times.
 pub const CLAIMS_MAX: usize = 8;
 
 /// A check of the liveness claims ([`Liveness::leads_to`](crate::spec::Liveness::leads_to)) of a small world.
@@ -128,6 +129,10 @@ impl<S: Spec> Check for LivenessCheck<S> {
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        skipped::claims(&self.rules(level), skipped::BY_LIVENESS)
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         (self.setup)(Level::Quick).0.waivers().contains(&waiver)
     }
@@ -150,14 +155,25 @@ impl<S: Spec> Check for LivenessCheck<S> {
 /// Checks every liveness claim of the rules' protocol. The names in the report are empty.
 ///
 /// Runs on one thread, because the graphs are small. A violated safety property ends the check as well.
-///
-/// # Panics
-/// If the spec has more than [`CLAIMS_MAX`] claims.
 #[must_use]
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
+    skipped::mention(&rules, skipped::BY_LIVENESS);
     let waives_premises = rules.waives(Waiver::UnmetPremises);
     judged_alone(check_claims(&without_reductions(rules), &header, options, progress), waives_premises)
+}
+
+/// Fails a test unless each liveness claim holds, if there are any.
+#[track_caller]
+pub(crate) fn assert_claims_hold<S: Spec>(rules: Rules<S>) {
+    if rules.claims().is_empty() {
+        return;
+    }
+    let rules = without_reductions(rules);
+    let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
+    let report =
+        Progress::printed(|progress| check_claims(&rules, &header, &RunOptions::default(), progress));
+    crate::assertion::assert_holds(&report, Some(&rules));
 }
 
 /// The same rules without symmetry and late losses, because fairness distinguishes nodes and losses.
@@ -167,17 +183,33 @@ fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
 
 /// Checks every claim. `header` becomes the header of the trace to an unsafe state.
 fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, progress: &Progress) -> Report {
-    let (began, usage) = (Instant::now(), Usage::now());
-    let claims = rules.claims();
-    assert!(
-        claims.len() <= CLAIMS_MAX,
-        "the spec has {} `LeadsTo`, and a world checks at most {CLAIMS_MAX}: divide them among several worlds",
-        claims.len()
-    );
     if let Some(report) = impurity_unless_waived(rules, EXPLORER, header, progress) {
         return report;
     }
-    let graph = Graph::build(rules, &claims, options, progress);
+    let claims = rules.claims();
+    let mut groups = claims.chunks(CLAIMS_MAX);
+    let mut report = check_group(rules, groups.next().unwrap_or_default(), header, options, progress);
+    while let Some(group) = groups.next().filter(|_| report.holds()) {
+        let earlier = std::mem::replace(&mut report, check_group(rules, group, header, options, progress));
+        report.seconds += earlier.seconds;
+        report.cpu_seconds += earlier.cpu_seconds;
+        report
+            .properties
+            .splice(..0, earlier.properties.into_iter().filter(|it| it.kind == Kind::Eventually));
+    }
+    report
+}
+
+/// Checks up to [`CLAIMS_MAX`] claims in one search.
+fn check_group(
+    rules: &dyn AnyRules,
+    claims: &[Box<dyn AnyClaim>],
+    header: &Header,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Report {
+    let (began, usage) = (Instant::now(), Usage::now());
+    let graph = Graph::build(rules, claims, options, progress);
     let (coverage, met) = (rules.coverage(), premises_met(rules));
     let mut violation = graph.violating_state.and_then(|at| safety_violation(rules, &graph, at, header));
     if graph.complete && violation.is_none() {
@@ -201,12 +233,16 @@ fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, pro
         seconds: began.elapsed().as_secs_f64(),
         cpu_seconds,
         memory_bytes,
-        properties: property_reports(rules, &met, &graph, &claims, violation.as_ref()),
+        properties: property_reports(rules, &met, &graph, claims, violation.as_ref()),
         coverage,
         violation,
         expected_violation: None,
     };
     report.properties.extend(claims.is_empty().then(|| failed(HAS_CLAIMS, Kind::Always)));
+    for (bound, actions) in &graph.withheld_fair {
+        // A few bytes leak for each search: the keys of a report are `&'static str`.
+        report.withheld.insert(format!("{bound}{FAIR_SUFFIX}").leak(), *actions);
+    }
     add_gaps(rules, &mut report);
     report
 }

@@ -4,8 +4,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::check::Protocol;
+use crate::skipped;
 use crate::spec::Spec;
 use crate::world;
+
+/// The safety world and the liveness world of [`Registry::of_world`].
+pub(crate) const WORLDS_OF_ONE_SPEC: [&str; 2] = ["world", "liveness"];
 
 /// The protocols of a command line, and how it is called.
 #[allow(missing_debug_implementations, reason = "checks are closures at heart")]
@@ -30,12 +34,22 @@ impl Registry {
 
     /// A registry of one protocol with one world, which has the same limits at every [`Level`](crate::check::Level). In hints, the command
     /// is the path of this program. A generated test calls this function too, with the name of the spec's type as its spec.
+    ///
+    /// The world is named `world`. If the spec has a `LeadsTo`, a second one named `liveness` judges that under the same limits.
     #[must_use]
     pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
         let test_path = expression_of_world(protocol, std::any::type_name::<S>(), &limits);
+        let has_liveness = !spec.extensions().liveness.leads_to().is_empty();
         let setup = move |_| (spec.clone(), limits);
-        let protocol =
-            Protocol::new(protocol, "this program").world("world", "everything within the limits", setup);
+        let [safety, liveness] = WORLDS_OF_ONE_SPEC;
+        let mut protocol = Protocol::new(protocol, "this program").world(
+            safety,
+            "everything within the limits",
+            setup.clone(),
+        );
+        if has_liveness {
+            protocol = protocol.liveness(liveness, "each fair run within the limits", setup);
+        }
         // Leaked once per process: both texts must be `&'static str`, and are only known at run time.
         let program = std::env::args().next().unwrap_or_default();
         Self { test_path: test_path.leak(), ..Self::new(program.leak(), vec![protocol]) }
@@ -52,6 +66,7 @@ impl Registry {
         events: u64,
     ) -> Option<crate::simulate::Report> {
         let simulation = self.protocols.iter().find(|known| known.name == protocol)?.simulation.as_ref()?;
+        eprintln!("{}", skipped::BY_SIMULATION);
         let options = crate::simulate::Options { events, ..Default::default() };
         let plan = crate::simulate::Campaign {
             seeds,

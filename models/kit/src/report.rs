@@ -8,6 +8,9 @@ use serde::Serialize;
 use crate::basics::{Bounds, Kind};
 use crate::coverage::Coverage;
 
+/// Ends the keys of [`Report::withheld`] that count only fair actions.
+pub(crate) const FAIR_SUFFIX: &str = " (fair actions)";
+
 /// The result for one property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PropertyReport {
@@ -54,7 +57,8 @@ pub struct Report {
     pub explorer: &'static str,
     /// The bounds.
     pub bounds: Bounds,
-    /// How many actions each bound withheld.
+    /// How many actions each bound withheld. A liveness world also counts the fair ones apart: see
+    /// [`bounds_on_fairness`](Self::bounds_on_fairness).
     pub withheld: BTreeMap<&'static str, u64>,
     /// Whether every state found was expanded. Only then is the check exhaustive within its bounds.
     pub complete: bool,
@@ -128,6 +132,29 @@ impl Report {
     #[must_use]
     pub fn holds(&self) -> bool {
         matches!(Verdict::of(self), Verdict::Holds | Verdict::ExpectedViolation(..))
+    }
+
+    /// In a liveness world, each bound that withheld an action which fairness demands.
+    ///
+    /// Such a bound can decide the verdict. If it ends the heartbeats that reset a timer, the timer expires in the world, and never
+    /// in a real node.
+    #[must_use]
+    pub fn bounds_on_fairness(&self) -> Vec<&'static str> {
+        self.withheld.keys().filter_map(|key| key.strip_suffix(FAIR_SUFFIX)).collect()
+    }
+
+    /// Names those bounds, if there are any.
+    pub(crate) fn reservation(&self) -> Option<String> {
+        let bounds = self.bounds_on_fairness();
+        (!bounds.is_empty())
+            .then(|| format!("liveness is judged without fair actions beyond: {}", bounds.join(", ")))
+    }
+
+    pub(crate) fn with_reservation(&self, verdict: String) -> String {
+        match self.reservation() {
+            Some(reservation) => format!("{verdict}; {reservation}"),
+            None => verdict,
+        }
     }
 
     /// Whether no step leads from one state to another. A search of histories counts no states by depth.

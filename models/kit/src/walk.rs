@@ -1,9 +1,10 @@
 //! Random walks through a world. Each action is picked by a number, which can come from proptest, a fuzzer or a
 //! file.
 //!
-//! A walk goes far beyond the bounds of an exhaustive search. It checks every property after every action.
+//! A walk goes far beyond the bounds of an exhaustive search. It checks every safety property after every action.
 
 use crate::replay::{Trace, TraceOf};
+use crate::skipped;
 use crate::spec::Spec;
 use crate::world::{Action, ActionOf, Rules, TOO_WIDE, World, draws_from};
 
@@ -152,6 +153,7 @@ pub fn walk_by<S: Spec>(
     choices: impl IntoIterator<Item = u16>,
     visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
+    skipped::mention(rules, skipped::BY_WALK);
     let world = rules.initial_world(0).expect("the protocol has no initial world");
     walk_from(rules, 0, world, choices, visit)
 }

@@ -28,7 +28,11 @@ impl<A: Application> Liveness<Self> for RaftSpec<A> {
     }
 
     fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        vec![
+        // These options withhold the messages by which a leader repairs a loss, or reaches its followers at all.
+        if !self.has_heartbeats || !self.has_probes || !self.cut_links.is_empty() || self.ends_with_election {
+            return Vec::new();
+        }
+        let mut claims = vec![
             LeadsTo {
                 name: COMMITS,
                 from: has_uncommitted_entries,
@@ -43,11 +47,16 @@ impl<A: Application> Liveness<Self> for RaftSpec<A> {
             },
             LeadsTo {
                 name: APPLIES,
-                from: has_unapplied_entries,
-                to: |world| !has_unapplied_entries(world),
+                // Under some limits, the step that commits an entry always applies it too. So the claim begins before the commit.
+                from: |world| has_uncommitted_entries(world) || has_unapplied_entries(world),
+                to: |world| !has_uncommitted_entries(world) && !has_unapplied_entries(world),
                 allowed_forever: is_fault_free,
             },
-        ]
+        ];
+        // A single node has no follower, and a node that is no member receives nothing.
+        let all_follow = self.config.voters.len() > 1 && self.joiners == 0 && self.member_changes.is_empty();
+        claims.retain(|claim| all_follow || claim.name != CATCHES_UP);
+        claims
     }
 }
 

@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::check::{Check, Report, RunOptions};
+use crate::skipped;
 
 use super::coverage::fail_vacuous_properties;
 use super::engines::{self, CrossCheck, Engine};
 use super::overview::Overview;
+use super::table::wrapped;
 use super::verdict::{self, Verdict};
 use super::violation_files::ViolationWriter;
 use super::watch::run_watched;
@@ -109,6 +111,24 @@ struct Results<'a> {
 }
 
 impl Results<'_> {
+    /// What the verdicts do not cover: the fair actions that bounds withheld, and the claims that no world of their protocol judged.
+    fn reservations(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (check, report) in self.checks.iter().zip(&self.reports).filter(|(_, report)| report.holds()) {
+            let siblings = self.reports.iter().filter(|other| other.protocol == report.protocol);
+            let judged = summary::distinct_properties(&siblings.collect::<Vec<_>>());
+            let mut unjudged = check.skipped_claims(self.args.bounds.into());
+            unjudged.retain(|claim| !judged.contains(claim));
+            for text in unjudged.into_iter().map(skipped::text).chain(report.reservation()) {
+                let line = format!("{}: {text}", report.protocol);
+                if !lines.contains(&line) {
+                    lines.push(line);
+                }
+            }
+        }
+        lines
+    }
+
     /// Prints the tables, and writes the files of results. Returns the exit status.
     fn publish(&mut self, screen: &mut Screen<'_>) -> Result<u8, String> {
         fail_vacuous_properties(self.registry, &mut self.reports);
@@ -117,6 +137,9 @@ impl Results<'_> {
             screen.print(summary::details(registry, checks, reports, args.bounds, screen.width));
         }
         Overview::new(checks, reports, cross_checks, *by_world).print(screen);
+        for line in self.reservations() {
+            screen.print(wrapped(&line, usize::from(screen.width), 2));
+        }
         if !args.verbose {
             let bounds = args.bounds.name();
             let by = if args.engine == Some(Engine::Stateright) { " by stateright" } else { "" };

@@ -22,7 +22,7 @@ pub(super) fn row(report: &Report) -> String {
         "{}/{}: {} ({}, {} unique of {} states, depth {}, {})",
         report.protocol,
         report.name,
-        Verdict::of(report).text(),
+        report.with_reservation(Verdict::of(report).text()),
         explored(report),
         count(report.unique),
         count(report.states),

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::check::Level;
 use crate::draw::{Drawing, cycle_label, duration};
+use crate::registry::WORLDS_OF_ONE_SPEC;
 use crate::trace::{
     Header, Replayed, Replayer, SeenBy, SimulatedViolation, TraceError, WorldRef, load_rules,
 };
@@ -102,7 +103,8 @@ fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<St
     header.protocol = given_or_only("protocol", place.protocol.as_deref(), &protocols)?;
     let protocol = registry.protocols.iter().filter(|protocol| protocol.name == header.protocol);
     let worlds: Vec<_> = protocol.flat_map(|protocol| &protocol.checks).map(|check| check.name()).collect();
-    *world = given_or_only("world", place.world.as_deref(), &worlds)?;
+    let default = (worlds == WORLDS_OF_ONE_SPEC).then_some(WORLDS_OF_ONE_SPEC[0]);
+    *world = given_or_only("world", place.world.as_deref().or(default), &worlds)?;
     let header = serde_json::to_string(&header).map_err(|error| error.to_string())?;
     let unnamed = text.trim_start().lines().next().unwrap_or_default();
     Ok(text.replacen(unnamed, &header, 1))

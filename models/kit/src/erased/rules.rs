@@ -33,8 +33,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
     /// The same successors, each with the actions that lead to it.
     fn moves(&self, world: &AnyWorld) -> Vec<Move>;
-    /// All actions that are possible, without reductions.
-    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step>;
+    /// All actions that are possible, without reductions. `fair` counts those of the withheld ones that fairness demands.
+    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld, fair: &mut Withheld) -> Vec<Step>;
     /// The actions that fairness would demand, if no bound withheld them.
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
     /// False for a request that the spec does not offer in this world. Rules apply such a request all the same.
@@ -208,10 +208,19 @@ impl<S: Spec> AnyRules for Rules<S> {
         moves
     }
 
-    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld) -> Vec<Step> {
+    fn steps(&self, world: &AnyWorld, withheld: &mut Withheld, fair: &mut Withheld) -> Vec<Step> {
         let world = world.typed();
         let mut actions = Vec::new();
         self.actions(world, &mut actions, withheld);
+        let mut count_if_fair = |action: &ActionOf<S>, bound| {
+            // Fairness demands that a message arrives, and not that a copy stays in flight.
+            if !matches!(action, Action::Duplicate(..))
+                && self.spec().extensions().liveness.fairness(action) != Fairness::Unfair
+            {
+                count_withheld(fair, bound);
+            }
+        };
+        self.for_each_unoffered(world, &mut count_if_fair);
         let mut steps = Vec::with_capacity(actions.len());
         for action in &actions {
             match self.apply_bounded(world, action) {
@@ -222,7 +231,10 @@ impl<S: Spec> AnyRules for Rules<S> {
                     fairness: self.spec().extensions().liveness.fairness(action),
                     class: fairness_class(action),
                 }),
-                Err(Refused::Bound(bound)) => count_withheld(withheld, bound),
+                Err(Refused::Bound(bound)) => {
+                    count_withheld(withheld, bound);
+                    count_if_fair(action, bound);
+                }
                 Err(Refused::Impossible) => {}
             }
         }

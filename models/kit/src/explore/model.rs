@@ -14,6 +14,7 @@ use stateright::{Model, Property};
 use super::counts::Counts;
 use crate::basics::Kind;
 use crate::erased::{AnyRules, AnyWorld, Move};
+use crate::skipped;
 use crate::spec::Spec;
 use crate::world::{Rules, Withheld};
 
@@ -274,6 +275,13 @@ impl Model for StaterightModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        // A watched run belongs to a check, which knows what else is judged.
+        if self.watch.is_none() {
+            skipped::mention(
+                &*self.rules,
+                if self.named.is_empty() { skipped::BY_WALK } else { skipped::BY_SEARCH },
+            );
+        }
         let named =
             self.named.iter().zip(CONDITIONS.as_flattened()).map(|((name, kind), condition)| match kind {
                 Kind::Sometimes => Property::sometimes(name, *condition),

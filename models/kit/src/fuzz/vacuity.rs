@@ -17,10 +17,19 @@ const INACTIVE: &str = "VACUOUS: no input can make a machine of this world act. 
 
 /// A gap that some step under these rules has shown, with its remedy.
 pub(super) fn gap_of_steps(rules: &dyn AnyRules) -> Option<String> {
+    // The other gaps mean that something never happens, which one input cannot show.
+    first_gap(rules, &[Kind::Always])
+}
+
+/// As [`gap_of_steps`], after many long walks. Those also show a clock that never moves.
+pub(super) fn gap_of_walks(rules: &dyn AnyRules) -> Option<String> {
+    first_gap(rules, &[Kind::Always, Kind::Sometimes])
+}
+
+fn first_gap(rules: &dyn AnyRules, kinds: &[Kind]) -> Option<String> {
     let mut report = Report::empty("fuzz", Bounds::new(), Duration::ZERO);
     add_gaps(rules, &mut report);
-    // The other gaps mean that something never happens, which one input cannot show.
-    let gap = report.properties.iter().find(|property| property.kind == Kind::Always)?;
+    let gap = report.properties.iter().find(|property| kinds.contains(&property.kind))?;
     let verdict = Verdict::Violated(gap.name);
     Some(format!("{}\n{}", verdict.text(), remedy(verdict).unwrap_or_default()))
 }

@@ -5,11 +5,13 @@ use arbitrary::{Result as Drawn, Unstructured};
 use super::Outcome;
 use super::trace_file::failure_text;
 use super::vacuity::{check_active, gap_of_steps};
+use crate::skipped;
 use crate::spec::Spec;
 use crate::walk::{Walk, choices_of, walk_from};
 use crate::world::{Limits, Rules};
 
-/// Runs a world with one action for every two bytes, and evaluates every property after each action.
+/// Runs a world with one action for every two bytes, and evaluates every safety property after each action. It prints the other
+/// claims of the spec once, as not judged.
 ///
 /// Each input runs from the first of the [initial worlds](Rules::initial_worlds). If there are others, it runs a second time: the
 /// first two bytes then choose one of them, and the rest the actions.
@@ -53,6 +55,7 @@ pub fn world_from_bytes<S: Spec>(
 
 /// Runs an input, and fails for a violation, or for a gap that one of its steps shows.
 fn checked_walks<S: Spec>(rules: &Rules<S>, bytes: &[u8]) -> Outcome {
+    skipped::mention(rules, skipped::BY_WALK);
     let steps = steps_without_violation(rules, bytes)?;
     if gap_of_steps(rules).is_none() {
         return Ok(steps);

@@ -63,7 +63,7 @@ impl Classes {
         world: &AnyWorld,
         next: Option<&AnyWorld>,
     ) {
-        let mut steps = rules.steps(world, &mut Withheld::new());
+        let mut steps = rules.steps(world, &mut Withheld::new(), &mut Withheld::new());
         steps.retain(|step| claim.allows_forever(&step.action));
         for step in &steps {
             if step.fairness != Fairness::Unfair {

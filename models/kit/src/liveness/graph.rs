@@ -63,6 +63,8 @@ pub(super) struct Graph {
     /// How many states have a shortest path of each length.
     pub(super) by_depth: Vec<u64>,
     pub(super) withheld: Withheld,
+    /// The withheld actions that fairness demands.
+    pub(super) withheld_fair: Withheld,
     /// Whether every state was expanded.
     pub(super) complete: bool,
     /// A state that violates a safety property.
@@ -169,7 +171,7 @@ impl Graph {
         for state in way.iter().skip(1) {
             let wanted = self.fingerprints.get(*state as usize).copied();
             let place = trace.actions.len();
-            let mut steps = rules.steps(&world, &mut Withheld::new()).into_iter();
+            let mut steps = rules.steps(&world, &mut Withheld::new(), &mut Withheld::new()).into_iter();
             let found =
                 steps.find(|step| may(place, &step.action) && Some(step.next.fingerprint()) == wanted);
             let Some(Step { action, next, .. }) = found else { return trace };
@@ -220,7 +222,7 @@ impl Builder<'_> {
     fn expand(&mut self, world: &AnyWorld, at: usize, new: &mut Vec<AnyWorld>) {
         let at = u32::try_from(at).unwrap_or(NONE);
         self.graph.first_edge.resize(at as usize + 1, u32::try_from(self.graph.edges.len()).unwrap_or(NONE));
-        for step in self.rules.steps(world, &mut self.graph.withheld) {
+        for step in self.rules.steps(world, &mut self.graph.withheld, &mut self.graph.withheld_fair) {
             let Step { action, next, fairness, class, resets } = step;
             self.graph.generated += 1;
             let number = self.add_state(&next, at);

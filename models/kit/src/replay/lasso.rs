@@ -138,7 +138,7 @@ impl dyn AnyRules {
         let mut reset = BTreeSet::new();
         for (at, world) in cycle.iter().take(states).enumerate() {
             let mut here = BTreeSet::new();
-            let steps = self.steps(world, &mut Withheld::new()).into_iter();
+            let steps = self.steps(world, &mut Withheld::new(), &mut Withheld::new()).into_iter();
             for Step { action, next, fairness, class: print, resets } in
                 steps.filter(|step| claim.allows_forever(&step.action))
             {

@@ -8,7 +8,7 @@ use crate::world::ActionOf;
 
 /// Liveness properties ("eventually") of a protocol, which a [`LivenessCheck`](crate::liveness::LivenessCheck) verifies.
 pub trait Liveness<S: Spec> {
-    /// What must happen eventually; at most [`CLAIMS_MAX`](crate::liveness::CLAIMS_MAX) claims.
+    /// What must happen eventually.
     fn leads_to(&self) -> Vec<LeadsTo<S>> {
         Vec::new()
     }

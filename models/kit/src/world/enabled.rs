@@ -6,7 +6,7 @@ use quorate::id::NodeId;
 use quorate::machine::{Input, InputOf, Machine as _};
 
 use super::choices::{SEARCH_SCRIPTS_MAX, WALK_SCRIPTS_MAX};
-use super::{Action, ActionOf, Rules, World};
+use super::{Action, ActionOf, Rules, Script, World};
 use crate::network::{Envelope, InFlight};
 use crate::node::{Node, PendingInput, PendingInputOf};
 use crate::panics::catch_panic;
@@ -219,6 +219,43 @@ impl<S: Spec> Rules<S> {
                 actions.push(Action::Tick(id, *by));
             } else {
                 count_withheld(withheld, "ticks");
+            }
+        }
+    }
+
+    /// Visits the actions of single nodes that [`actions`](Self::actions) omits because of a bound, each with that bound.
+    pub(crate) fn for_each_unoffered(
+        &self,
+        world: &World<S>,
+        visit: &mut dyn FnMut(&ActionOf<S>, &'static str),
+    ) {
+        let environment = self.spec.extensions().environment;
+        let is_spent = |spent, limit: Option<u64>| limit.is_some_and(|most| spent >= most);
+        for (id, node) in world.ids().zip(world.nodes()) {
+            for (timer, _) in node.ledger.timers().iter() {
+                if !environment.can_expire(id, &timer) {
+                    visit(&Action::Fire(id, timer, Script::new()), "can_expire");
+                }
+            }
+            if is_spent(world.spent.ticks, self.limits.ticks) {
+                for by in environment.ticks() {
+                    visit(&Action::Tick(id, *by), "ticks");
+                }
+            }
+            if is_spent(world.spent.requests, self.limits.requests) {
+                let mut requests = Vec::new();
+                self.spec.requests(world, id, &mut requests);
+                for request in requests {
+                    visit(&Action::Request(id, request, Script::new()), "requests");
+                }
+            }
+            if is_spent(world.spent.crashes, self.limits.crashes) {
+                visit(&Action::Crash(id, 0, Script::new()), "crashes");
+            }
+            if is_spent(world.spent.wrong_starts, self.limits.wrong_starts) {
+                for mistake in self.possible_mistakes(world, id) {
+                    visit(&Action::WrongStart(id, mistake, Script::new()), "wrong_starts");
+                }
             }
         }
     }

@@ -46,7 +46,7 @@ pub(super) fn markdown(results: &Results<'_>) -> String {
             "| {}/{} | {} | {} | {} | {} | {} | {} |",
             report.protocol,
             report.name,
-            inline(&Verdict::of(report).text()),
+            inline(&report.with_reservation(Verdict::of(report).text())),
             count(report.unique),
             count(report.states),
             report.depth,

@@ -1,0 +1,96 @@
+//! Long random walks through a world, from seeds instead of a fuzzer's bytes.
+
+use std::ops::Range;
+
+use super::trace_file::failure_text;
+use super::vacuity::gap_of_walks;
+use crate::basics::Kind;
+use crate::gaps::remedy;
+use crate::report::Verdict;
+use crate::simulate::{Rng, to_usize};
+use crate::skipped;
+use crate::spec::{Claim, Spec};
+use crate::walk::walk_from;
+use crate::world::{COMMON_PROPERTIES, Limits, Rules, World};
+
+/// What the walks of [`assert_walks_hold`] have reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WalkSummary {
+    /// The number of actions in all walks.
+    pub actions: u64,
+    /// Each `sometimes` property, with the number of walks that have met it.
+    pub sometimes: Vec<(&'static str, u64)>,
+}
+
+/// Takes one random walk of up to `actions_max` actions for each of `seeds`, and checks the safety properties after each action.
+///
+/// `limits` can be far wider than in a search. A walk proves nothing about the states that it misses. So this function only prints
+/// and returns how many walks have met each `sometimes`. It also prints each unmet premise, and each `LeadsTo`, as not judged.
+///
+/// # Panics
+/// If a property is violated: with the seed, a short trace, and the files of [`fuzz::world`](super::world()). Also if no machine
+/// acts, or if the walks lack some behaviour of the machines without a [`Waiver`](crate::spec::Waiver).
+#[track_caller]
+pub fn assert_walks_hold<S: Spec>(
+    spec: S,
+    limits: Limits,
+    seeds: Range<u64>,
+    actions_max: usize,
+) -> WalkSummary {
+    let rules = Rules::new(spec, limits).without_symmetry();
+    let starts = rules.starts_of_walks();
+    let goals: Vec<_> = rules.properties().iter().filter(|it| it.kind == Kind::Sometimes).collect();
+    let mut summary = WalkSummary { actions: 0, sometimes: goals.iter().map(|it| (it.name, 0)).collect() };
+    for seed in seeds.clone() {
+        let mut rng = Rng::new(seed, "walk");
+        let (origin, start) = starts[to_usize(rng.below(starts.len() as u64))].clone();
+        let mut met = vec![false; goals.len()];
+        let mut note = |world: &World<S>| {
+            for (is_met, goal) in met.iter_mut().zip(&goals) {
+                *is_met = *is_met || matches!(goal.claim, Claim::State(holds) if holds(world));
+            }
+        };
+        note(&start);
+        let choices = (0..actions_max).map(|_| u16::try_from(rng.below(1 << u16::BITS)).unwrap_or(0));
+        let walk = walk_from(&rules, origin, start, choices, |_, _, after| note(after));
+        if let Some(property) = walk.violated {
+            let remedy = remedy(Verdict::Violated(property)).map(|it| format!("{it}\n")).unwrap_or_default();
+            panic!(
+                "VIOLATED from seed {seed}: {property}\n{remedy}{}",
+                failure_text(&rules, &walk, property)
+            );
+        }
+        summary.actions += walk.steps() as u64;
+        for ((_, walks), is_met) in summary.sometimes.iter_mut().zip(met) {
+            *walks += u64::from(is_met);
+        }
+    }
+    if let Some(gap) = gap_of_walks(&rules) {
+        panic!("{gap}");
+    }
+    assert!(
+        summary.actions > 0 && rules.step_facts().has_progress,
+        "VACUOUS: no machine has acted, with the seeds {seeds:?} and {actions_max} actions for each. Raise those, offer a request or \
+         set a timer, and raise the limits that are 0"
+    );
+    announce(&rules, &summary, seeds.end - seeds.start);
+    summary
+}
+
+fn announce<S: Spec>(rules: &Rules<S>, summary: &WalkSummary, walks: u64) {
+    for (name, met) in &summary.sometimes {
+        let reservation = if *met == 0 { "NOT JUDGED: " } else { "" };
+        skipped::announce(&format!(
+            "{reservation}the `sometimes` \"{name}\" was met by {met} of {walks} walks"
+        ));
+    }
+    for (index, property) in rules.properties().iter().enumerate().skip(COMMON_PROPERTIES.len()) {
+        if rules.is_premise_met(index) == Some(false) {
+            skipped::announce(&format!("NOT JUDGED: no walk has met the premise of \"{}\"", property.name));
+        }
+    }
+    for claim in skipped::claims(rules, &[Kind::Eventually]) {
+        skipped::announce(&skipped::text(claim));
+    }
+}
