@@ -1,0 +1,165 @@
+//! Each entry point that takes a spec, against a false claim of each kind. It fails, or prints that it does not judge the claim.
+
+use std::process::Command;
+use std::{env, thread};
+
+use quorate_check::check::{Check, Level, Progress, Protocol, Report, RunOptions};
+use quorate_check::explore::{self, StaterightModel, WorldCheck};
+use quorate_check::liveness::{self, LivenessCheck};
+use quorate_check::prelude::*;
+use quorate_check::stateright::{Checker, Model};
+use quorate_check::world::Rules;
+use quorate_check::{fuzz, walk};
+
+use super::courier::Flaw::{self, FalseAlways, FalseLeadsTo, FalseObserved, FalseSometimes, FalseTransition};
+use super::courier::{CLAIM, limits};
+use super::{bytes, command, failure};
+
+/// Set in the copy of this test that runs the cells. Some of them print past the test harness.
+const IS_CHILD: &str = "QUORATE_TEST_CHILD";
+const FAILS: &str = "the cell fails: ";
+
+const FLAWS: [Flaw; 6] =
+    [Flaw::None, FalseAlways, FalseObserved, FalseTransition, FalseSometimes, FalseLeadsTo];
+const SEARCH: &[Flaw] = &[FalseLeadsTo];
+const LIVENESS: &[Flaw] = &[FalseSometimes];
+const WALK: &[Flaw] = &[FalseSometimes, FalseLeadsTo];
+const SIMULATION: &[Flaw] = &[FalseTransition, FalseSometimes, FalseLeadsTo];
+
+/// A name, the kinds that it does not judge, and its call.
+type EntryPoint = (&'static str, &'static [Flaw], fn(Flaw));
+
+const ENTRY_POINTS: &[EntryPoint] = &[
+    ("assert_all_hold", &[], |spec| quorate_check::assert_all_hold(spec, limits())),
+    ("assert_all_hold_with_stateright", &[], |spec| {
+        quorate_check::assert_all_hold_with_stateright(spec, limits());
+    }),
+    ("assert_holds", SEARCH, |spec| quorate_check::assert_holds(spec, limits())),
+    ("assert_holds_with_stateright", SEARCH, |spec| {
+        quorate_check::assert_holds_with_stateright(spec, limits());
+    }),
+    ("assert_walks_hold", WALK, |spec| _ = quorate_check::assert_walks_hold(spec, limits(), 0..9, 50)),
+    ("WorldCheck::assert_holds", SEARCH, |spec| assert_check(&safety_world(spec))),
+    ("LivenessCheck::assert_holds", LIVENESS, |spec| assert_check(&liveness_world(spec))),
+    ("WorldCheck::run", SEARCH, |spec| assert_report(&safety_world(spec))),
+    ("LivenessCheck::run", LIVENESS, |spec| assert_report(&liveness_world(spec))),
+    ("explore::run", SEARCH, |spec| assert_run(explore::run, spec)),
+    ("liveness::run", LIVENESS, |spec| assert_run(liveness::run, spec)),
+    ("StaterightModel", WALK, |spec| assert_model(StaterightModel::new(rules(spec)))),
+    ("with_named_properties", SEARCH, |spec| {
+        assert_model(StaterightModel::new(rules(spec)).with_named_properties());
+    }),
+    ("walk", WALK, |spec| assert_eq!(walk::walk(&rules(spec), &bytes(0)).violated, None)),
+    ("fuzz::world", WALK, |spec| fuzz::assert_ok(fuzz::world(&rules(spec), &bytes(0)))),
+    ("fuzz::world_from_bytes", WALK, |spec| {
+        fuzz::assert_ok(fuzz::world_from_bytes(&bytes(0), limits(), |_| Ok(spec)));
+    }),
+    ("check", &[], |spec| check(spec, &["check"])),
+    ("check of a safety world", SEARCH, |spec| check(spec, &["check", "--world", "world"])),
+    ("check of a liveness world", LIVENESS, |spec| check(spec, &["check", "--world", "liveness"])),
+    ("check by stateright", SEARCH, |spec| check(spec, &["check", "--engine", "stateright"])),
+    ("simulate", SIMULATION, |spec| {
+        eprintln!("{}", command(&simulated(spec), &["simulate", "--seeds", "0..2", "--events", "200"]));
+    }),
+    ("Registry::simulate", SIMULATION, |spec| {
+        let failures = simulated(spec).simulate("courier", 0..2, 200).unwrap().failures;
+        assert!(failures.is_empty(), "{failures:?}");
+    }),
+];
+
+#[test]
+fn a_false_claim_fails_or_is_named_as_not_judged() {
+    if env::var_os(IS_CHILD).is_some() {
+        return run_cells();
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    child.env(IS_CHILD, "yes").env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
+    let output = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    let mut cells = output.split('\0').skip(1);
+    for (name, skipped, _) in ENTRY_POINTS {
+        for flaw in FLAWS {
+            let cell = cells.next().unwrap();
+            let is_right = match cell.split_once(FAILS) {
+                // Without names, stateright has one property for all.
+                Some((_, text)) => {
+                    flaw != Flaw::None
+                        && !skipped.contains(&flaw)
+                        && (text.contains(CLAIM) || text.contains("\"safe\""))
+                }
+                None if flaw == Flaw::None => cell.contains("NOT JUDGED") != skipped.is_empty(),
+                None => skipped.contains(&flaw) && cell.lines().any(|line| disclaims(line, flaw)),
+            };
+            assert!(is_right, "{name}, {flaw:?}: {cell}");
+        }
+    }
+}
+
+/// Whether `line` names the false claim, or its whole kind, as not judged.
+fn disclaims(line: &str, flaw: Flaw) -> bool {
+    let kind = match flaw {
+        FalseSometimes => "`sometimes`",
+        FalseLeadsTo => "`LeadsTo`",
+        _ => "`check_transition`",
+    };
+    line.contains("NOT JUDGED") && line.contains(kind) && (line.contains(CLAIM) || !line.contains('"'))
+}
+
+fn run_cells() {
+    for (.., call) in ENTRY_POINTS {
+        for flaw in FLAWS {
+            eprintln!("\0");
+            // Some entry points name a claim only once on each thread.
+            if let Some(text) = thread::spawn(move || failure(|| call(flaw))).join().unwrap() {
+                eprintln!("{FAILS}{text}");
+            }
+        }
+    }
+}
+
+fn rules(spec: Flaw) -> Rules<Flaw> {
+    Rules::new(spec, limits())
+}
+
+fn safety_world(spec: Flaw) -> WorldCheck<Flaw> {
+    WorldCheck::new("courier", "world", "", move |_| (spec, limits()))
+}
+
+fn liveness_world(spec: Flaw) -> LivenessCheck<Flaw> {
+    LivenessCheck::new("courier", "world", "", move |_| (spec, limits()))
+}
+
+fn assert_check(check: &dyn Check) {
+    check.assert_holds(&RunOptions::default());
+}
+
+fn assert_report(check: &dyn Check) {
+    check.run(Level::Quick, &RunOptions::default(), &Progress::default()).assert_holds();
+}
+
+fn assert_run(run: fn(Rules<Flaw>, &RunOptions, &Progress) -> Report, spec: Flaw) {
+    let report = run(rules(spec), &RunOptions::default(), &Progress::default());
+    assert!(report.holds(), "{:?}", report.properties.iter().find(|it| !it.holds));
+}
+
+#[allow(clippy::disallowed_methods, reason = "users call it, and nothing cuts this run short")]
+fn assert_model(model: StaterightModel) {
+    model.checker().spawn_bfs().join().assert_properties();
+}
+
+fn check(spec: Flaw, args: &[&str]) {
+    eprintln!("{}", command(&Registry::of_world("courier", spec, limits()), args));
+}
+
+fn simulated(spec: Flaw) -> Registry {
+    let sample: fn(&mut _) -> Flaw = match spec {
+        FalseAlways => |_| FalseAlways,
+        FalseObserved => |_| FalseObserved,
+        FalseTransition => |_| FalseTransition,
+        FalseSometimes => |_| FalseSometimes,
+        FalseLeadsTo => |_| FalseLeadsTo,
+        _ => |_| Flaw::None,
+    };
+    Registry::new("test", vec![Protocol::new("courier", "").simulated(sample)])
+}
