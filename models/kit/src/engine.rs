@@ -6,11 +6,11 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::basics::{Bounds, Level, Reductions};
+use crate::basics::{Bounds, Kind, Level, Reductions};
 use crate::replay::Replayer;
 use crate::report::Report;
 use crate::spec::Waiver;
-use crate::usage::resident_bytes;
+use crate::usage::{is_memory_nearly_full, resident_bytes};
 use crate::world::Limits;
 
 /// A search that ends within this time prints nothing. The pause doubles after each line.
@@ -40,6 +40,13 @@ pub trait Check: Send + Sync {
     /// Whether [`Reductions`] have an effect on this check.
     fn supports_reductions(&self) -> bool {
         true
+    }
+
+    /// The claims of the spec that [`run`](Self::run) does not judge: each `LeadsTo` in a safety world, and each `sometimes` in a
+    /// liveness world. `assert_holds` prints them, and so does the command line unless another world has judged them.
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        let _ = level;
+        Vec::new()
     }
 
     /// Whether the spec of this world has `waiver`.
@@ -84,7 +91,7 @@ pub struct RunOptions {
     /// Stop at this number of distinct states. The report is then incomplete.
     pub max_states: Option<u64>,
     /// Stop once the process uses this much memory, or at once on a system that does not report memory. The report is
-    /// then incomplete.
+    /// then incomplete. `None` stands for four fifths of the memory of the machine or container on Linux, and for no limit elsewhere.
     pub max_memory_bytes: Option<u64>,
     /// Limits that replace those of the level, where set.
     pub limits: Limits,
@@ -98,7 +105,7 @@ impl RunOptions {
         let is_heavy = |most| resident_bytes().is_none_or(|used| used >= most);
         self.timeout.is_some_and(|timeout| began.elapsed() >= timeout)
             || self.max_states.is_some_and(|most| unique >= most)
-            || self.max_memory_bytes.is_some_and(is_heavy)
+            || self.max_memory_bytes.map_or_else(is_memory_nearly_full, is_heavy)
     }
 }
 

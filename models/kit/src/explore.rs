@@ -19,7 +19,7 @@
 //! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
 //! - **A crash keeps a prefix of the pending effects**, possibly of several steps. The prefix ends at a record, between
 //!   two entries of a record, at a notice, or at the end. A prefix that ends between two sends equals a longer one
-//!   whose last messages are lost.
+//!   whose last messages are lost. On a network without losses, the prefix may end before each send too.
 //! - **A flush makes one record durable.** A batch equals several flushes, and a torn batch a crash among them.
 //! - **Crash and restart are one action.** A node that is down does nothing, so a longer downtime equals a later crash.
 //! - **A timer that is set may expire at any time.** Every expiry must be safe, so states contain no due times.
@@ -64,6 +64,7 @@ use crate::erased::AnyRules;
 use crate::gaps::{add_gaps, judged_alone};
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
+use crate::skipped;
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
 use crate::world::{Limits, Rules, bounds};
@@ -77,7 +78,7 @@ pub(crate) use shortest::violation_at_end;
 
 /// The search that explores a world.
 #[derive(Clone, Copy)]
-enum Explorer {
+pub(crate) enum Explorer {
     Builtin,
     Stateright,
 }
@@ -186,6 +187,10 @@ impl<S: Spec> Check for WorldCheck<S> {
         Report { protocol: self.protocol, name: self.name, ..report }
     }
 
+    fn skipped_claims(&self, level: Level) -> Vec<(&'static str, Kind)> {
+        skipped::claims(&self.rules(level), skipped::BY_SEARCH)
+    }
+
     fn waives(&self, waiver: Waiver) -> bool {
         (self.setup)(Level::Quick).0.waivers().contains(&waiver)
     }
@@ -213,6 +218,7 @@ pub(crate) fn serve(explored: StaterightModel, port: u16) {
 /// are empty.
 pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) -> Report {
     let header = Header::new("", WorldRef::check("", Level::default(), options.limits));
+    skipped::mention(&rules, skipped::BY_SEARCH);
     let waives_premises = rules.waives(Waiver::UnmetPremises);
     judged_alone(run_search(Arc::new(rules), Explorer::Builtin, &header, options, progress), waives_premises)
 }
@@ -222,9 +228,10 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// The steps from the first 1,024 states are repeated 16 times, and must give equal results. That finds a random number or the order
 /// of a `HashMap`, but not a clock that counts seconds.
 ///
-/// The search has no limit of states. A long one [prints its progress](Progress::printed).
+/// The search has no limit of states, but fails [near the end of memory](RunOptions::max_memory_bytes).
+/// A long one [prints its progress](Progress::printed).
 ///
-/// It does not check liveness: call `assert_holds` of a [`LivenessCheck`](crate::liveness::LivenessCheck) as a `dyn Check`.
+/// It prints each `LeadsTo` of the spec as not judged. [`assert_all_hold`](crate::assert_all_hold) judges those too.
 ///
 /// # Panics
 /// If a property is violated, a `sometimes` property is never reached, a premise is never met, a step is not deterministic, or nothing
@@ -232,7 +239,7 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Builtin);
+    assert_search(spec, limits, Explorer::Builtin, skipped::BY_SEARCH);
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine.
@@ -241,13 +248,17 @@ pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
 /// As [`assert_holds`].
 #[track_caller]
 pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Stateright);
+    assert_search(spec, limits, Explorer::Stateright, skipped::BY_SEARCH);
 }
 
+/// `unjudged` has the kinds of claims that the caller does not judge either.
 #[track_caller]
-fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
+pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer, unjudged: &[Kind]) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
+    for claim in skipped::claims(&*rules, unjudged) {
+        skipped::announce(&skipped::text(claim));
+    }
     let report = Progress::printed(|progress| {
         repeat_and_search(rules.clone(), explorer, &header, &RunOptions::default(), progress)
     });

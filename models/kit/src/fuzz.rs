@@ -49,6 +49,7 @@
 // |---|---|
 // | `subject.rs` | the trait `Subject`: what a machine provides to be fuzzed |
 // | `steps.rs` | one machine with arbitrary inputs, a disk and crashes |
+// | `circumstances.rs` | the time, the choices and the origin of an input |
 // | `recovery.rs` | recovery from arbitrary disk contents |
 // | `decode.rs` | decoders: they return a value or a typed error, and each value has one encoding |
 // | `state.rs` | serialized machines |
@@ -60,10 +61,12 @@
 // | `ledger.rs`, `ledger/` | the ledger, against a reference implementation |
 // | `events.rs` | lists the events of a failed run of one machine |
 // | `world.rs` | a world whose initial state and actions are chosen by the bytes |
+// | `seeded.rs` | the same from seeds, without a fuzzer |
 // | `trace_file.rs` | the violation in such a world as a trace file and a drawing |
 // | `start.rs`, `vacuity.rs` | find a machine that never starts, and the gaps of a world |
 
 mod choice;
+mod circumstances;
 mod decode;
 mod events;
 mod frame;
@@ -71,6 +74,7 @@ mod image;
 mod ledger;
 pub mod pick;
 mod recovery;
+pub(crate) mod seeded;
 mod start;
 mod state;
 mod steps;
