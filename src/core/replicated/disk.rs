@@ -189,7 +189,14 @@ impl<S: Application> OnDisk<S> {
     /// Reports the size of the database's files, for the quota and for the thresholds of snapshots.
     pub fn set_state_bytes(replica: &mut Replica<S>, bytes: u64) {
         if let Some(external) = &mut replica.applier.external {
-            external.state_bytes = bytes;
+            external.file_bytes = bytes;
+        }
+    }
+
+    /// Reports how many of those bytes the database will reuse. A copy omits them, so the quota counts them once.
+    pub fn set_reusable_bytes(replica: &mut Replica<S>, bytes: u64) {
+        if let Some(external) = &mut replica.applier.external {
+            external.reusable_bytes = bytes;
         }
     }
 

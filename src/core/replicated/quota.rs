@@ -5,7 +5,8 @@
 //! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
 //! then on. The archive is never copied, so it counts once.
 //!
-//! A state on disk counts three times. Each side of a transfer holds its database, the files of the copy, and their chunks.
+//! A state on disk counts three times. Each side of a transfer holds its database, the files of the copy, and their chunks. Bytes
+//! that are in no copy count once: those that the database will reuse, and its growth since the current copy began.
 
 mod minority;
 mod relief;
@@ -158,7 +159,18 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn own_room(&self) -> Option<u64> {
-        let room = self.quota.disk?.room(self.stored_bytes(), self.single_bytes());
+        // The growth during a copy may use half of the reserve, before it pauses the writes.
+        self.room_without(self.applier.growth_during_copy().min(self.quota.disk?.reserve() / 2))
+    }
+
+    /// The room without the growth during a copy. If that growth caused a marker or a handover, each copy would abort itself.
+    fn lasting_room(&self) -> Option<u64> {
+        self.room_without(self.applier.growth_during_copy())
+    }
+
+    fn room_without(&self, exempt_bytes: u64) -> Option<u64> {
+        let room =
+            self.quota.disk?.room(self.stored_bytes(), self.single_bytes().saturating_sub(exempt_bytes));
         Some(room.min(self.quota.allowed_room))
     }
 
@@ -166,7 +178,7 @@ impl<S: Application> Replica<S> {
         let applier = &self.applier;
         let log = [applier.unsaved_bytes, applier.log_bytes, applier.backlog.bytes];
         let state = match &applier.external {
-            Some(external) => external.state_bytes.saturating_add(external.queued_bytes),
+            Some(external) => external.data_bytes().saturating_add(external.queued_bytes),
             None => self.raft().snapshot_bytes(),
         };
         log.into_iter().fold(state, u64::saturating_add)
@@ -174,7 +186,7 @@ impl<S: Application> Replica<S> {
 
     /// The bytes that count once, beside those that are stored.
     fn single_bytes(&self) -> u64 {
-        self.applier.state.sealed.bytes.saturating_add(self.applier.external_bytes())
+        self.applier.state.sealed.bytes.saturating_add(self.applier.file_bytes())
     }
 
     #[cfg(feature = "std")]
@@ -298,6 +310,7 @@ impl<S: Application> Replica<S> {
         if !is_unsaved {
             disk.abandoned = 0;
         }
+        let room = self.lasting_room().unwrap_or(room);
         // A few bytes in the log can delete most of the state, so a node without room saves a snapshot after any command.
         let is_full = room < self.config.raft.max_command_bytes as u64;
         if !is_full {

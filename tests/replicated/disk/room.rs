@@ -77,6 +77,37 @@ fn the_files_of_a_copy_take_no_room_from_the_quota() {
 }
 
 #[test]
+fn growth_during_a_copy_counts_once_and_aborts_no_copy() {
+    // Three times the state and the reserve leave 39 of 500 MiB. Half of the reserve is 62 MiB.
+    for (growth, has_room) in [(90 * MIB, true), (110 * MIB, false)] {
+        let (mut fixture, [leader, follower, lagging]) = Fixture::lagging(|_| {});
+        fixture.set_state_bytes(leader, 112 * MIB);
+        fixture.write_many(leader, 1);
+        fixture.report_space(leader, 0, 388 * MIB);
+        fixture.report_space(follower, 0, 500 * MIB);
+        fixture.report_space(lagging, 0, 500 * MIB);
+        fixture.event(leader, Event::Hold(Part::Copier));
+        fixture.event(lagging, Event::Isolate(false));
+        fixture.wait(1);
+
+        fixture.set_state_bytes(leader, 112 * MIB + growth);
+        fixture.write_many(leader, 1);
+        fixture.report_space(leader, 0, 276 * MIB - growth);
+        assert_eq!(fixture.write(leader).is_ok(), has_room);
+        fixture.wait(20);
+        assert!(fixture.host(leader).replica.raft().is_leader());
+        fixture.event(leader, Event::Resume(Part::Copier));
+        fixture.wait(1);
+        assert_eq!(fixture.count(leader, &Job::Checkpoint), 1);
+        assert_eq!(fixture.rows(lagging), fixture.rows(leader));
+
+        // Growth that outlasts the copy counts three times.
+        fixture.wait(10);
+        assert_eq!(fixture.host(leader).replica.room(), Some((leader, 0)));
+    }
+}
+
+#[test]
 fn the_checkpoint_of_a_backup_takes_no_room_from_the_quota() {
     for is_backing_up in [true, false] {
         let (mut fixture, [leader, ..]) = Fixture::new(|_| {});

@@ -15,7 +15,11 @@ pub(in crate::replicated) struct External<C> {
     /// The notices of Raft about committed entries and snapshots. Empty between steps.
     pub(super) notices: VecDeque<Notice<C>>,
     /// The size of the database's files.
-    pub(in crate::replicated) state_bytes: u64,
+    pub(super) file_bytes: u64,
+    /// The part of them that the database will reuse, and that a copy omits.
+    pub(super) reusable_bytes: u64,
+    /// The sizes at the start of this node's copy, while it makes or stores one.
+    pub(super) before_copy: Option<Sizes>,
     /// An estimate for the committed entries that the data lack.
     pub(in crate::replicated) queued_bytes: u64,
     /// The last index of the current snapshot, if that is a copy. No other snapshot is sent.
@@ -30,15 +34,24 @@ pub(in crate::replicated) struct External<C> {
     pub(in crate::replicated) may_have_digests: bool,
 }
 
+/// The sizes of a database at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Sizes {
+    file_bytes: u64,
+    data_bytes: u64,
+}
+
 /// The ids of the requests to Raft that save and read chunks.
 pub(super) const SAVE: RequestId = RequestId(u64::MAX);
 pub(super) const READ: RequestId = RequestId(u64::MAX - 1);
 
 impl<C> External<C> {
-    pub(super) const fn new(state_bytes: u64) -> Self {
+    pub(super) const fn new(file_bytes: u64) -> Self {
         Self {
             notices: VecDeque::new(),
-            state_bytes,
+            file_bytes,
+            reusable_bytes: 0,
+            before_copy: None,
             queued_bytes: 0,
             copy: None,
             needs_marker: false,
@@ -46,6 +59,16 @@ impl<C> External<C> {
             digest: None,
             may_have_digests: true,
         }
+    }
+
+    /// The size of a copy. While one exists, later growth is no part of it.
+    pub(in crate::replicated) fn data_bytes(&self) -> u64 {
+        let data_bytes = self.file_bytes.saturating_sub(self.reusable_bytes);
+        self.before_copy.map_or(data_bytes, |before| before.data_bytes.min(data_bytes))
+    }
+
+    pub(super) fn on_copy_begun(&mut self) {
+        self.before_copy = Some(Sizes { file_bytes: self.file_bytes, data_bytes: self.data_bytes() });
     }
 
     /// Whether a notice of Raft is about the state.
@@ -72,9 +95,20 @@ impl<C> External<C> {
 }
 
 impl<T, C: Payload, E> Applier<T, C, E> {
-    /// The size of the database's files. 0 for a state in memory.
+    /// The size of the database's data. 0 for a state in memory.
     pub(in crate::replicated) fn external_bytes(&self) -> u64 {
-        self.external.as_ref().map_or(0, |external| external.state_bytes)
+        self.external.as_deref().map_or(0, External::data_bytes)
+    }
+
+    /// The size of the database's files. 0 for a state in memory.
+    pub(in crate::replicated) fn file_bytes(&self) -> u64 {
+        self.external.as_ref().map_or(0, |external| external.file_bytes)
+    }
+
+    /// By how much the files have grown since this node's copy began. A database retains old pages while a checkpoint reads them.
+    pub(in crate::replicated) fn growth_during_copy(&self) -> u64 {
+        let before = self.external.as_ref().and_then(|external| external.before_copy);
+        before.map_or(0, |before| self.file_bytes().saturating_sub(before.file_bytes))
     }
 
     /// Notes that a full or damaged disk needs a marker, if one would help. `disk/saving.rs` has all other reasons for a snapshot.

@@ -183,6 +183,12 @@ impl<S: Application> OnDisk<S> {
         if self.saver.copier == Copier::Holding && !self.saver.is_copying() {
             self.ask_copier(Job::DeleteCopy);
         }
+        if let Some(external) = &mut replica.applier.external
+            && external.copy.is_none()
+            && !self.saver.is_copying()
+        {
+            external.before_copy = None;
+        }
         match &self.saver.save {
             Some(save) if save.waits_for.is_none() => return self.write_chunk(replica, cx),
             Some(_) => {}
@@ -242,7 +248,7 @@ impl<S: Application> OnDisk<S> {
 
     /// Notes a report of the store, and returns the used bytes with those of the database.
     pub(super) fn on_disk_space(&mut self, replica: &Replica<S>, store_bytes: u64, free_bytes: u64) -> u64 {
-        let mut used_bytes = store_bytes.saturating_add(replica.applier.external_bytes());
+        let mut used_bytes = store_bytes.saturating_add(replica.applier.file_bytes());
         // The quota has reserved the temporary files of a copy. If they lowered the capacity too, a copy would abort itself. They are
         // gone once it is saved or installed, but a report may be older than that.
         let has_checkpoint = self.saver.copier != Copier::Idle || self.saver.is_backing_up;
@@ -283,6 +289,9 @@ impl<S: Application> OnDisk<S> {
                 return self
                     .jobs
                     .push_back((Job::ReportNoRoom { needed_bytes, free_bytes }, Release::Immediate));
+            }
+            if let Some(external) = &mut replica.applier.external {
+                external.on_copy_begun();
             }
             self.ask_copier(Job::Checkpoint);
         }

@@ -73,6 +73,7 @@ impl<S: Application> Replica<S> {
         if room >= AMPLE_BYTES && self.quota.peers.values().any(|(room, _)| *room < AMPLE_BYTES) {
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(AMPLE_BYTES)));
         }
+        let room = if self.quota.minority.is_declining() { 0 } else { self.lasting_room().unwrap_or(room) };
         // With a margin, since equal disks do not run full at the same entry.
         let is_short = self.config.enforce_quota
             && room < self.largest_command()

@@ -76,6 +76,7 @@ pub(super) trait AnyDatabase: Send {
     fn apply(&mut self, batch: &EncodedBatch) -> Fallible<Vec<Response>>;
     fn sync(&mut self) -> Fallible;
     fn digest(&mut self) -> Fallible<Option<u64>>;
+    fn reusable_bytes(&self) -> Fallible<u64>;
 }
 
 struct KindOf<D: DiskStateMachine>(D::Options);
@@ -124,6 +125,10 @@ impl<D: DiskStateMachine> AnyDatabase for D {
 
     fn digest(&mut self) -> Fallible<Option<u64>> {
         DiskStateMachine::digest(self)
+    }
+
+    fn reusable_bytes(&self) -> Fallible<u64> {
+        DiskStateMachine::reusable_bytes(self)
     }
 }
 

@@ -233,7 +233,16 @@ impl OpenState {
     }
 
     /// The size of the current database.
-    pub(super) fn bytes(&self) -> u64 {
-        tree::size(&self.current.home().numbered(self.current.directory.number))
+    pub(super) fn size(&self) -> Size {
+        let reusable = call(|| "`reusable_bytes`".into(), || self.database.reusable_bytes());
+        let file_bytes = tree::size(&self.current.home().numbered(self.current.directory.number));
+        Size { file_bytes, reusable_bytes: reusable.unwrap_or(0) }
     }
+}
+
+/// One measurement of a database.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) file_bytes: u64,
+    pub(super) reusable_bytes: u64,
 }

@@ -44,7 +44,8 @@ impl<C> Batch<C> {
 ///   commit. Also use no clock, no random number, and no order that the data do not define.
 /// - **A change of the schema is a command**, with a new [version](Self::version_of). If `open` made it, the nodes would change at
 ///   different entries.
-/// - **Deletions must shrink the files.** The [quota](crate::replicated#the-quota) counts their size.
+/// - **Deletions must shrink the files, or raise [`reusable_bytes`](Self::reusable_bytes).** The [quota](crate::replicated#the-quota)
+///   counts their size.
 ///
 /// [`docs/guides/disk.md`] replicates SQLite. `testing::check_disk_state` tests an implementation.
 ///
@@ -124,5 +125,17 @@ pub trait DiskStateMachine: Sized + Send + 'static {
     /// The node stops.
     fn digest(&mut self) -> Fallible<Option<u64>> {
         Ok(None)
+    }
+
+    /// The bytes of the files that later batches will reuse, and that a [`checkpoint`](Self::checkpoint) omits, such as free pages.
+    /// The quota counts them once, and all others three times. So deletions make room even if the files never shrink.
+    ///
+    /// It is called up to ten times a second, between batches. If the number is costly, compute it in `open` and in
+    /// [`sync`](Self::sync).
+    ///
+    /// # Errors
+    /// The node continues, and counts no byte as reusable.
+    fn reusable_bytes(&self) -> Fallible<u64> {
+        Ok(0)
     }
 }

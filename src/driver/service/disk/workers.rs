@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use super::erased::{Kind, StateError, call};
 use super::files::Packer;
-use super::home::{BACKUP, Current, Home, OUTGOING, OpenState};
+use super::home::{BACKUP, Current, Home, OUTGOING, OpenState, Size};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::inbox::{Inbox, Stop};
 use crate::driver::runtime::monitor::{Channel, Monitor, block_for, block_on};
@@ -51,7 +51,9 @@ impl Attachment {
         cx: &mut impl Context<Replica<Erased>>,
     ) {
         let results = take(&mut *lock(&self.workers.results));
-        OnDisk::set_state_bytes(replica, self.workers.state_bytes());
+        let size = *lock(&self.workers.size);
+        OnDisk::set_state_bytes(replica, size.file_bytes);
+        OnDisk::set_reusable_bytes(replica, size.reusable_bytes);
         for result in results {
             self.core.finish(replica, result, cx);
         }
@@ -84,7 +86,7 @@ pub(in crate::driver::service) struct Workers {
     results: Mutex<Vec<JobResult>>,
     /// `None` once the node has stopped.
     current: Mutex<Option<Current>>,
-    state_bytes: AtomicU64,
+    size: Mutex<Size>,
     /// The index of the last stamp that `current` has.
     stamped: AtomicU64,
     /// The names of the checkpoints on the disk.
@@ -104,7 +106,7 @@ impl Workers {
             copies: Channel::new(),
             results: Mutex::default(),
             current: Mutex::new(Some(state.current.clone())),
-            state_bytes: AtomicU64::new(state.bytes()),
+            size: Mutex::new(state.size()),
             stamped: AtomicU64::new(index_of(stamp)),
             checkpoints: Monitor::default(),
             copying: Mutex::default(),
@@ -172,7 +174,7 @@ impl Workers {
     }
 
     pub(in crate::driver::service) fn state_bytes(&self) -> u64 {
-        self.state_bytes.load(Ordering::Relaxed)
+        lock(&self.size).file_bytes
     }
 
     /// The directories that a copy has replaced, and that a reader retains.
@@ -234,7 +236,8 @@ impl Workers {
     /// Publishes the size of the database. Returns the least pause before the next measurement.
     fn measure(&self, state: &OpenState) -> Duration {
         let stopwatch = Stopwatch::start();
-        self.state_bytes.store(state.bytes(), Ordering::Relaxed);
+        let size = state.size();
+        *lock(&self.size) = size;
         stopwatch.elapsed().saturating_mul(MEASURE_PAUSE_FACTOR)
     }
 
