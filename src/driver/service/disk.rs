@@ -32,7 +32,9 @@ use self::workers::Workers;
 use super::erased::AnyValue;
 use super::node::Node;
 use super::reply::{Untyped, Value};
-use super::{BackupError, BackupInfo, Event, Health, Member, Progress, Reply, Service, Session, Stage};
+use super::{
+    BackupError, BackupInfo, Event, Health, Leadership, Member, Progress, Reply, Service, Session, Stage,
+};
 use crate::driver::adapter::running::{RunningNode, forward_lifecycle, forward_probes};
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::runtime::metrics::Metrics;
@@ -126,10 +128,23 @@ impl<D: DiskStateMachine> DiskService<D> {
         self.service.applied_after(index)
     }
 
+    /// As [`Service::leadership`]. By then, the database has all writes of earlier leaders.
+    pub fn leadership(&self) -> Reply<Leadership> {
+        self.service.leadership()
+    }
+
+    /// As [`Service::write_as_leader`].
+    pub fn write_as_leader(&self, leadership: &Leadership, command: D::Command) -> Reply<D::Response> {
+        let reply = self.service.write_during(leadership, Self::prepare(&command));
+        reply.converted(decode_response::<D::Response>)
+    }
+
     fn submit(&self, command: &D::Command, number: Option<CommandNumber>) -> Reply<D::Response> {
-        let prepared =
-            PreparedCommand::new(command, D::ENCODING, D::version_of(command), D::may_grow(command));
-        self.service.node().write(prepared, number).converted(decode_response::<D::Response>)
+        self.service.node().write(Self::prepare(command), number).converted(decode_response::<D::Response>)
+    }
+
+    fn prepare(command: &D::Command) -> PreparedCommand {
+        PreparedCommand::new(command, D::ENCODING, D::version_of(command), D::may_grow(command))
     }
 
     /// The replica returns a query that it does not know. So the reply finds the workers, and the database that is current by then.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::reply::{Promise, Untyped, Value};
 use super::{Reply, Served, Service};
 use crate::driver::runtime::lock;
-use crate::internal::replicated::Application;
+use crate::internal::replicated::{Application, PreparedCommand};
 use crate::raft::{Index, Term};
 use crate::replicated::{Cause, Error};
 
@@ -54,11 +54,14 @@ impl<S: Served> Service<S> {
     /// As [`write`](Self::write), but only this node appends the command, and only during `leadership`. So the command precedes
     /// all entries of later leaders, or never runs. After the leadership it fails with [`Cause::LeadershipEnded`].
     pub fn write_as_leader(&self, leadership: &Leadership, command: S::Command) -> Reply<S::Response> {
+        self.write_during(leadership, <S as Application>::prepare(command)).typed()
+    }
+
+    pub(super) fn write_during(&self, leadership: &Leadership, command: PreparedCommand) -> Untyped {
         if !Arc::ptr_eq(&leadership.feed, &self.node().state.feed) {
-            return Untyped::ready(Err(Error::NotApplied(Cause::LeadershipEnded))).typed();
+            return Untyped::ready(Err(Error::NotApplied(Cause::LeadershipEnded)));
         }
-        let command = <S as Application>::prepare(command);
-        self.node().write_in_term(command, leadership.term).typed()
+        self.node().write_in_term(command, leadership.term)
     }
 }
 

@@ -167,3 +167,17 @@ fn a_digest_finds_the_database_that_differs() {
     }
     assert!(matches!(fixture.back_up(3), Err(BackupError::Diverged { .. })));
 }
+
+#[test]
+fn only_the_leader_writes_during_its_leadership() {
+    let mut fixture = Fixture::started(1);
+    let first = fixture.node(1).leadership().wait().unwrap();
+    assert_eq!(fixture.node(1).write_as_leader(&first, Change::Add(5)).wait(), Ok(5));
+    fixture.stop(1);
+    fixture.start(1);
+
+    let second = fixture.node(1).leadership().wait().unwrap();
+    let late = fixture.node(1).write_as_leader(&first, Change::Add(100)).wait();
+    assert_eq!(late, Err(Error::NotApplied(Cause::LeadershipEnded)));
+    assert_eq!(fixture.node(1).write_as_leader(&second, Change::Add(1)).wait(), Ok(6));
+}
