@@ -11,3 +11,4 @@ mod program;
 mod serving;
 mod starting;
 mod tally;
+mod wrong_copies;

@@ -5,9 +5,10 @@
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::erased::{AnyReader, Kind, Opened, call, kind_of};
 use super::files::Packer;
@@ -15,7 +16,7 @@ use super::{DiskStateMachine, Fallible};
 use crate::driver::runtime::child::{Parent, Role, kill_self, write_file};
 use crate::driver::runtime::monitor::Monitor;
 use crate::driver::runtime::{
-    Stopwatch, block_thread, random, read_file, spawn_joinable, spawn_thread, tree,
+    Stopwatch, block_thread, lock, random, read_file, spawn_joinable, spawn_thread, tree,
 };
 use crate::id::ClusterId;
 use crate::internal::replicated::disk::{EncodedBatch, Response, Stamp};
@@ -27,7 +28,13 @@ use crate::wire;
 /// The lengths of batches that are compared with batches of one command. The last is the longest that a node makes.
 const LENGTHS: [u64; 3] = [2, 3, LONGEST];
 const LONGEST: u64 = 1024;
-const COPIES: usize = 12;
+/// In each round, the database is copied beside one sync, and then beside batches.
+const COPY_ROUNDS: usize = 16;
+/// The batches between two rounds. They give the sync data to move.
+const UNSYNCED_BATCHES: u64 = 32;
+/// The most copies beside one sync, which may wait for a gap between them, and how many of the last ones are examined.
+const COPIES_BESIDE_SYNC: usize = 256;
+const EXAMINED_COPIES: usize = 6;
 /// The length of the batches beside those copies.
 const WRITER_LENGTH: u64 = 2;
 const KILLS: usize = 32;
@@ -36,6 +43,7 @@ const BATCHES_UNTIL_KILL: u32 = 4;
 /// The file with the commands, and the database, of the children.
 const COMMANDS: &str = "commands";
 const KILLED: &str = "killed";
+const ONE_TRANSACTION: &str = "`checkpoint` must read stamp and data in one transaction. In a copy";
 
 /// Checks an implementation of [`DiskStateMachine`] with your `commands`. Call it in a `#[test]`.
 ///
@@ -47,7 +55,8 @@ const KILLED: &str = "killed";
 /// | results that depend on the bounds of batches | comparing responses, data and digests for batches of several lengths |
 /// | a response that callers would never receive | decoding it |
 /// | a stamp that is not stored or not returned | opening the database again, also after an empty batch |
-/// | an inconsistent or old copy, or one that still changes | making checkpoints while batches are applied |
+/// | an inconsistent or old copy, or one that still changes | making checkpoints beside batches and syncs |
+/// | a copy that lacks what `dump` omits, such as an index | applying the commands to each copy, and comparing responses, data and digests |
 /// | a stamp outside the transaction | killing a child process during its batches |
 /// | a digest or a response that depends on memory | comparing them after those kills |
 ///
@@ -239,55 +248,110 @@ impl Check<'_> {
     }
 
     fn copies(&self) -> Fallible {
-        let mut reference = self.create("never-copied")?;
-        for (directory, possible) in self.copy_during_batches()? {
-            // A node opens a checkpoint once, and then sends its files to another directory.
-            drop(self.subject.open(&directory)?);
-            let mut packer = Packer::new(&directory)?;
-            while packer.next_part()?.is_some() {}
-            let moved = directory.with_extension("moved");
-            tree::rename(&directory, &moved)?;
-
-            let copy = self.subject.open(&moved)?;
-            if copy.applied > *possible.end() {
-                return Err("a copy has changed after `checkpoint` has returned: copy the files, and do not link them".into());
+        let mut references = References {
+            at_copy: self.create("never-copied")?,
+            ahead: self.create("never-copied-ahead")?,
+            responses: Vec::new(),
+        };
+        let original = Arc::new(Mutex::new(self.create("copied")?));
+        lock(&original).apply(1)?;
+        for _ in 0..COPY_ROUNDS {
+            let copies = self.copy_beside_writer(&original)?;
+            // These batches also change a copy that shares its files with the original.
+            for _ in 0..UNSYNCED_BATCHES {
+                lock(&original).apply(WRITER_LENGTH)?;
             }
-            if copy.applied < reference.applied.max(*possible.start()) {
-                return Err(
-                    "a copy must have the stamp of the latest batch, and has none or an older one".into()
-                );
+            for Copied { directory, possible } in copies {
+                let moved = self.transfer(&directory)?;
+                self.examine(self.subject.open(&moved)?, &possible, &mut references)?;
+                tree::remove(&moved)?;
             }
-            reference.advance(copy.applied, LONGEST)?;
-            self.compare(
-                &copy,
-                &reference,
-                "`checkpoint` must read stamp and data in one transaction. In a copy",
-            )?;
         }
         Ok(())
     }
 
-    /// Returns the directory of each copy, with the numbers of commands that it may have.
-    fn copy_during_batches(&self) -> Fallible<Vec<(PathBuf, RangeInclusive<u64>)>> {
-        let mut instance = self.create("copied")?;
-        instance.apply(1)?;
-        let reader = Arc::clone(&instance.opened.reader);
-        let writer = Arc::new(Writer { applied: AtomicU64::new(instance.applied), ..Writer::default() });
-        let shared = Arc::clone(&writer);
-        let thread = spawn_joinable("batches".into(), Box::new(move || shared.run(&mut instance)))?;
+    /// A node opens a checkpoint once, and then sends its files to another directory.
+    fn transfer(&self, directory: &Path) -> Fallible<PathBuf> {
+        drop(self.subject.open(directory).map_err(|error| format!("{ONE_TRANSACTION}, {error}"))?);
+        let mut packer = Packer::new(directory)?;
+        while packer.next_part()?.is_some() {}
+        let moved = directory.with_extension("moved");
+        tree::rename(directory, &moved)?;
+        Ok(moved)
+    }
 
-        let copy = |number| {
-            let directory = self.path(&format!("copy-{number}"));
-            tree::create_directory(&directory)?;
-            let returned = writer.applied.load(Ordering::SeqCst);
-            call(|| "`checkpoint`".into(), || self.subject.kind.checkpoint(&reader, &directory))?;
-            // One further batch may have committed, and not yet returned.
-            Ok((directory, returned..=writer.applied.load(Ordering::SeqCst) + WRITER_LENGTH))
-        };
-        let copies: Fallible<Vec<_>> = (0..COPIES).map(copy).collect();
+    fn examine(
+        &self,
+        mut copy: Instance,
+        possible: &RangeInclusive<u64>,
+        references: &mut References,
+    ) -> Fallible {
+        const RULE: &str =
+            "`checkpoint` must copy all that commands depend on. After further commands in a copy";
+        let References { at_copy, ahead, responses } = references;
+        if copy.applied > *possible.end() {
+            return Err(
+                "a copy has changed after `checkpoint` has returned: copy the files, and do not link them"
+                    .into(),
+            );
+        }
+        if copy.applied < at_copy.applied.max(*possible.start()) {
+            return Err("a copy must have the stamp of the latest batch, and has none or an older one".into());
+        }
+        at_copy.advance(copy.applied, LONGEST)?;
+        self.compare(&copy, at_copy, ONE_TRANSACTION)?;
+        if copy.digest()? != at_copy.digest()? {
+            return Err("the same data have another digest in a copy: copy it with the data".into());
+        }
+
+        let copied = usize::try_from(copy.applied)?;
+        let last = copy.applied + self.subject.commands.len() as u64;
+        responses.extend(ahead.advance(last, LONGEST)?);
+        if copy.advance(last, LONGEST)? != responses[copied..] {
+            return Err(format!("{RULE}, the responses differ").into());
+        }
+        self.compare(&copy, ahead, RULE)?;
+        if copy.digest()? != ahead.digest()? {
+            return Err(format!("{RULE}, the digest differs").into());
+        }
+        Ok(())
+    }
+
+    fn copy_beside_writer(&self, original: &Arc<Mutex<Instance>>) -> Fallible<VecDeque<Copied>> {
+        let reader = Arc::clone(&lock(original).opened.reader);
+        let applied = AtomicU64::new(lock(original).applied);
+        let writer = Arc::new(Writer { applied, ..Writer::default() });
+        let shared = Arc::clone(&writer);
+        let original = Arc::clone(original);
+        let thread = spawn_joinable("batches".into(), Box::new(move || shared.run(&mut lock(&original))))?;
+        let copies = self.copy_until_synced(&reader, &writer);
         writer.is_stopped.store(true, Ordering::SeqCst);
         thread.join();
         writer.failure.change(Option::take).map_or(copies, Err)
+    }
+
+    /// Copies without a pause, so that one copy meets the moment at which the sync moves data between files.
+    fn copy_until_synced(&self, reader: &AnyReader, writer: &Writer) -> Fallible<VecDeque<Copied>> {
+        let mut copies = VecDeque::new();
+        for number in 0..COPIES_BESIDE_SYNC {
+            let is_last = writer.has_synced.load(Ordering::SeqCst);
+            let returned = writer.applied.load(Ordering::SeqCst);
+            let directory = self.path(&format!("copy-{returned}-{number}"));
+            tree::create_directory(&directory)?;
+            call(|| "`checkpoint`".into(), || self.subject.kind.checkpoint(reader, &directory))?;
+            // One further batch may have committed, and not yet returned.
+            let possible = returned..=writer.applied.load(Ordering::SeqCst) + WRITER_LENGTH;
+            copies.push_back(Copied { directory, possible });
+            if copies.len() > EXAMINED_COPIES
+                && let Some(oldest) = copies.pop_front()
+            {
+                tree::remove(&oldest.directory)?;
+            }
+            if is_last {
+                break;
+            }
+        }
+        Ok(copies)
     }
 
     fn compare(&self, instance: &Instance, reference: &Instance, rule: &str) -> Fallible {
@@ -314,17 +378,35 @@ impl Check<'_> {
     }
 }
 
-/// The thread that applies batches beside the checkpoints.
+/// The result of a checkpoint.
+struct Copied {
+    directory: PathBuf,
+    /// The numbers of commands that it may have.
+    possible: RangeInclusive<u64>,
+}
+
+/// The databases that copies are compared with. There are two, because neither can go back for the next copy.
+struct References {
+    at_copy: Instance,
+    /// It has also applied the commands with which the copy continues.
+    ahead: Instance,
+    /// All responses of `ahead`.
+    responses: Vec<Response>,
+}
+
+/// The thread that syncs once, and then applies batches, beside the checkpoints.
 #[derive(Default)]
 struct Writer {
     applied: AtomicU64,
+    has_synced: AtomicBool,
     is_stopped: AtomicBool,
     failure: Monitor<Option<Box<dyn core::error::Error + Send + Sync>>>,
 }
 
 impl Writer {
     fn run(&self, instance: &mut Instance) {
-        let mut outcome = Ok(());
+        let mut outcome = instance.sync();
+        self.has_synced.store(true, Ordering::SeqCst);
         while outcome.is_ok() && !self.is_stopped.load(Ordering::SeqCst) {
             outcome = instance.apply(WRITER_LENGTH).map(drop);
             self.applied.store(instance.applied, Ordering::SeqCst);
