@@ -151,6 +151,8 @@ impl Read for Download<'_> {
 /// Checks that a backup is complete and undamaged, and shows its origin. Or inspects the store of a stopped node.
 ///
 /// For a store it shows the last entry that a recovery would reach, and each damaged part with its remedy. Nothing is changed.
+///
+/// It does not check the database of a state on disk. An intact backup has any damage that the database had when it was copied.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct Verify {
     /// The backup, or the directory of the node.
@@ -174,6 +176,13 @@ impl Verify {
 fn inspect(directory: &Path) -> Result<(), Error> {
     let inspection = Inspection::of(directory).map_err(BackupError::Store)?;
     print(&inspection);
+    let database = directory.join("quorate.state");
+    if database.exists() {
+        print(format_args!(
+            "The database in {} was not read, and may be damaged: check it with its own tools, and compare it with another node.",
+            database.display()
+        ));
+    }
     #[cfg(feature = "sharding")]
     if quorate::driver::sharding::Setup::exists(directory) {
         quorate::driver::sharding::Setup::saved_layout(directory).map_err(BackupError::Store)?;

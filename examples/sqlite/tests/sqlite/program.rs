@@ -56,6 +56,7 @@ fn a_backup_and_a_survivor_each_found_a_new_cluster() {
         cluster.processes.stop(1).unwrap();
     }
     cluster.processes.kill(NODES);
+    assert!(output(&["verify", &survivor]).unwrap().contains("quorate.state was not read"));
 
     let refusal = cluster.operate(&["restore", &backup, "--with", &survivor], 4).unwrap_err();
     assert!(refusal.contains("--accept-loss"), "{refusal}");
