@@ -1,0 +1,114 @@
+//! The functions whose results differ between nodes. They are replaced, because the authorizer misses those in defaults and checks.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, Mutex};
+
+use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::types::{Null, Value};
+use rusqlite::{Connection, Error, ffi, params_from_iter};
+
+use super::{Guards, USE_THE_POOL};
+use crate::{Refusal, lock};
+
+pub(super) const PASS_THE_TIME: &str = "each node has its own clock, so put the time into the command";
+const PASS_THE_VALUE: &str = "each node would draw another value, so put one into the command";
+const USE_RETURNING: &str = "a restart resets it, so use RETURNING, or the result of `Sql::execute`";
+
+/// The name, the number of arguments, and the remedy.
+const REFUSED: [(&str, i32, &str); 13] = [
+    ("current_date", 0, PASS_THE_TIME),
+    ("current_time", 0, PASS_THE_TIME),
+    ("current_timestamp", 0, PASS_THE_TIME),
+    ("random", 0, PASS_THE_VALUE),
+    ("randomblob", 1, PASS_THE_VALUE),
+    ("changes", 0, USE_RETURNING),
+    ("last_insert_rowid", 0, USE_RETURNING),
+    ("total_changes", 0, USE_RETURNING),
+    ("fts5_source_id", 0, USE_THE_POOL),
+    ("sqlite_compileoption_get", 1, USE_THE_POOL),
+    ("sqlite_compileoption_used", 1, USE_THE_POOL),
+    ("sqlite_source_id", 0, USE_THE_POOL),
+    ("sqlite_version", 0, USE_THE_POOL),
+];
+
+const ANY_COUNT: i32 = -1;
+/// These read the clock or the time zone only for some arguments, which may come from the data.
+const DATES: [(&str, i32); 7] = [
+    ("date", ANY_COUNT),
+    ("datetime", ANY_COUNT),
+    ("julianday", ANY_COUNT),
+    ("strftime", ANY_COUNT),
+    ("time", ANY_COUNT),
+    ("timediff", 2),
+    ("unixepoch", ANY_COUNT),
+];
+
+pub(super) fn violation_of(function: &str) -> Option<Refusal> {
+    let (name, _, remedy) = REFUSED.iter().find(|(name, ..)| name.eq_ignore_ascii_case(function))?;
+    Some(Refusal::forbidden(name, remedy))
+}
+
+pub(super) fn replace(connection: &Connection, guards: &Guards) -> rusqlite::Result<()> {
+    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+    for (name, count, remedy) in REFUSED {
+        let guards = guards.clone();
+        connection.create_scalar_function(name, count, flags, move |_| {
+            Err::<Null, _>(refuse(&guards, Refusal::forbidden(name, remedy)))
+        })?;
+    }
+
+    let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;
+    let calendar = Calendar { connection: Connection::open_in_memory()?, statements: BTreeMap::new() };
+    let calendar = Arc::new(Mutex::new(calendar));
+    for (name, count) in DATES {
+        let guards = guards.clone();
+        let calendar = Arc::clone(&calendar);
+        connection.create_scalar_function(name, count, flags, move |arguments| {
+            lock(&calendar).evaluate(name, arguments).map_err(|error| match error {
+                Error::SqliteFailure(cause, _) if cause.extended_code.get() == ffi::SQLITE_ERROR => {
+                    let what = format!("{name}() of the current time or time zone");
+                    refuse(&guards, Refusal::forbidden(what, PASS_THE_TIME))
+                }
+                // With a text, SQLite would replace the code, and a lack of memory would become a refusal.
+                Error::SqliteFailure(cause, _) => Error::SqliteFailure(cause, None),
+                error => error,
+            })
+        })?;
+    }
+    Ok(())
+}
+
+fn refuse(guards: &Guards, violation: Refusal) -> Error {
+    guards.report(violation.clone());
+    Error::UserFunctionError(violation.into())
+}
+
+/// Evaluates the original date functions in generated columns. There SQLite itself refuses each use of the clock or the time zone.
+struct Calendar {
+    connection: Connection,
+    /// By the function and its number of arguments.
+    statements: BTreeMap<(&'static str, usize), String>,
+}
+
+impl Calendar {
+    fn evaluate(&mut self, name: &'static str, arguments: &Context<'_>) -> rusqlite::Result<Value> {
+        let count = arguments.len();
+        let statement = match self.statements.entry((name, count)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(create_table(&self.connection, name, count)?),
+        };
+        let values = (0..count).map(|at| arguments.get_raw(at));
+        self.connection.prepare_cached(statement)?.query_row(params_from_iter(values), |row| row.get(0))
+    }
+}
+
+/// Returns the statement that evaluates the function.
+fn create_table(connection: &Connection, name: &str, count: usize) -> rusqlite::Result<String> {
+    let columns: String = (0..count).map(|at| format!(", a{at}")).collect();
+    let arguments = columns.trim_start_matches(',');
+    connection.execute_batch(&format!(
+        "CREATE TABLE {name}{count} (id INTEGER PRIMARY KEY {columns}, result AS ({name}({arguments})))"
+    ))?;
+    Ok(format!("REPLACE INTO {name}{count} VALUES (0 {}) RETURNING result", ", ?".repeat(count)))
+}

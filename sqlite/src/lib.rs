@@ -1,0 +1,127 @@
+//! SQLite, replicated with Raft. You write your commands, and one function that executes them at every node.
+//!
+//! This package owns the transactions, migrations, the write-ahead log (WAL), copies, a digest, and a pool of read-only
+//! connections. It is experimental, as is the state on disk below it.
+//!
+//! ```
+//! use quorate_sqlite::{Refusal, Sql, SqlStateMachine, Sqlite, migrate};
+//!
+//! const MIGRATIONS: &[&str] = &["CREATE TABLE stock (item TEXT PRIMARY KEY, count INTEGER CHECK (count >= 0))"];
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! enum Command {
+//!     Migrate(u32, String),
+//!     Add(String, i32),
+//! }
+//!
+//! struct Shop;
+//!
+//! impl SqlStateMachine for Shop {
+//!     type Command = Command;
+//!     type Response = i64;
+//!
+//!     fn execute(sql: &mut Sql, command: Command) -> Result<i64, Refusal> {
+//!         match command {
+//!             Command::Migrate(number, text) => sql.migrate(number, &text).map(|()| 0),
+//!             Command::Add(item, count) => {
+//!                 sql.execute("INSERT OR IGNORE INTO stock (item, count) VALUES (?, 0)", [&item])?;
+//!                 let add = "UPDATE stock SET count = count + ? WHERE item = ? RETURNING count";
+//!                 sql.row(add, (count, item), |row| row.get(0))
+//!             }
+//!         }
+//!     }
+//! }
+//!
+//! use quorate::driver::service::Setup;
+//! use quorate::id::{ClusterId, NodeId};
+//!
+//! # let root = tempfile::tempdir()?;
+//! # let directory = root.path().join("data");
+//! # let nodes = [(NodeId(1), format!("127.0.0.1:{}", example_support::free_ports(1)))];
+//! # let (me, is_first_start) = (1, true);
+//! let setup = Setup::new(ClusterId(1), NodeId(me), nodes);
+//! if is_first_start {
+//!     setup.create(&directory)?;
+//! }
+//! let shop = setup.start_on_disk::<Sqlite<Shop>>(&directory, ())?;
+//! migrate(&shop, MIGRATIONS, Command::Migrate)?; // at each start
+//!
+//! assert_eq!(shop.write(Command::Add("tea".into(), 5)).wait()?, Ok(5));
+//! assert!(shop.write(Command::Add("tea".into(), -6)).wait()?.is_err());
+//!
+//! let pool = shop.reader().wait()?; // a new guard for each read
+//! let total: i64 = pool.connection()?.query_row("SELECT sum(count) FROM stock", [], |row| row.get(0))?;
+//! # assert_eq!(total, 5);
+//! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
+//! ```
+//!
+//! # What is refused
+//!
+//! This SQL could give the nodes different data, or stop all of them. So its command gets a [`Refusal`], and changes nothing.
+//! Queries through the [`Pool`] may use every function.
+//!
+//! | refused | instead |
+//! |---|---|
+//! | `CURRENT_TIMESTAMP`, `random()`; dates with `'now'`, `'localtime'` or `'utc'` | put the value into the command |
+//! | `last_insert_rowid()`, `changes()`, `total_changes()` | `RETURNING`, or the result of [`Sql::execute`] |
+//! | `BEGIN`, `COMMIT`, `ROLLBACK`, savepoints | each command is a transaction; return `Err` to undo it |
+//! | `OR ROLLBACK`, `ON CONFLICT ROLLBACK`, `RAISE(ROLLBACK)` | `ABORT` |
+//! | `INITIALLY DEFERRED` | write the parent row first |
+//! | `CREATE`, `ALTER`, `DROP` and `REINDEX` outside of a migration | [`Sql::migrate`] |
+//! | temporary objects, `ATTACH`, virtual tables other than FTS5 and R-tree | ordinary tables |
+//! | `PRAGMA`, `EXPLAIN`, `dbstat`, SQLite's version | a query through the pool |
+//! | `ANALYZE`, `VACUUM` | `INDEXED BY`; the file shrinks by itself |
+//! | the text `quorate_` in a statement; tables named `pragma_…` | another name, or a parameter |
+//! | the highest 2³² rowids | a lower id |
+//!
+//! # Limits
+//!
+//! - The SQL must be your own. These rules prevent mistakes, and no attacks.
+//! - The SQL of a command is in your program, and not in the log. To change its effect, add a variant with a new
+//!   [version](SqlStateMachine::version_of).
+//! - Rust's clocks, random numbers and hash orders cannot be refused. Versions of SQLite may differ too, for example in the digits of a
+//!   float. The digest reports such a divergence, if it affects the outcome of a command or one of its first 64 changed rows.
+//! - The digest omits `WITHOUT ROWID` tables, virtual tables and the rows of migrations. It does not search files for damage.
+//! - A damaged FTS5 index can cause a refusal at one node. SQLite gives it the same error as an index that lacks a deleted row.
+//! - A panic or an endless statement stops every node. So can an `AUTOINCREMENT` id that reaches its maximum.
+//! - A command needs memory for the pages that it overwrites, and for its sorts. It uses no temporary file.
+//! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
+
+// | file | concern |
+// |---|---|
+// | `state_machine.rs` | the trait that an application implements |
+// | `database.rs` | the file is opened; batches and commands are transactions |
+// | `sql.rs` | the statements of one command, and the verdict on each error |
+// | `migration.rs` | changes of the schema |
+// | `startup.rs` | a node submits its migrations |
+// | `refusal.rs` | the response to a command that is undone |
+// | `guards.rs` | the rules against divergence: of the text, of actions, and of functions |
+// | `digest.rs` | the running hash |
+// | `wal.rs` | when the WAL moves into the database |
+// | `pool.rs` | queries and copies |
+
+mod database;
+mod digest;
+mod guards;
+mod migration;
+mod pool;
+mod refusal;
+mod sql;
+mod startup;
+mod state_machine;
+mod wal;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use rusqlite;
+
+pub use self::pool::{Pool, PooledConnection};
+pub use self::refusal::{Refusal, RefusalKind};
+pub use self::sql::Sql;
+pub use self::startup::{MigrationError, migrate};
+pub use self::state_machine::{Predecessor, SqlStateMachine, Sqlite};
+
+/// No code of the application runs under these locks, so a panic leaves their values intact.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,106 @@
+//! Changes of the schema. Their text is in the log, so every node makes the same change at the same entry.
+
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::fallible_iterator::FallibleIterator;
+use rusqlite::{Batch, Connection, OptionalExtension};
+
+use crate::guards::Scope;
+use crate::{Refusal, RefusalKind, Sql};
+
+impl Sql<'_> {
+    /// Executes the statements of migration `number`, unless it has run before. Numbers begin at 1.
+    ///
+    /// Take both arguments from the command, so that a node of an earlier release executes the same text.
+    /// [`migrate`](crate::migrate) submits such commands.
+    ///
+    /// Foreign keys are off meanwhile, and all are checked at the end. So you can create a table, fill it, drop the old one and rename
+    /// the new one, and the rows of other tables stay. For the same reason, a deletion does not cascade here.
+    ///
+    /// # Errors
+    /// As [`execute`](Self::execute). Also if an earlier number is missing, or if this one has run with another text. Each error
+    /// refuses the whole command, and leaves the number free.
+    pub fn migrate(&mut self, number: u32, text: &str) -> Result<(), Refusal> {
+        self.migrate_once(number, text).map_err(|refusal| self.end(refusal))
+    }
+
+    fn migrate_once(&mut self, number: u32, text: &str) -> Result<(), Refusal> {
+        let connection = self.connection;
+        let misfit =
+            |problem: &str| Refusal::of_kind(RefusalKind::Migration, format!("migration {number} {problem}"));
+        if self.judged(|| has_run(connection, number, text))? {
+            return Ok(());
+        }
+        let next = self.judged(|| last_number(connection))?.saturating_add(1);
+        if (1..next).contains(&number) {
+            return Err(misfit("has run with another text: restore that text, and add a new migration"));
+        }
+        if number != next {
+            return Err(misfit(&format!("is out of order: submit migration {next} first")));
+        }
+
+        self.has_migrated = true;
+        self.guarded(Scope::Migration, text, || {
+            // The pragma for this does nothing inside a transaction.
+            connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
+            let executed = execute_all(connection, text);
+            connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+            executed
+        })?;
+        connection.flush_prepared_statement_cache();
+        for table in self.judged(|| tables(connection))? {
+            self.check_foreign_keys(&table)?;
+            self.judged(|| evaluate_defaults(connection, &table))?;
+        }
+        self.judged(|| connection.execute("INSERT INTO quorate_migration VALUES (?, ?)", (number, text)))
+            .map(drop)
+    }
+
+    fn check_foreign_keys(&mut self, table: &str) -> Result<(), Refusal> {
+        let connection = self.connection;
+        let query = "SELECT min(parent) FROM pragma_foreign_key_check(?)";
+        let parent: Option<String> =
+            self.judged(|| connection.query_row(query, [table], |row| row.get(0)))?;
+        let Some(parent) = parent else { return Ok(()) };
+        let message = format!(
+            "a row of {table} lacks its FOREIGN KEY in {parent}: update or delete it in the migration"
+        );
+        Err(Refusal::of_kind(RefusalKind::Constraint, message))
+    }
+}
+
+/// 0 before the first migration.
+pub(crate) fn last_number(connection: &Connection) -> rusqlite::Result<u32> {
+    connection.query_row("SELECT coalesce(max(number), 0) FROM quorate_migration", [], |row| row.get(0))
+}
+
+pub(crate) fn has_run(connection: &Connection, number: u32, text: &str) -> rusqlite::Result<bool> {
+    let query = "SELECT text FROM quorate_migration WHERE number = ?";
+    let stored: Option<String> = connection.query_row(query, [number], |row| row.get(0)).optional()?;
+    // A checkout on Windows may change the line ends of an included file.
+    Ok(stored.is_some_and(|stored| stored.lines().eq(text.lines())))
+}
+
+fn execute_all(connection: &Connection, text: &str) -> rusqlite::Result<()> {
+    let mut statements = Batch::new(connection, text);
+    while let Some(mut statement) = statements.next()? {
+        let mut rows = statement.query([])?;
+        while rows.next()?.is_some() {}
+    }
+    Ok(())
+}
+
+/// Sorted, so that every node names the same violation.
+fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
+    let query = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0 ORDER BY name";
+    connection.prepare(query)?.query_map([], |row| row.get(0))?.collect()
+}
+
+/// Shows the guards a default such as `(datetime('now'))`. Otherwise they would refuse only the later insertions.
+fn evaluate_defaults(connection: &Connection, table: &str) -> rusqlite::Result<()> {
+    let mut defaults =
+        connection.prepare("SELECT dflt_value FROM pragma_table_info(?) WHERE dflt_value LIKE '%(%'")?;
+    for default in defaults.query_map([table], |row| row.get::<_, String>(0))? {
+        connection.query_row(&format!("SELECT {}", default?), [], |_| Ok(()))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! A node submits its migrations.
+
+use std::time::Duration;
+use std::{fmt, thread};
+
+use quorate::driver::service::DiskService;
+use quorate::replicated::{Cause, Error};
+
+use crate::migration::has_run;
+use crate::{Refusal, SqlStateMachine, Sqlite};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Submits those of `texts` that this node's data lack, as the migrations 1, 2 and so on. Call it at each start, at every node.
+///
+/// `command` makes the command that calls [`Sql::migrate`](crate::Sql::migrate). Later migrations of a newer release are no error.
+///
+/// It blocks until the migrations have run: on tokio, use `spawn_blocking`. So a new migration waits for a majority. If its command has a
+/// new [version](SqlStateMachine::version_of), it waits until all members are upgraded: serve your clients on other threads meanwhile.
+///
+/// # Errors
+/// [`MigrationError`]. The earlier migrations have run.
+pub fn migrate<S: SqlStateMachine>(
+    node: &DiskService<Sqlite<S>>,
+    texts: &[&str],
+    command: impl Fn(u32, String) -> S::Command,
+) -> Result<(), MigrationError> {
+    for (number, text) in (1..).zip(texts) {
+        while !has_run_at(node, number, text) {
+            match node.write(command(number, (*text).to_owned())).wait() {
+                Ok(Ok(_)) => break,
+                Ok(Err(refusal)) => return Err(MigrationError::Refused(number, refusal)),
+                Err(error) if may_repeat(&error) => thread::sleep(RETRY_PAUSE),
+                Err(error) => return Err(MigrationError::Request(number, error)),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A restart then needs neither a majority nor room for a write. If this read fails, the write decides.
+fn has_run_at<S: SqlStateMachine>(node: &DiskService<Sqlite<S>>, number: u32, text: &str) -> bool {
+    let Ok(pool) = node.local_reader().wait() else { return false };
+    pool.connection().and_then(|connection| has_run(&connection, number, text)).unwrap_or(false)
+}
+
+/// A migration runs once, however often it is submitted.
+fn may_repeat(error: &Error) -> bool {
+    let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
+    match cause {
+        Cause::Stopped => false,
+        Cause::ResponseNotRetained => true,
+        _ => error.is_transient(),
+    }
+}
+
+/// Why [`migrate`] has ended at the migration with this number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MigrationError {
+    /// The migration has changed nothing.
+    Refused(u32, Refusal),
+    /// The write has failed, for example because the node has stopped or a disk is full.
+    Request(u32, Error),
+}
+
+impl fmt::Display for MigrationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(number, refusal) => write!(f, "migration {number} is refused: {refusal}"),
+            Self::Request(number, error) => write!(f, "migration {number} has failed: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for MigrationError {}

@@ -1,0 +1,131 @@
+//! SQL that could split or stop the nodes refuses one command. Similar SQL that is harmless runs.
+
+use quorate_sqlite::RefusalKind;
+use quorate_sqlite::rusqlite::Connection;
+
+use crate::fixture::{Command, Fixture, apply, dump, query, rows};
+
+const SCHEMA: &str = "CREATE TABLE t (v); INSERT INTO t VALUES ('now'); CREATE TABLE neighbour (v)";
+
+/// The other commands of its batch must take effect.
+#[track_caller]
+fn expect_refusal(fixture: &mut Fixture, command: &Command, remedy: &str) {
+    let before = dump(&fixture.pool).unwrap();
+    let batch = [
+        query("INSERT INTO neighbour VALUES (1)"),
+        command.clone(),
+        query("DELETE FROM neighbour RETURNING v"),
+    ];
+    let responses = apply(&mut fixture.state, &batch).unwrap();
+    let is_refused = responses[1]
+        .as_ref()
+        .is_err_and(|it| it.kind() == RefusalKind::Forbidden && it.to_string().contains(remedy));
+    assert!(is_refused, "{command:?}: {:?}", responses[1]);
+    assert_eq!(responses[2].as_deref(), Ok("1"));
+    assert_eq!(dump(&fixture.pool).unwrap(), before);
+}
+
+#[test]
+fn dangerous_statements_are_refused_with_their_remedy() {
+    let mut fixture = Fixture::new(SCHEMA);
+    for (text, remedy) in [
+        ("COMMIT", "one transaction"),
+        ("end", "one transaction"),
+        ("ROLLBACK", "one transaction"),
+        ("RELEASE command", "one transaction"),
+        ("INSERT INTO t VALUES (1); COMMIT", "one transaction"),
+        ("INSERT INTO t VALUES (1); END", "one transaction"),
+        ("insert or /* */ rollback into t values (1)", "ABORT"),
+        ("\u{feff}-- a comment\nPRAGMA recursive_triggers = ON", "remove it"),
+        ("EXPLAIN SELECT 1", "reader()"),
+        ("ANALYZE", "INDEXED BY"),
+        ("VACUUM", "shrinks"),
+        ("ATTACH ':memory:' AS other", "one database"),
+        ("DELETE FROM 'Quorate_state'", "another name"),
+        ("DELETE FROM t\0 WHERE 0", "parameter"),
+        ("SELECT count(*) FROM DBSTAT", "reader()"),
+        ("SELECT * FROM pragma_data_version", "reader()"),
+        ("SELECT sqlite_version()", "reader()"),
+        ("INSERT INTO t VALUES (RANDOM())", "into the command"),
+        ("INSERT INTO t VALUES (CURRENT_TIMESTAMP)", "into the command"),
+        ("INSERT INTO t VALUES (last_insert_rowid())", "RETURNING"),
+        ("UPDATE t SET v = date(v)", "into the command"),
+        ("SELECT unixepoch()", "into the command"),
+        ("SELECT unixepoch('subsec')", "into the command"),
+        ("SELECT strftime('%s')", "into the command"),
+        ("SELECT timediff('now', '2020-01-01')", "into the command"),
+        ("SELECT datetime(0, 'unixepoch', 'localtime')", "into the command"),
+        ("SELECT time('12:00', 'utc')", "into the command"),
+        ("INSERT INTO t (rowid) VALUES (9223372036854775807), (NULL)", "at most"),
+    ] {
+        expect_refusal(&mut fixture, &query(text), remedy);
+        expect_refusal(&mut fixture, &Command::Migrate(2, text.into()), remedy);
+    }
+    expect_refusal(&mut fixture, &query("DROP TABLE t"), "Sql::migrate");
+    expect_refusal(&mut fixture, &query("DELETE FROM t; SELECT 1"), "one call for each");
+}
+
+#[test]
+fn dangerous_schemas_are_refused_with_their_remedy() {
+    let mut fixture = Fixture::new(SCHEMA);
+    for (text, remedy) in [
+        ("CREATE TABLE u (created DEFAULT CURRENT_TIMESTAMP)", "into the command"),
+        ("CREATE TABLE u (created DEFAULT (CURRENT_TIMESTAMP))", "into the command"),
+        ("CREATE TABLE u (created DEFAULT (datetime('now')))", "into the command"),
+        ("CREATE TABLE u (id DEFAULT (hex(RANDOMBLOB(8))))", "into the command"),
+        ("ALTER TABLE t ADD COLUMN w CHECK (random() > 0)", "into the command"),
+        ("CREATE TRIGGER no BEFORE INSERT ON t BEGIN SELECT RAISE(ROLLBACK, 'no'); END", "ABORT"),
+        (
+            "CREATE TRIGGER touch AFTER UPDATE ON t BEGIN UPDATE t SET v = CURRENT_TIMESTAMP; END",
+            "into the command",
+        ),
+        ("CREATE TABLE u (v UNIQUE ON CONFLICT ROLLBACK)", "ABORT"),
+        ("CREATE TABLE u (v REFERENCES t DEFERRABLE INITIALLY DEFERRED)", "parent row first"),
+        ("CREATE TEMP TABLE u (v)", "ordinary"),
+        ("CREATE TABLE temp.u (v)", "ordinary"),
+        ("CREATE TEMP TRIGGER u AFTER INSERT ON t BEGIN SELECT 1; END", "ordinary"),
+        ("CREATE TRIGGER temp.u AFTER INSERT ON t BEGIN SELECT 1; END", "ordinary"),
+        ("CREATE VIRTUAL TABLE u USING dbstat", "fts5"),
+    ] {
+        expect_refusal(&mut fixture, &Command::Migrate(2, text.into()), remedy);
+    }
+}
+
+#[test]
+fn harmless_sql_has_the_results_of_plain_sqlite() {
+    let schema = "
+        CREATE TABLE job (deferred, rollback, pragma, day DEFAULT (date('2020-01-31', '+1 month')), note DEFAULT \"(none)\");
+        CREATE INDEX by_month ON job (strftime('%Y-%m', day));
+        ALTER TABLE job ADD COLUMN due AS (julianday(day) + 30) CHECK (due > 0);
+        CREATE VIRTUAL TABLE area USING rtree (id, low, high);
+        CREATE VIRTUAL TABLE search USING FTS5 (text)";
+    let mut fixture = Fixture::new(schema).restarted();
+    let plain = Connection::open_in_memory().unwrap();
+    plain.execute_batch(schema).unwrap();
+    for text in [
+        "INSERT INTO job (deferred, rollback) VALUES (1, 'it''s; COMMIT') RETURNING *; -- ; ROLLBACK",
+        "SELECT pragma AS [; BEGIN], 'é' AS ü FROM job WHERE deferred OR rollback",
+        "SELECT unixepoch(day), unixepoch(day, 'subsec'), julianday('2020-01-01 12:00'), timediff(day, '2001-02-03') FROM job",
+        "SELECT datetime(1700000000, 'unixepoch'), date(NULL), time('never'), strftime('%Y', 2460000.5)",
+        "SELECT key, value FROM json_each('{\"a\": 1}')",
+        "INSERT INTO area VALUES (1, 2, 3)",
+        "INSERT INTO search VALUES ('green tea')",
+        "SELECT text, id FROM search('tea'), area WHERE low < 5",
+    ] {
+        assert_eq!(fixture.run(text), Ok(rows(&plain, text).unwrap().join("\n")), "{text}");
+    }
+}
+
+#[test]
+fn a_row_that_its_search_index_lacks_stops_no_node() {
+    let mut fixture = Fixture::new(
+        "CREATE TABLE note (text); INSERT INTO note VALUES ('early');
+         CREATE VIRTUAL TABLE search USING fts5 (text, content = note);
+         CREATE TRIGGER unlist AFTER DELETE ON note BEGIN
+             INSERT INTO search (search, rowid, text) VALUES ('delete', old.rowid, old.text);
+         END",
+    );
+    assert!(fixture.run("DELETE FROM note").unwrap_err().to_string().contains("'rebuild'"));
+    fixture.run("INSERT INTO search (search) VALUES ('rebuild')").unwrap();
+    assert_eq!(fixture.run("DELETE FROM note RETURNING text").as_deref(), Ok("early"));
+}

@@ -1,0 +1,11 @@
+//! The package, mostly without a node. `examples/sqlite` runs it on real processes.
+
+mod commands;
+mod fixture;
+mod guards;
+mod migrations;
+mod nodes;
+mod queries;
+mod random;
+#[cfg(target_os = "linux")]
+mod temporary_files;

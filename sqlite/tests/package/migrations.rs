@@ -1,0 +1,59 @@
+//! Changes of the schema.
+
+use quorate::testing::check_disk_state;
+use quorate_sqlite::RefusalKind;
+
+use crate::fixture::{COUNTER, Command, Fixture, State, dump, query};
+
+const SCHEMA: &str = "
+    CREATE TABLE author (id INTEGER PRIMARY KEY, name);
+    CREATE TABLE book (author REFERENCES author ON DELETE CASCADE);
+    INSERT INTO author VALUES (1, 'ada');
+    INSERT INTO book VALUES (1), (1)";
+const REBUILD: &str = "
+    CREATE TABLE rebuilt (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
+    INSERT INTO rebuilt SELECT id, name FROM author;
+    DROP TABLE author;
+    ALTER TABLE rebuilt RENAME TO author";
+
+#[test]
+fn a_rebuilt_table_retains_the_rows_that_refer_to_it() {
+    let mut fixture = Fixture::new(SCHEMA);
+    fixture.migrate(2, REBUILD).unwrap();
+    assert_eq!(fixture.read("SELECT count(*) FROM book"), "2");
+    fixture.run("DELETE FROM author").unwrap();
+    assert_eq!(fixture.read("SELECT count(*) FROM book"), "0");
+}
+
+#[test]
+fn a_failed_migration_leaves_no_trace() {
+    let mut fixture = Fixture::new(SCHEMA);
+    let before = dump(&fixture.pool).unwrap();
+    for (text, reason) in [("DELETE FROM author", "a row of book"), ("DROP TABLE book; SELEC", "syntax")] {
+        assert!(fixture.migrate(2, text).unwrap_err().to_string().contains(reason));
+        assert_eq!(dump(&fixture.pool).unwrap(), before);
+        assert_eq!(fixture.run("INSERT INTO book VALUES (9)").unwrap_err().kind(), RefusalKind::Constraint);
+    }
+}
+
+#[test]
+fn migrations_run_once_and_in_order() {
+    let mut fixture = Fixture::new(SCHEMA);
+    fixture.migrate(1, &SCHEMA.replace('\n', "\r\n")).unwrap();
+    assert_eq!(fixture.read("SELECT count(*) FROM book"), "2");
+    for (number, remedy) in [(0, "submit migration 2"), (1, "restore that text"), (3, "submit migration 2")] {
+        assert!(fixture.migrate(number, REBUILD).unwrap_err().to_string().contains(remedy));
+    }
+}
+
+#[test]
+fn kills_and_copies_during_migrations_lose_nothing() {
+    let commands = [
+        Command::Migrate(1, format!("{COUNTER}; {SCHEMA}")),
+        Command::MigrateNext(REBUILD.into()),
+        query("INSERT INTO author (name) VALUES ('bob') RETURNING id"),
+        query("INSERT INTO book SELECT max(id) FROM author"),
+        query("INSERT INTO book VALUES (-1)"),
+    ];
+    check_disk_state::<State>((), &commands, dump);
+}

@@ -1,0 +1,66 @@
+//! Three nodes in this process.
+
+use std::path::Path;
+use std::thread;
+
+use example_support::{free_ports, wait};
+use quorate::driver::service::{DiskService, Setup};
+use quorate::id::{ClusterId, NodeId};
+use quorate_sqlite::rusqlite::Connection;
+use quorate_sqlite::{MigrationError, migrate};
+
+use crate::fixture::{Command, State, query, rows};
+
+const NODES: [u16; 3] = [1, 2, 3];
+const MIGRATIONS: &[&str] = &["CREATE TABLE t (v)", "INSERT INTO t VALUES (1)"];
+
+fn start(root: &Path, port: u16, me: u16) -> DiskService<State> {
+    let nodes = NODES.map(|node| (NodeId(node.into()), format!("127.0.0.1:{}", port + node - 1)));
+    let setup = Setup::new(ClusterId(1), NodeId(me.into()), nodes);
+    let directory = root.join(me.to_string());
+    if !directory.exists() {
+        setup.create(&directory).unwrap();
+    }
+    setup.start_on_disk(directory, ()).unwrap()
+}
+
+#[test]
+fn every_node_migrates_at_every_start() {
+    let root = tempfile::tempdir().unwrap();
+    let port = free_ports(3);
+    let nodes = NODES.map(|me| start(root.path(), port, me));
+    thread::scope(|scope| {
+        for node in &nodes {
+            scope.spawn(|| migrate(node, MIGRATIONS, Command::Migrate).unwrap());
+        }
+    });
+    let pool = wait("a read", || nodes[0].reader().wait().ok());
+    assert_eq!(rows(&pool.connection().unwrap(), "SELECT v FROM t").unwrap(), ["1"]);
+    drop(pool);
+    let edited = migrate(&nodes[0], &["CREATE TABLE t (w)"], Command::Migrate);
+    assert!(matches!(edited, Err(MigrationError::Refused(1, _))), "{edited:?}");
+
+    for node in &nodes {
+        node.shutdown_now();
+        let _ = node.join();
+    }
+    let stopped = migrate(&nodes[0], MIGRATIONS, Command::Migrate);
+    assert!(matches!(stopped, Err(MigrationError::Request(1, _))), "{stopped:?}");
+    let alone = start(root.path(), port, 1);
+    assert_eq!(migrate(&alone, MIGRATIONS, Command::Migrate), Ok(()));
+}
+
+#[test]
+fn a_row_that_differs_is_reported_once_a_command_changes_it() {
+    let root = tempfile::tempdir().unwrap();
+    let port = free_ports(3);
+    let nodes = NODES.map(|me| start(root.path(), port, me));
+    migrate(&nodes[2], MIGRATIONS, Command::Migrate).unwrap();
+    let outsider = Connection::open(root.path().join("3/quorate.state/1/sqlite.db")).unwrap();
+    outsider.execute("UPDATE t SET v = 1000", []).unwrap();
+    wait("only node 3 to be diverged", || {
+        let _ = nodes[0].write(query("UPDATE t SET v = v + 1")).wait();
+        (nodes.each_ref().map(|node| node.health().status.diverged.is_some()) == [false, false, true])
+            .then_some(())
+    });
+}

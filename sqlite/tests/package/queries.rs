@@ -1,0 +1,85 @@
+//! Queries beside the writes, and the size of the files.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+use std::time::Duration;
+
+use quorate::driver::service::DiskStateMachine;
+use quorate_sqlite::rusqlite::Connection;
+use quorate_sqlite::{Pool, PooledConnection};
+
+use crate::fixture::{Fixture, apply, careless, query, rows};
+
+const SCHEMA: &str = "CREATE TABLE t (v); INSERT INTO t VALUES (0)";
+const MIB: u64 = 1 << 20;
+
+fn begin_query(pool: &Pool) -> PooledConnection<'_> {
+    let connection = pool.connection().unwrap();
+    connection.execute_batch("BEGIN").unwrap();
+    rows(&connection, "SELECT count(*) FROM t").unwrap();
+    connection
+}
+
+#[test]
+fn a_borrower_leaves_nothing_to_the_next() {
+    let mut fixture = Fixture::new(SCHEMA);
+    for text in ["DELETE FROM t", "CREATE TEMP TABLE t (v)", "ATTACH ':memory:' AS other"] {
+        assert!(fixture.pool.connection().unwrap().execute_batch(text).is_err(), "{text}");
+    }
+    drop(begin_query(&fixture.pool));
+    fixture.run("UPDATE t SET v = 1").unwrap();
+    assert_eq!(fixture.read("SELECT v FROM t WHERE date('now') > '2000'"), "1");
+}
+
+/// A query can hold that lock for a moment.
+#[test]
+fn a_command_that_reads_first_waits_for_the_write_lock() {
+    let mut fixture = Fixture::new(SCHEMA);
+    let holder = Connection::open(fixture.directory.path().join("sqlite.db")).unwrap();
+    holder.execute_batch("BEGIN IMMEDIATE").unwrap();
+    thread::spawn(move || {
+        thread::sleep(Duration::from_millis(200));
+        drop(holder);
+    });
+    let counts = fixture.apply(careless(&["SELECT v FROM t", "UPDATE t SET v = 1"]));
+    assert_eq!(counts.as_deref(), Ok("[Some(0), Some(1)]"));
+}
+
+#[test]
+fn overlapping_queries_do_not_let_the_wal_grow_for_ever() {
+    let Fixture { mut state, pool, directory } = Fixture::new(SCHEMA);
+    let wal_bytes = || directory.path().join("sqlite.db-wal").metadata().unwrap().len();
+    let is_done = AtomicBool::new(false);
+    let mut running = begin_query(&pool);
+    let has_shrunk = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(SeqCst) {
+                // The next query begins before this one ends.
+                let next = begin_query(&pool);
+                thread::sleep(Duration::from_millis(200));
+                running = next;
+            }
+        });
+        // Enough for a second pause, in case the machine stalls during the first.
+        let has_shrunk = (0..200).any(|number| {
+            let before = wal_bytes();
+            let overwrite = query(&format!("UPDATE t SET v = zeroblob({})", MIB + number));
+            apply(&mut state, &[overwrite]).is_ok() && wal_bytes() < before
+        });
+        is_done.store(true, SeqCst);
+        has_shrunk
+    });
+    assert!(has_shrunk, "the WAL has {} bytes", wal_bytes());
+}
+
+#[test]
+fn deleted_bytes_are_reusable_until_a_sync_frees_them() {
+    let mut fixture = Fixture::new(SCHEMA);
+    fixture.run(&format!("UPDATE t SET v = zeroblob({MIB})")).unwrap();
+    fixture.state.sync().unwrap();
+    assert_eq!(fixture.state.reusable_bytes().unwrap(), 0);
+    fixture.run("DELETE FROM t").unwrap();
+    assert!(fixture.state.reusable_bytes().unwrap() >= MIB);
+    fixture.state.sync().unwrap();
+    assert!(fixture.directory.path().join("sqlite.db").metadata().unwrap().len() < MIB / 16);
+}
