@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::driver::service::{DiskService, Fallible};
 use quorate::replicated::Error;
-use sqlite_bank::bank::{Bank, Command, connect};
+use sqlite_bank::bank::{Bank, Command};
 
 const MAX_REQUEST_BYTES: u64 = 512 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,8 +55,8 @@ fn transfer(bank: &DiskService<Bank>, command: Command) -> String {
 }
 
 fn balance(bank: &DiskService<Bank>, name: &str) -> Fallible<i64> {
-    let file = bank.reader().wait()?; // a new guard for each read
-    let database = connect(&file)?;
+    let pool = bank.reader().wait()?; // a new guard for each read
+    let database = pool.connection()?;
     let query = "SELECT coalesce(sum(balance), 0) FROM account WHERE name = ?1";
     Ok(database.query_row(query, [name], |row| row.get(0))?)
 }

@@ -10,7 +10,7 @@ use std::{io, thread};
 use clap::Parser;
 use quorate::driver::service::Setup;
 use quorate_operator::{Command, Error, NodeArgs, NodeOptions, Run};
-use sqlite_bank::bank::Bank;
+use sqlite_bank::bank::{self, Bank, MIGRATIONS};
 
 /// A bank in SQLite, replicated on three nodes.
 #[derive(Parser)]
@@ -86,6 +86,13 @@ fn run(node: &Node) -> Result<(), Error> {
     let mounted = node.run.start_on_disk::<Bank>(())?;
     let bank = mounted.node().clone();
     thread::spawn(move || clients::serve(&listener, &bank));
+    // During a rolling upgrade, a migration may wait for the last node. The clients are served meanwhile.
+    let bank = mounted.node().clone();
+    thread::spawn(move || {
+        if let Err(error) = quorate_sqlite::migrate(&bank, MIGRATIONS, bank::Command::Migrate) {
+            eprintln!("{error}");
+        }
+    });
     if node.stop_with_stdin {
         let bank = mounted.node().clone();
         thread::spawn(move || {

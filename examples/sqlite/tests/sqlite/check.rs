@@ -4,35 +4,42 @@ use std::sync::Arc;
 
 use quorate::testing::check_disk_state;
 use redb::{ReadableDatabase, ReadableTable};
-use sqlite_bank::bank::{Bank, Command, connect};
-use sqlite_bank::on_redb::{ACCOUNTS, RedbBank};
+use sqlite_bank::bank::{Bank, Command};
+use sqlite_bank::on_redb::{self, ACCOUNTS, RedbBank};
 
 use crate::tally::{Change, Controls, Fault, Tally};
 
+const TRANSFERS: [(&str, &str, u32); 4] =
+    [("bank", "ada", 5), ("ada", "bob", 3), ("ada", "eve", 900), ("bob", "bob", 1)];
+
 fn transfers() -> [Command; 4] {
-    [("bank", "ada", 5), ("ada", "bob", 3), ("ada", "eve", 900), ("bob", "bob", 1)].map(
-        |(from, to, amount)| Command::Transfer {
-            from: from.into(),
-            to: to.into(),
-            amount,
-            memo: "rent".into(),
-        },
-    )
+    TRANSFERS.map(|(from, to, amount)| Command::Transfer {
+        from: from.into(),
+        to: to.into(),
+        amount,
+        memo: "rent".into(),
+    })
 }
 
 #[test]
 fn the_bank_on_sqlite_passes() {
-    check_disk_state::<Bank>((), &transfers(), |file| {
+    check_disk_state::<Bank>((), &transfers(), |pool| {
         let all = "SELECT concat(
             (SELECT group_concat(name || ' ' || balance, char(10) ORDER BY name) FROM account),
             (SELECT group_concat(char(10) || id || ' ' || memo ORDER BY id) FROM transfer))";
-        Ok(connect(file)?.query_row(all, [], |row| row.get(0))?)
+        Ok(pool.connection()?.query_row(all, [], |row| row.get(0))?)
     });
 }
 
 #[test]
 fn the_bank_on_redb_passes() {
-    check_disk_state::<RedbBank>((), &transfers(), |database| {
+    let transfers = TRANSFERS.map(|(from, to, amount)| on_redb::Command::Transfer {
+        from: from.into(),
+        to: to.into(),
+        amount,
+        memo: String::new(),
+    });
+    check_disk_state::<RedbBank>((), &transfers, |database| {
         let mut dump = String::new();
         for account in database.begin_read()?.open_table(ACCOUNTS)?.iter()? {
             let (name, balance) = account?;

@@ -39,8 +39,8 @@ fn an_idle_database_is_measured_again() {
 #[test]
 fn a_sync_of_the_bank_empties_its_wal() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut bank, file, _) = Bank::open(directory.path(), &()).unwrap();
-    let wal_bytes = || fs::metadata(file.with_extension("db-wal")).unwrap().len();
+    let (mut bank, _, _) = Bank::open(directory.path(), &()).unwrap();
+    let wal_bytes = || fs::metadata(directory.path().join("bank.db-wal")).unwrap().len();
     bank.apply(Batch::new(Vec::new(), vec![1], 0)).unwrap();
     assert_ne!(wal_bytes(), 0);
     bank.sync().unwrap();

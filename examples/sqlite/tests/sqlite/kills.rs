@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use example_support::Random;
-use sqlite_bank::bank::connect;
+use rusqlite::{Connection, OpenFlags};
 
 use crate::processes::{Cluster, NODES, send};
 
@@ -151,8 +151,8 @@ fn compare(cluster: &Cluster, answers: &Answers) {
 
 fn read_database(cluster: &Cluster, node: u16) -> (Vec<Transfer>, BTreeMap<String, i64>) {
     cluster.balance(node, "bank");
-    let mut database =
-        connect(&cluster.state(node, &format!("{}/bank.db", cluster.generation(node)))).unwrap();
+    let file = cluster.state(node, &format!("{}/bank.db", cluster.generation(node)));
+    let mut database = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
     let snapshot = database.transaction().unwrap();
     let mut transfers =
         snapshot.prepare("SELECT sender, receiver, amount, memo FROM transfer ORDER BY id").unwrap();

@@ -8,6 +8,8 @@ mod guide;
 mod kills;
 mod processes;
 mod program;
+mod released;
+mod room;
 mod serving;
 mod starting;
 mod tally;

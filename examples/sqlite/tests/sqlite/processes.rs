@@ -33,10 +33,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start() -> Self {
+    pub fn without_nodes() -> Self {
         let root = tempfile::tempdir().unwrap();
         // Nodes 4 to 6 are for new clusters.
-        let cluster = Self { processes: Processes::new(PROGRAM, root.path()), port: free_ports(12), root };
+        Self { processes: Processes::new(PROGRAM, root.path()), port: free_ports(12), root }
+    }
+
+    pub fn start() -> Self {
+        let cluster = Self::without_nodes();
         for node in NODES {
             cluster.operate(&["init"], node).unwrap();
             cluster.start_node(node);
