@@ -81,8 +81,9 @@
 //!
 //! 1. **It repeats a write only if the log shows that the write was lost**, or in a new term. To learn that, it appends a *probe* of a few
 //!    bytes in each [`retry_interval`](Config::retry_interval) while a write waits.
-//! 2. **Once a write has taken a third of [`request_timeout`](Config::request_timeout), it has no more writes under way than it has just
-//!    finished.** The others wait at the node, and the oldest of them go last. If they time out there, they fail as
+//! 2. **While a write has taken a third of [`request_timeout`](Config::request_timeout), it has no more writes under way than it has just
+//!    finished.** After a write has timed out, that holds for another timeout.
+//!    The others wait at the node, and the oldest of them go last. If they time out there, they fail as
 //!    [`Error::NotApplied`], unless their caller has numbered them. [Renewals](StateMachine::is_keep_alive) do not wait.
 //!
 //! These rules have limits:
@@ -91,8 +92,11 @@
 //!   [`max_pending_requests`](Config::max_pending_requests) and [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
 //! - A node cannot tell a long way from a long queue. If even a single write takes a third of the timeout, as with syncs of 1 s, some
 //!   writes fail while the load rises. Raise the timeout to three times the duration of a write.
-//! - Each node may always have 16 writes under way, or one of 16 KiB or more. Where those of all nodes together take half of the timeout, fewer
-//!   writes succeed than the capacity allows.
+//! - Each replica may always have 16 writes under way, or one of 16 KiB or more. Where those of all replicas together take half of the timeout, fewer
+//!   writes succeed than the capacity allows, or none. On a host, each busy group counts.
+//! - The oldest waiting write of a session holds back its acknowledgement. So one session admits about
+//!   [`max_responses`](SessionLimits::max_responses) writes in each timeout, and refuses the others.
+//! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own requests time out until then.
 //! - Reads are not limited, and a node of a release before 0.1.3 follows neither rule.
 //!
 //! # Sessions

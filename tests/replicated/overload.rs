@@ -61,16 +61,21 @@ fn a_sudden_batch_at_a_distance_succeeds_in_its_order() {
     }
 }
 
+#[test]
+fn one_slow_write_does_not_delay_the_next_batch() {
+    for node in NODES {
+        let mut cluster = after_a_slow_write(node, 3 * SECOND);
+        assert!(cluster.answers[0].result.is_ok());
+        assert!(batch_succeeds(&mut cluster, node, 200), "at {node}");
+    }
+}
+
 /// The limit delays the first batch. That delay must not renew the limit for each later one.
 #[test]
-fn periodic_batches_recover_from_one_slow_write() {
+fn periodic_batches_recover_from_one_timeout() {
     for node in NODES {
-        let mut cluster = Cluster::new(DISTANT);
-        cluster.costs.sync = 2 * SECOND;
-        cluster.write(node, 1);
-        cluster.run_for(SECOND);
-        cluster.costs = DISTANT;
-        cluster.run_for(4 * SECOND);
+        let mut cluster = after_a_slow_write(node, 6 * SECOND);
+        assert!(cluster.answers[0].result.is_err());
         batch_succeeds(&mut cluster, node, 200);
         batch_succeeds(&mut cluster, node, 200);
         assert!(batch_succeeds(&mut cluster, node, 200), "at {node}");
@@ -87,6 +92,18 @@ fn syncs_of_a_second_fail_no_write_of_a_light_load() {
     }
     cluster.run_for(6 * SECOND);
     assert_eq!(cluster.answers.iter().filter(|answer| answer.result.is_ok()).count(), 144);
+}
+
+/// A distant cluster, shortly after one write has occupied a link for `duration`.
+fn after_a_slow_write(node: NodeId, duration: Duration) -> Cluster {
+    const BYTES: u32 = 500_000;
+
+    let mut cluster = Cluster::new(Costs { sent_byte: duration / BYTES, ..DISTANT });
+    cluster.write(node, BYTES as usize);
+    cluster.run_for(SECOND);
+    cluster.costs = DISTANT;
+    cluster.run_for(duration);
+    cluster
 }
 
 /// Whether `count` writes of 30 kB at once all succeed, in their order, and in a third of their timeout. Takes 8 s.

@@ -61,6 +61,21 @@ fn a_queued_retry_is_answered_from_its_session() {
     assert_eq!(bench.numbered(bench.follower, session, 0, 0), Ok(2));
     assert_eq!(bench.numbered(bench.follower, session, 4096, 0), Err(Unknown(Cause::SessionFull)));
     assert_eq!(commands(&bench.cluster.delivered), []);
+
+    // This attempt makes room for itself.
+    assert!(bench.numbered(bench.follower, session, 4096, 1).is_ok());
+    assert_eq!(bench.result(bench.follower), Ok(4));
+}
+
+#[test]
+fn a_new_term_repeats_a_write_at_once() {
+    let mut bench = with_open_session();
+    bench.submit(bench.follower);
+    bench.cluster.deliver_except(|_, _, message| matches!(message, Message::Forward(_)));
+    let began = bench.cluster.now;
+    bench.cluster.request(bench.leader, Request::TransferLeadership { id: RequestId(2), to: bench.other });
+    assert_eq!(bench.result(bench.follower), Ok(2));
+    assert_eq!(bench.cluster.now, began);
 }
 
 #[test]

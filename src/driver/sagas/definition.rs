@@ -92,8 +92,8 @@ impl<I: Value> Saga<I> {
     ///
     /// The deadline bounds the decision, and not the end: a compensation waits for a service that is down.
     ///
-    /// Under overload, sagas that can still finish go first. Once the first call of a step has queued for half of the time that its
-    /// saga had left, it waits behind the calls that have not. Pivots keep their order. Set the step's
+    /// Once a saga has missed its deadline in the queue of a step, sagas that can still finish go first there. A first call that has queued
+    /// for half of the time that its saga had left then waits behind the calls that have not. Pivots keep their order. Set the step's
     /// [`concurrency`](Self::concurrency) to what its service can do, so that the queue forms here and not in that service.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {

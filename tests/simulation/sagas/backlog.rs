@@ -32,6 +32,22 @@ fn a_batch_that_fits_its_deadline_completes_in_order() {
 }
 
 #[test]
+fn a_batch_that_fits_completes_beside_new_sales() {
+    once(|sim| {
+        let warehouse = Warehouse::new(sim, 1, SECOND);
+        let saga = warehouse.charge(warehouse.reserve(sale()).concurrency(1));
+        let sagas = offer(sim, &saga, 25, Duration::ZERO);
+        for sale in 25..45 {
+            drop(sagas.start(&saga, &sale.to_string(), &sale));
+            sim.block_on(sim.sleep(2 * SECOND));
+        }
+        for sale in 0..45 {
+            assert_eq!(sagas.wait(&sale.to_string()).wait().unwrap().status(), Status::Completed, "{sale}");
+        }
+    });
+}
+
+#[test]
 fn an_overloaded_step_serves_its_capacity() {
     once(|sim| assert_capacity_is_served(sim, sale()));
 }

@@ -392,7 +392,7 @@ impl<S: Application> Replica<S> {
                     Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
                     _ => Cause::TimedOut,
                 };
-                self.window.on_timeout(request);
+                self.window.on_timeout(request, &self.config);
                 self.fail(key, cause, cx);
                 continue;
             }

@@ -7,8 +7,8 @@
 //!
 //! | rule | share of `request_timeout` | reason |
 //! |---|---|---|
-//! | the window applies once a write has taken | a third | an idle node has finished nothing, so a window would slow down each healthy batch |
-//! | it applies until no write was slow for | the whole | callers repeat the writes that have timed out |
+//! | the window applies while a write has taken | a third | an idle node has finished nothing, so a window would slow down each healthy batch |
+//! | after a timeout, it applies for | the whole | callers repeat the writes that have timed out |
 //! | it has the successes of the last | two fifths | a disk may take twice that time, since a write first waits for the batch before it |
 //! | the queue retains the order for | a fifth | in strict order, each write would begin just before its deadline |
 //!
@@ -53,8 +53,13 @@ impl Window {
     }
 
     /// A timeout ends the wait of the caller, but not the work. So the write retains its place.
-    pub(super) fn on_timeout<Q>(&mut self, request: &Pending<Q>) {
-        if self.is_limiting() && request.is_under_way() {
+    pub(super) fn on_timeout<Q>(&mut self, request: &Pending<Q>, config: &Config) {
+        let is_queued = matches!(request.wait(), Wait::Window(_));
+        if !self.is_limiting() || !(is_queued || request.is_under_way()) {
+            return;
+        }
+        self.intervals_left = intervals(config.request_timeout, config);
+        if !is_queued {
             let (load, after) = self.abandoned.get_or_insert_default();
             *load = load.plus(request.load());
             *after = request.departure.after.max(*after);
@@ -81,11 +86,10 @@ impl Window {
             self.history.pop_front();
         }
         let successes = self.history.iter().copied().fold(Load::NONE, Load::plus);
+        self.intervals_left = self.intervals_left.saturating_sub(1).max(is_slow.into());
         if is_slow {
-            self.intervals_left = intervals(config.request_timeout, config);
             self.proven = successes;
-        } else if self.intervals_left > 1 {
-            self.intervals_left -= 1;
+        } else if self.is_limiting() {
             self.proven = self.proven.max(successes);
         } else {
             *self = Self { history: take(&mut self.history), ..Self::default() };

@@ -2,6 +2,7 @@
 //! decision.
 
 use super::clock::Clock;
+use super::lanes::Urgency;
 use super::{Config, Event, Plan, PlanStep, StepState, WallTime, Work, Workflow};
 use crate::saga::attempts::AfterFailure;
 use crate::saga::{Action, Cause, Event as Progress, Kind, StepId};
@@ -44,14 +45,15 @@ impl Workflow {
         self.can_compensate(plan).then(|| clock.end_of(self.started_at, deadline))
     }
 
-    /// When a call that enters its [lane](super::lanes) now goes behind the others: halfway to the deadline.
+    /// The times that order a call which enters its [lane](super::lanes) now. It is late halfway to the deadline.
     ///
     /// Two calls keep their place, because omitting them saves no work. A step that may have had an effect needs its compensation
     /// anyway. And the call of the pivot ends the deadline, so it is never in vain.
-    pub(super) fn late_at(&self, id: StepId, plan: &Plan, clock: Clock) -> Option<WallTime> {
+    pub(super) fn urgency(&self, id: StepId, plan: &Plan, clock: Clock) -> Option<Urgency> {
         let deadline = self.deadline(plan, clock)?;
         let keeps_place = self.step(id)?.may_have_effect || plan.definition.pivot() == Some(id);
-        (!keeps_place).then(|| WallTime(clock.now.0.midpoint(deadline.0)))
+        let late_at = WallTime(clock.now.0.midpoint(deadline.0));
+        (!keeps_place).then_some(Urgency { late_at, deadline })
     }
 
     /// Whether the compensation may still start.

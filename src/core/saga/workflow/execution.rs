@@ -97,8 +97,8 @@ impl Engine {
                     Due::Call if saga.queued.contains(step) => {}
                     Due::Call => {
                         saga.queued.insert(step);
-                        let late_at = saga.state.late_at(step, plan, self.clock);
-                        self.lanes.push(&self.config, &saga.state, step, late_at);
+                        let urgency = saga.state.urgency(step, plan, self.clock);
+                        self.lanes.push(&self.config, &saga.state, step, urgency);
                     }
                     Due::At(at) => alarm = Some(alarm.map_or(at, |other| other.min(at))),
                     Due::Event(_) | Due::Answer | Due::Paused => {}

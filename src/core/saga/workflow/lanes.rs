@@ -6,7 +6,8 @@
 //!
 //! Under overload, a queue in strict order would call each step just before its saga's deadline. Each call would then need a
 //! compensation, and no saga would complete. So a first call is *late* once it has queued for half of the time that its saga had left.
-//! Late calls keep their order, behind all others. Only the deadline fails them, so a batch that fits its deadline completes.
+//! Once a call has missed its deadline in the queue, late calls go behind all others, until the lane is empty. Before that the order is
+//! strict, so a batch that fits its deadline completes, also beside new sagas.
 //!
 //! A *suspect* is a step that was running at several restarts, and may have caused them. Few suspects run at once, so that the
 //! others do not reach the limit of restarts with the one that crashes. That exclusion ends after a *probation*, or one slow
@@ -83,6 +84,8 @@ struct Lane {
     ready: VecDeque<Waiting>,
     /// The steps that were late when they reached the front of `ready`.
     late: VecDeque<Waiting>,
+    /// Whether a step has waited until its deadline since the lane was last empty.
+    is_overloaded: bool,
     suspects: VecDeque<Waiting>,
     calls: usize,
     /// Whether its step runs at most once in any version.
@@ -103,7 +106,14 @@ pub(super) struct Waiting {
     pub(super) key: Key,
     /// For a suspect, the restarts until it fails.
     restarts_left: Option<u16>,
-    late_at: Option<WallTime>,
+    urgency: Option<Urgency>,
+}
+
+/// When a waiting step becomes late, and when its saga gives it up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Urgency {
+    pub(super) late_at: WallTime,
+    pub(super) deadline: WallTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -183,14 +193,15 @@ impl Lanes {
             .map(|waiting| waiting.key)
     }
 
-    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId, late_at: Option<WallTime>) {
+    pub(super) fn push(&mut self, config: &Config, saga: &Workflow, step: StepId, urgency: Option<Urgency>) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         let restarts = saga.step(step).map_or(0, |step| step.restarts);
         let is_suspect = restarts >= config.max_restarts.div_ceil(2);
         let restarts_left = is_suspect.then(|| config.max_restarts.saturating_sub(restarts));
-        let waiting = Waiting { key: (saga.id, step), restarts_left, late_at };
+        let waiting = Waiting { key: (saga.id, step), restarts_left, urgency };
         if lane.is_empty() {
+            lane.is_overloaded = false;
             self.turns.push_back(id);
         }
         match waiting.restarts_left {
@@ -205,7 +216,8 @@ impl Lanes {
         let Some(lane) = self.lanes.get_mut(&id) else { return };
         for queue in [&mut lane.late, &mut lane.ready, &mut lane.suspects] {
             if let Some(at) = queue.iter().position(|waiting| waiting.key == (saga.id, step)) {
-                queue.remove(at);
+                let urgency = queue.remove(at).and_then(|waiting| waiting.urgency);
+                lane.is_overloaded |= urgency.is_some_and(|it| Some(it.deadline) <= saga.ended_at);
                 break;
             }
         }
@@ -298,10 +310,11 @@ impl Lane {
         self.ready.is_empty() && self.late.is_empty() && self.suspects.is_empty()
     }
 
-    /// Removes the oldest step that is not late, or else the oldest late one.
+    /// Removes the oldest step. Under overload, that is a late one only if no other waits.
     fn pop(&mut self, now: WallTime) -> Option<Waiting> {
         while let Some(first) = self.ready.pop_front() {
-            if first.late_at.is_none_or(|at| at > now) {
+            self.is_overloaded |= first.urgency.is_some_and(|it| it.deadline <= now);
+            if !self.is_overloaded || first.urgency.is_none_or(|it| it.late_at > now) {
                 return Some(first);
             }
             self.late.push_back(first);

@@ -13,7 +13,8 @@ use crate::sagas::warehouse::{Sale, Warehouse};
 const CALL_TIME: Duration = Duration::from_secs(3);
 const CALLS_IN_A_DEADLINE: u32 = 8;
 const DEADLINE: Duration = CALL_TIME.saturating_mul(CALLS_IN_A_DEADLINE);
-const BURST: Duration = DEADLINE.saturating_mul(3);
+/// At twice the capacity, the first sale misses its deadline after two deadlines.
+const BURST: Duration = DEADLINE.saturating_mul(4);
 
 pub struct Burst {
     sim: Sim,
