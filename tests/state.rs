@@ -292,7 +292,7 @@ fn an_impossible_tcc_service_is_refused() {
         &[
             (&[("/config/max_attempts", json!(0))], "max_attempts"),
             (&[("/failing/0/attempts", json!(0))], "number of attempts"),
-            (&[("/failing/0/attempts", json!(99))], "number of attempts"),
+            (&[("/failing/0/attempts", json!(most.as_u64().unwrap() + 1))], "number of attempts"),
             (&[("/failing/0/wait", json!("Operator"))], "number of attempts"),
             (&[("/failing/0/attempts", most.clone())], "number of attempts"),
             (
