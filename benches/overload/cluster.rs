@@ -198,10 +198,10 @@ impl Server {
             for arrival in first.remove() {
                 match arrival {
                     Arrival::Write(id, command) => {
-                        self.node.request(Request::Write { id, command, number: None }, now)
+                        self.node.request(Request::Write { id, command, number: None }, now);
                     }
                     Arrival::Message(from, origin, message) => {
-                        _ = self.node.receive(from, origin, message, now)
+                        _ = self.node.receive(from, origin, message, now);
                     }
                     Arrival::Synced(records) => self.node.written(records),
                 }
