@@ -92,7 +92,7 @@ impl<I: Value> Saga<I> {
     ///
     /// The deadline bounds the decision, and not the end: a compensation waits for a service that is down.
     ///
-    /// Once a saga has missed its deadline in the queue of a step, sagas that can still finish go first there. A first call that has queued
+    /// Once a saga has missed its deadline, younger sagas go first at its steps, until their queues are empty. A first call that has queued
     /// for half of the time that its saga had left then waits behind the calls that have not. Pivots keep their order. Set the step's
     /// [`concurrency`](Self::concurrency) to what its service can do, so that the queue forms here and not in that service.
     #[must_use]

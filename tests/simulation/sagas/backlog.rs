@@ -57,6 +57,23 @@ fn an_overloaded_step_late_in_a_saga_serves_its_capacity() {
     once(|sim| assert_capacity_is_served(sim, sale().sleep("cooling off", DEADLINE * 2 / 3)));
 }
 
+/// Each call leaves the queue before its deadline, but too late for the packing.
+#[test]
+fn a_step_before_a_long_one_serves_its_capacity() {
+    once(|sim| {
+        let warehouse = Warehouse::new(sim, 1, 2 * SECOND);
+        let saga = warehouse.charge(warehouse.reserve(sale()).concurrency(1).sleep("packing", 10 * SECOND));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        sim.block_on(sim.concurrently(14, async |caller| {
+            for sale in (caller * 1000..).take_while(|_| sim.now() < 4 * MINUTE) {
+                sagas.run(&saga, &sale.to_string(), &sale).await.unwrap();
+            }
+        }));
+        let paid = warehouse.payments_in(3 * MINUTE..4 * MINUTE);
+        assert!(paid >= 23, "{paid} sales are paid in the time for 30");
+    });
+}
+
 fn assert_capacity_is_served(sim: Sim, beginning: Saga<Sale>) {
     let warehouse = Warehouse::new(sim, 1, 2 * SECOND);
     let saga = warehouse.charge(warehouse.reserve(beginning).concurrency(1));

@@ -6,7 +6,7 @@
 //!
 //! Under overload, a queue in strict order would call each step just before its saga's deadline. Each call would then need a
 //! compensation, and no saga would complete. So a first call is *late* once it has queued for half of the time that its saga had left.
-//! Once a call has missed its deadline in the queue, late calls go behind all others, until the lane is empty. Before that the order is
+//! Once a saga of the lane has missed its deadline, late calls go behind all others, until the lane is empty. Before that the order is
 //! strict, so a batch that fits its deadline completes, also beside new sagas.
 //!
 //! A *suspect* is a step that was running at several restarts, and may have caused them. Few suspects run at once, so that the
@@ -18,7 +18,7 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::{CallRate, Config, WallTime, Work, Workflow};
-use crate::saga::{SagaId, StepId};
+use crate::saga::{Cause, SagaId, StepId};
 
 /// The most suspects that run at once. One more restart moves only these towards running alone.
 const SUSPECTS_AT_ONCE: usize = 32;
@@ -84,7 +84,7 @@ struct Lane {
     ready: VecDeque<Waiting>,
     /// The steps that were late when they reached the front of `ready`.
     late: VecDeque<Waiting>,
-    /// Whether a step has waited until its deadline since the lane was last empty.
+    /// Whether one of its sagas has missed its deadline since the lane was last empty.
     is_overloaded: bool,
     suspects: VecDeque<Waiting>,
     calls: usize,
@@ -204,6 +204,8 @@ impl Lanes {
             lane.is_overloaded = false;
             self.turns.push_back(id);
         }
+        // A call may also leave the queue in time, but too late for the steps after it. Its compensation then arrives here.
+        lane.is_overloaded |= saga.progress.cause == Some(Cause::DeadlineExceeded);
         match waiting.restarts_left {
             Some(_) => lane.suspects.push_back(waiting),
             None => lane.ready.push_back(waiting),
