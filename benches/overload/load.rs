@@ -86,8 +86,12 @@ impl Bottleneck {
             let load = if elapsed < SECOND { 10.5 } else { 0.5 };
             cluster.run_for(self.work().div_f64(load));
         }
-        let failures = cluster.answers.iter().filter(|answer| answer.result.is_err());
-        let last = failures.map(|answer| beginnings[&answer.id]).max().unwrap_or_default();
+        // A write without an answer has failed too.
+        cluster.run_for(5 * SECOND);
+        for answer in cluster.answers.iter().filter(|answer| answer.result.is_ok()) {
+            beginnings.remove(&answer.id);
+        }
+        let last = beginnings.into_values().max().unwrap_or_default();
         (last < 30 * SECOND).then_some(last)
     }
 

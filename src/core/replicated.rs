@@ -90,6 +90,7 @@
 //!
 //! - Until a write is slow, all writes begin at once. So a sudden batch with 40 s of work blocks the log for 40 s, also for renewals.
 //!   [`max_pending_requests`](Config::max_pending_requests) and [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
+//!   After a timeout without any write, the next batch enters whole again, even if the log still has the earlier one.
 //! - A node cannot tell a long way from a long queue. If even a single write takes a third of the timeout, as with syncs of 1 s, some
 //!   writes fail while the load rises. Raise the timeout to three times the duration of a write.
 //! - Each replica may always have 16 writes under way, or one of 16 KiB or more. Where those of all replicas together take half of the timeout, fewer

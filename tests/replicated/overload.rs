@@ -66,7 +66,7 @@ fn one_slow_write_does_not_delay_the_next_batch() {
     for node in NODES {
         let mut cluster = after_a_slow_write(node, 3 * SECOND);
         assert!(cluster.answers[0].result.is_ok());
-        assert!(batch_succeeds(&mut cluster, node, 200), "at {node}");
+        assert!(batch_succeeds(&mut cluster, node, 500), "at {node}");
     }
 }
 
@@ -76,9 +76,9 @@ fn periodic_batches_recover_from_one_timeout() {
     for node in NODES {
         let mut cluster = after_a_slow_write(node, 6 * SECOND);
         assert!(cluster.answers[0].result.is_err());
-        batch_succeeds(&mut cluster, node, 200);
-        batch_succeeds(&mut cluster, node, 200);
-        assert!(batch_succeeds(&mut cluster, node, 200), "at {node}");
+        batch_succeeds(&mut cluster, node, 500);
+        batch_succeeds(&mut cluster, node, 500);
+        assert!(batch_succeeds(&mut cluster, node, 500), "at {node}");
     }
 }
 
