@@ -82,7 +82,7 @@
 //! 1. **It repeats a write only if the log shows that the write was lost**, or in a new term. To learn that, it appends a *probe* of a few
 //!    bytes in each [`retry_interval`](Config::retry_interval) while a write waits.
 //! 2. **While a write has taken a third of [`request_timeout`](Config::request_timeout), the node has no more writes under way than it has just
-//!    finished.** After a write has timed out, that holds for another timeout.
+//!    finished.** After a write has timed out, that holds for another timeout, and until the log has passed that write.
 //!    Further writes wait at the node, and the oldest of them go last. If they time out there, they fail as
 //!    [`Error::NotApplied`], unless their caller has numbered them. [Renewals](StateMachine::is_keep_alive) do not wait.
 //!
@@ -90,7 +90,6 @@
 //!
 //! - Until a write is slow, all writes begin at once. So a sudden batch with 40 s of work blocks the log for 40 s, also for renewals.
 //!   [`max_pending_requests`](Config::max_pending_requests) and [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
-//!   If the callers pause for `request_timeout`, their next batch enters whole again, even if the log still has the earlier one.
 //! - A node cannot tell a long way from a long queue. If even a single write takes a third of the timeout, as with syncs of 1 s, some
 //!   writes fail while the load rises. Raise the timeout to three times the duration of a write.
 //! - Each replica may always have 16 writes under way, or one of 16 KiB or more. Where those of all replicas together take half of the timeout, fewer

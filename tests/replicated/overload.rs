@@ -53,6 +53,32 @@ fn a_write_that_has_timed_out_retains_its_place() {
     assert!(batch_succeeds(&mut cluster, NODES[0], 1));
 }
 
+/// Each batch has 24 s of work, and its callers have been silent for longer than a timeout when the next one comes.
+#[test]
+fn periodic_batches_leave_the_backlog_of_only_one() {
+    for node in NODES {
+        let mut cluster = Cluster::new(Costs { sent_byte: Duration::from_micros(8), ..FAST });
+        for _ in 0..10 {
+            for _ in 0..100 {
+                cluster.write(node, 30_000);
+            }
+            cluster.run_for(12 * SECOND);
+        }
+        cluster.run_for(24 * SECOND);
+        assert!(batch_succeeds(&mut cluster, node, 1), "at {node}");
+    }
+}
+
+#[test]
+fn a_timeout_does_not_delay_a_batch_after_a_pause() {
+    for node in NODES {
+        let mut cluster = after_a_slow_write(node, 6 * SECOND);
+        assert!(cluster.answers[0].result.is_err());
+        cluster.run_for(10 * SECOND);
+        assert!(batch_succeeds(&mut cluster, node, 500), "at {node}");
+    }
+}
+
 #[test]
 fn a_sudden_batch_at_a_distance_succeeds_in_its_order() {
     let mut cluster = Cluster::new(DISTANT);

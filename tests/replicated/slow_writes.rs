@@ -94,6 +94,21 @@ fn writes_that_waited_for_a_leader_begin_together() {
     assert!(matches!(bench.answer(bench.follower), Notice::Applied { .. }));
 }
 
+/// The partition loses each probe that would free the place of the first write.
+#[test]
+fn a_write_that_a_partition_lost_holds_no_place() {
+    let mut bench = with_open_session();
+    fill_window(&mut bench);
+    bench.cluster.network.partition([bench.follower]);
+    assert_eq!(bench.result(bench.follower), Err(Unknown(Cause::TimedOut)));
+    bench.wait(10);
+    bench.cluster.network.heal();
+    bench.wait(2);
+    let began = bench.cluster.now;
+    assert_eq!(bench.write(bench.follower, item()), Ok(2));
+    assert_eq!(bench.cluster.now, began);
+}
+
 fn with_open_session() -> Bench {
     let mut bench = Bench::new(|_| {});
     assert_eq!(bench.write(bench.follower, item()), Ok(1));

@@ -64,7 +64,20 @@ fn writes_that_time_out_do_not_pile_up_behind_a_batch() {
     for _ in 0..16 {
         assert!(fixture.write(leader).is_err());
     }
-    assert!((4..=8).contains(&fixture.rows(follower)), "{}", fixture.rows(follower));
+    // The first write retains the only place of the window. The other entries are probes.
+    assert_eq!(fixture.rows(follower), 1);
+    let replica = &fixture.host(leader).replica;
+    let backlog = replica.raft().commit().0 - replica.applied().0;
+    assert!((4..=8).contains(&backlog), "{backlog}");
+}
+
+#[test]
+fn a_node_with_a_long_backlog_begins_no_write() {
+    let (mut fixture, [leader, follower, _]) = Fixture::new(|config| config.max_pending_requests = 1);
+    fixture.event(leader, Event::Hold(Part::Writer));
+    fixture.write_many(follower, 8);
+    assert_eq!(fixture.write(leader), Err(Error::NotApplied(Cause::TimedOut)));
+    assert_eq!(fixture.rows(follower), 8);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
 
 use super::pending::{FENCE, Key, Pending, Task, Wait};
-use super::window::Window;
 use crate::id::RequestId;
 use crate::machine::{Context, Input};
 use crate::raft::{self, Commands, Index, Refusal, Term};
@@ -135,6 +134,7 @@ impl<S: Application> Replica<S> {
             Cause::Full
         } else {
             if !self.needs_retry_timer() {
+                self.window.resume();
                 self.set_retry_timer(cx);
             }
             return Some(self.pending.insert(request));
@@ -362,6 +362,9 @@ impl<S: Application> Replica<S> {
         self.give_up_opening();
         // Refusals of Raft may follow in this step.
         self.is_unblocked = true;
+        if self.window.has_abandoned() {
+            self.send_probe(cx);
+        }
         for key in self.pending.keys() {
             // A follower that finds its leader again has no sign that a write was lost.
             let is_with_leader = self.pending.get(key).is_some_and(|request| {
@@ -378,6 +381,7 @@ impl<S: Application> Replica<S> {
         let (active, is_current) = (self.version(), self.is_caught_up());
         let needs_level = self.lacks_encoding();
         self.advance_window();
+        let had_requests = self.pending.len() > 0;
         let mut needs_probe = false;
         for key in self.pending.keys() {
             let Some(request) = self.pending.get_mut(key) else { continue };
@@ -408,13 +412,13 @@ impl<S: Application> Replica<S> {
                 _ => {}
             }
         }
-        if needs_probe || self.waits_for_abandoned() {
+        if needs_probe || (had_requests && self.window.has_abandoned()) {
             self.send_probe(cx);
         }
         if self.needs_retry_timer() {
             self.set_retry_timer(cx);
         } else {
-            self.window = Window::default();
+            self.window.suspend();
         }
     }
 

@@ -12,6 +12,9 @@
 //! | it has the successes of the last | two fifths | a disk may take twice that time, since a write first waits for the batch before it |
 //! | the queue retains the order for | a fifth | in strict order, each write would begin just before its deadline |
 //!
+//! The window also applies while writes that have timed out may still be in the log. Otherwise each batch after a pause would enter
+//! whole, and the backlog would grow. An idle node remembers those writes without a timer.
+//!
 //! All times are counted in expiries of [`Timer::Retry`](crate::replicated::Timer::Retry), so a clock that jumps changes nothing.
 
 use alloc::collections::VecDeque;
@@ -48,6 +51,21 @@ impl Window {
         self.intervals_left > 0
     }
 
+    /// Whether writes that have timed out may still be under way. Only a probe shows when the log has passed them.
+    pub(super) const fn has_abandoned(&self) -> bool {
+        self.abandoned.is_some()
+    }
+
+    /// The retry timer stops, so the successes can no longer be dated.
+    pub(super) fn suspend(&mut self) {
+        *self = Self { abandoned: self.abandoned, ..Self::default() };
+    }
+
+    /// A request starts the retry timer.
+    pub(super) fn resume(&mut self) {
+        self.intervals_left = self.has_abandoned().into();
+    }
+
     pub(super) const fn on_success(&mut self, write: Load) {
         self.latest = self.latest.plus(write);
     }
@@ -79,20 +97,21 @@ impl Window {
         used.writes < limit.writes && used.bytes < limit.bytes
     }
 
-    fn end_interval(&mut self, is_slow: bool, config: &Config) {
+    fn end_interval(&mut self, is_slow: bool, has_requests: bool, config: &Config) {
         self.history.push_back(take(&mut self.latest));
         let retained = intervals((config.request_timeout / 5).saturating_mul(2), config);
         if self.history.len() > retained.clamp(1, MAX_HISTORY_INTERVALS) as usize {
             self.history.pop_front();
         }
         let successes = self.history.iter().copied().fold(Load::NONE, Load::plus);
-        self.intervals_left = self.intervals_left.saturating_sub(1).max(is_slow.into());
+        let must_limit = is_slow || (has_requests && self.has_abandoned());
+        self.intervals_left = self.intervals_left.saturating_sub(1).max(must_limit.into());
         if is_slow {
             self.proven = successes;
         } else if self.is_limiting() {
             self.proven = self.proven.max(successes);
         } else {
-            *self = Self { history: take(&mut self.history), ..Self::default() };
+            self.proven = Load::NONE;
         }
     }
 }
@@ -114,11 +133,6 @@ impl<S: Application> Replica<S> {
         self.pending.first(Wait::Window(0), Wait::Window(u32::MAX)).map(|(_, key)| key)
     }
 
-    /// Whether writes wait behind others that have timed out. Only a probe shows when the log has passed those.
-    pub(super) fn waits_for_abandoned(&self) -> bool {
-        self.window.abandoned.is_some() && self.first_in_queue().is_some()
-    }
-
     /// The result of an unsent write, if this node's copy of its session has one. Such a write would waste a place in the window.
     pub(super) fn result_in_session(&self, key: Key) -> Option<Result<S::Response, Cause>> {
         let write = self.pending.get(key).filter(|write| write.wait().is_unsent())?;
@@ -135,7 +149,8 @@ impl<S: Application> Replica<S> {
 
     /// A retry interval has ended. Waiting for an election or an upgrade is no sign of overload, so that time does not count.
     pub(super) fn advance_window(&mut self) {
-        if self.raft().leader().is_none() && self.pending.len() > 0 {
+        let has_requests = self.pending.len() > 0;
+        if self.raft().leader().is_none() && has_requests {
             return;
         }
         let mut longest = 0;
@@ -148,7 +163,7 @@ impl<S: Application> Replica<S> {
             }
         }
         let is_slow = longest > intervals(self.config.request_timeout / 3, &self.config);
-        self.window.end_interval(is_slow, &self.config);
+        self.window.end_interval(is_slow, has_requests, &self.config);
     }
 }
 
