@@ -107,3 +107,27 @@ fn arrays_pointers_and_triples_are_renamed() {
     assert_eq!(*swapped(Arc::clone(&shared)), N(1));
     assert_eq!(*shared, N(0));
 }
+
+#[test]
+fn a_boxed_field_prefers_the_implementation_for_its_box() {
+    #[derive(Permute)]
+    struct Plain(NodeId);
+    #[derive(Permute)]
+    struct Special(NodeId);
+    #[derive(Permute)]
+    struct Boxes<T>(Box<Plain>, Box<Special>, Option<Box<Special>>, Box<T>, Box<[T]>)
+    where
+        Box<T>: Permute;
+
+    impl Permute for Box<Special> {
+        fn permute(&mut self, _: &Permutation<'_>) {
+            self.0 = N(7);
+        }
+    }
+
+    let special = || Box::new(Special(N(0)));
+    let Boxes(plain, special, nested, generic, slice) =
+        swapped(Boxes(Box::new(Plain(N(0))), special(), Some(special()), Box::new(N(0)), [N(0)].into()));
+    assert_eq!([plain.0, *generic, slice[0]], [N(1); 3]);
+    assert_eq!([Some(special.0), nested.map(|it| it.0)], [Some(N(7)); 2]);
+}

@@ -9,7 +9,9 @@ mod manual;
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens as _, format_ident, quote};
-use syn::{Attribute, Data, DeriveInput, Error, Fields, Generics, Result, parse_macro_input, parse_quote};
+use syn::{
+    Attribute, Data, DeriveInput, Error, Fields, Generics, Result, Type, parse_macro_input, parse_quote,
+};
 
 /// Implements `quorate::crdt::Fields` for a struct of replicated types, which `quorate::crdt::Document` then replicates.
 ///
@@ -64,11 +66,11 @@ fn implement(input: DeriveInput) -> Result<TokenStream> {
     let DeriveInput { ident, mut generics, data, .. } = input;
     let mut mentioned = Vec::new();
     let arms = match &data {
-        Data::Struct(data) => vec![arm(&quote!(Self), &data.fields, &mut mentioned)?],
+        Data::Struct(data) => vec![arm(&quote!(Self), &data.fields, &generics, &mut mentioned)?],
         Data::Enum(data) => {
             let variants = data.variants.iter().map(|variant| {
                 let name = &variant.ident;
-                arm(&quote!(Self::#name), &variant.fields, &mut mentioned)
+                arm(&quote!(Self::#name), &variant.fields, &generics, &mut mentioned)
             });
             variants.collect::<Result<_>>()?
         }
@@ -93,18 +95,51 @@ fn implement(input: DeriveInput) -> Result<TokenStream> {
 }
 
 /// The match arm that visits the fields of a struct or of one variant. Adds the names in their types to `mentioned`.
-fn arm(path: &TokenStream, fields: &Fields, mentioned: &mut Vec<Ident>) -> Result<TokenStream> {
+fn arm(
+    path: &TokenStream,
+    fields: &Fields,
+    generics: &Generics,
+    mentioned: &mut Vec<Ident>,
+) -> Result<TokenStream> {
     let mut patterns = Vec::new();
     let mut calls = Vec::new();
     for (at, (field, member)) in fields.iter().zip(fields.members()).enumerate() {
         if !is_skipped(&field.attrs)? {
             let name = format_ident!("field_{at}");
             patterns.push(quote!(#member: ref mut #name));
-            calls.push(quote!(::quorate::id::Permute::permute(#name, by);));
+            calls.push(if is_concrete_box(&field.ty, generics) {
+                visit_box(&name)
+            } else {
+                quote!(::quorate::id::Permute::permute(#name, by);)
+            });
             collect_names(field.ty.to_token_stream(), mentioned);
         }
     }
     Ok(quote!(#path { #(#patterns,)* .. } => { #(#calls)* }))
+}
+
+/// Whether this is a `Box` without generic parameters. With one, the compiler cannot know if the user has implemented the trait for it.
+fn is_concrete_box(field: &Type, generics: &Generics) -> bool {
+    let Type::Path(path) = field else { return false };
+    let mut names = Vec::new();
+    collect_names(field.to_token_stream(), &mut names);
+    let mut parameters =
+        generics.type_params().map(|it| &it.ident).chain(generics.const_params().map(|it| &it.ident));
+    let is_generic = parameters.any(|parameter| names.iter().any(|name| name == parameter || name == "Self"));
+    !is_generic && path.path.segments.last().is_some_and(|last| last.ident == "Box")
+}
+
+/// A method call tries the box first, and then its content. The method has a name of its own, so that no inherent `permute` is called.
+fn visit_box(field: &Ident) -> TokenStream {
+    quote!({
+        trait BoxOrContent: ::quorate::id::Permute {
+            fn permute_box_or_content(&mut self, by: &::quorate::id::Permutation<'_>) {
+                ::quorate::id::Permute::permute(self, by);
+            }
+        }
+        impl<T: ::quorate::id::Permute + ?::core::marker::Sized> BoxOrContent for T {}
+        #field.permute_box_or_content(by);
+    })
 }
 
 fn is_skipped(attributes: &[Attribute]) -> Result<bool> {

@@ -38,6 +38,22 @@ use crate::time::Time;
 /// assert_eq!(candidate, Candidate { me: NodeId(1), votes: vec![(NodeId(0), true)], motto: "onwards" });
 /// ```
 ///
+/// A field `Box<Yours>` uses your implementation for that box if you have one, and otherwise that of `Yours`. A box inside another type,
+/// such as `Option<Box<Yours>>`, or one with generic parameters always needs this:
+///
+/// ```
+/// # use quorate::id::{NodeId, Permutation, Permute};
+/// # #[derive(Permute)]
+/// # struct Yours(NodeId);
+/// impl Permute for Box<Yours> {
+///     fn permute(&mut self, by: &Permutation<'_>) {
+///         Yours::permute(self, by);
+///     }
+/// }
+/// ```
+///
+/// For a box of a type parameter, add `where Box<T>: Permute` to your type.
+///
 /// Implement the trait by hand if renaming must do more. For example, a `Vec` that is sorted by node must be sorted
 /// again, and the items of an array that is indexed by node must change their places.
 pub use quorate_derive::Permute;
@@ -89,7 +105,7 @@ impl Permute for NodeId {
 }
 
 no_nodes_inside!((), bool, char, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
-no_nodes_inside!(str, Arc<str>, String, Duration, Infallible);
+no_nodes_inside!(str, Arc<str>, Box<str>, String, Duration, Infallible);
 no_nodes_inside!(CellId, ClusterId, GroupId, LogId, RequestId, Time, Never, Release);
 
 impl<T: Permute> Permute for Option<T> {
@@ -136,9 +152,16 @@ impl<T: Permute, const N: usize> Permute for [T; N] {
     }
 }
 
-impl<T: Permute + ?Sized> Permute for Box<T> {
+// Other crates may implement the trait for a `Box` of their own type, so an implementation for each `Box<T>` would collide.
+impl<T: Permute> Permute for Box<[T]> {
     fn permute(&mut self, by: &Permutation<'_>) {
-        T::permute(self, by);
+        self.as_mut().permute(by);
+    }
+}
+
+impl Permute for Box<NodeId> {
+    fn permute(&mut self, by: &Permutation<'_>) {
+        self.as_mut().permute(by);
     }
 }
 
