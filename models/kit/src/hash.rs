@@ -1,4 +1,6 @@
-//! Fingerprints: stable 64-bit hashes of states, the same in every run and on every platform.
+//! Fingerprints: 64-bit hashes of states, the same in every run of one program.
+//!
+//! They differ between platforms, and may differ between builds. So do not store them, or compare them between nodes.
 
 use std::hash::{BuildHasher, Hash, Hasher as _};
 
