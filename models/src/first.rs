@@ -33,8 +33,11 @@ fn main() {
     let worlds = protocols().into_iter().flat_map(|protocol| protocol.checks);
     let reports: Vec<Report> = worlds.map(|world| explore(&*world)).collect();
     let states: u64 = reports.iter().map(|report| report.unique).sum();
-    println!("\nNo property is violated in {states} states, and each search was complete.");
-    println!("These were {} of {QUICK_WORLDS} worlds. `cargo verify` explores all of them.", reports.len());
+    println!("\nNo safety property is violated in {states} states, and each search was complete.");
+    println!(
+        "These were {} of {QUICK_WORLDS} worlds. `cargo verify` explores all, and also checks liveness.",
+        reports.len()
+    );
 }
 
 /// Unoptimised, each further spec takes about 5 s to build, and 2,000 states take 1 s to explore.
@@ -69,6 +72,9 @@ fn explore(world: &dyn Check) -> Report {
     let verdict = if report.holds() { "holds" } else { "FAILS" };
     println!("{protocol:<8} {name:<11} {verdict} {unique:>6} states {seconds:>5.1} s   {}", world.varies());
     // Premises are not judged here, because it suffices that some world of `cargo verify` meets each.
-    world.assert_report_holds(&report, &options);
+    // After a success, this call would list each liveness claim as not judged. `main` says that once for all.
+    if !report.holds() {
+        world.assert_report_holds(&report, &options);
+    }
     report
 }

@@ -48,25 +48,33 @@ impl dyn Check + '_ {
     pub fn assert_holds(&self, options: &RunOptions) -> Report {
         let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
         let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
-        self.assert_report_holds(&report, options);
+        self.assert_verdict(&report, options);
+        self.reservations(&report).for_each(|line| skipped::announce(&line));
         report
     }
 
     /// Fails a test unless `report` holds. It must come from a run of this check at its quick bounds, with `options`.
     ///
+    /// It prints the claims that the check skips. A test shows that with `--nocapture`.
+    ///
     /// # Panics
     /// As [`Report::assert_holds`]. The message also names the world, and the drawing of a violation.
     #[track_caller]
     pub fn assert_report_holds(&self, report: &Report, options: &RunOptions) {
+        self.assert_verdict(report, options);
+        self.reservations(report).for_each(|line| eprintln!("{line}"));
+    }
+
+    #[track_caller]
+    fn assert_verdict(&self, report: &Report, options: &RunOptions) {
         let rules = self.replayer(Level::Quick, &options.limits);
         if let Some(failure) = failure(report, rules.as_deref()) {
             panic!("in the world `{}` ({}):\n{failure}", self.name(), self.varies());
         }
-        for line in
-            self.skipped_claims(Level::Quick).into_iter().map(skipped::text).chain(report.reservation())
-        {
-            skipped::announce(&line);
-        }
+    }
+
+    fn reservations(&self, report: &Report) -> impl Iterator<Item = String> {
+        self.skipped_claims(Level::Quick).into_iter().map(skipped::text).chain(report.reservation())
     }
 }
 
@@ -88,8 +96,8 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     }
     let verdict = match Verdict::of(report) {
         Verdict::Incomplete => format!(
-            "INCOMPLETE: the search stopped after {} states. Unless a panic or a lack of memory stopped it, raise its limits (`max_states`), \
-             or make the world smaller, for example by fewer crashes (`max_crashes`)",
+            "INCOMPLETE: the search stopped after {} states, at a limit, a panic or the end of memory. Make the world smaller, for \
+             example by fewer crashes (`max_crashes`) or a bound on each counter, or raise its limits (`max_states`)",
             report.unique
         ),
         Verdict::Vacuous if !report.properties.is_empty() => NO_STEP.to_owned(),

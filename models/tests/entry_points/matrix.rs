@@ -43,6 +43,11 @@ const ENTRY_POINTS: &[EntryPoint] = &[
     ("LivenessCheck::assert_holds", LIVENESS, |spec| assert_check(&liveness_world(spec))),
     ("WorldCheck::run", SEARCH, |spec| assert_report(&safety_world(spec))),
     ("LivenessCheck::run", LIVENESS, |spec| assert_report(&liveness_world(spec))),
+    ("assert_report_holds", SEARCH, |spec| {
+        let check: &dyn Check = &safety_world(spec);
+        let options = RunOptions::default();
+        check.assert_report_holds(&check.run(Level::Quick, &options, &Progress::default()), &options);
+    }),
     ("explore::run", SEARCH, |spec| assert_run(explore::run, spec)),
     ("liveness::run", LIVENESS, |spec| assert_run(liveness::run, spec)),
     ("StaterightModel", WALK, |spec| assert_model(StaterightModel::new(rules(spec)))),
