@@ -106,7 +106,7 @@ fn with_names(registry: &Registry, text: String, place: &PlaceArgs) -> Result<St
     let default = (worlds == WORLDS_OF_ONE_SPEC).then_some(WORLDS_OF_ONE_SPEC[0]);
     *world = given_or_only("world", place.world.as_deref().or(default), &worlds)?;
     let header = serde_json::to_string(&header).map_err(|error| error.to_string())?;
-    let unnamed = text.trim_start().lines().next().unwrap_or_default();
+    let unnamed = text.trim_start_matches('\u{feff}').trim_start().lines().next().unwrap_or_default();
     Ok(text.replacen(unnamed, &header, 1))
 }
 

@@ -2,6 +2,8 @@
 
 /// A longer value is cut, since the last state of a trace shows it whole.
 const VALUE_CHARACTERS_MAX: usize = 120;
+/// A cut value retains this many characters before the first difference.
+const CONTEXT_CHARACTERS: usize = 20;
 
 /// Each field that has changed, such as `log.commit: 1 -> 2`.
 pub(super) fn changed_fields(was: &str, is: &str) -> String {
@@ -28,14 +30,17 @@ fn compare(path: &[&str], was: &str, is: &str, changes: &mut Vec<String>) {
         return;
     }
     let colon = if path.is_empty() { "" } else { ": " };
-    changes.push(format!("{}{colon}{} -> {}", path.join("."), cut(was), cut(is)));
+    let common = was.chars().zip(is.chars()).take_while(|(was, is)| was == is).count();
+    let is_long = [was, is].iter().any(|value| value.chars().count() > VALUE_CHARACTERS_MAX);
+    let skipped = if is_long { common.saturating_sub(CONTEXT_CHARACTERS) } else { 0 };
+    changes.push(format!("{}{colon}{} -> {}", path.join("."), cut(was, skipped), cut(is, skipped)));
 }
 
-fn cut(value: &str) -> String {
-    match value.char_indices().nth(VALUE_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}...", &value[..end]),
-        None => value.to_owned(),
-    }
+fn cut(value: &str, skipped: usize) -> String {
+    let dots = |is_cut| if is_cut { "..." } else { "" };
+    let mut characters = value.chars().skip(skipped);
+    let shown: String = characters.by_ref().take(VALUE_CHARACTERS_MAX).collect();
+    format!("{}{shown}{}", dots(skipped > 0), dots(characters.next().is_some()))
 }
 
 /// A struct, a tuple, a list or a map.
@@ -85,6 +90,12 @@ fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::changed_fields;
+
+    #[test]
+    fn a_long_value_is_cut_around_its_change() {
+        let [was, is] = [90, 91].map(|end| format!("{:?}", Vec::from_iter(0..end)));
+        assert_eq!(changed_fields(&was, &is), "..., 85, 86, 87, 88, 89] -> ..., 85, 86, 87, 88, 89, 90]");
+    }
 
     #[test]
     fn only_the_changed_fields_are_named() {

@@ -297,6 +297,8 @@ impl dyn AnyRules {
 
 /// The lines that are not blank, each with its number in the file.
 fn filled_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    // Editors on Windows may add a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty())
 }
 
