@@ -13,6 +13,8 @@ use crate::spec::Waiver;
 use crate::usage::{is_memory_nearly_full, resident_bytes};
 use crate::world::Limits;
 
+/// A search on the caller's thread reads its time and its memory after this many successors.
+pub(crate) const POLL_STATES: u64 = 1024;
 /// A search that ends within this time prints nothing. The pause doubles after each line.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
@@ -102,10 +104,14 @@ pub struct RunOptions {
 impl RunOptions {
     /// Whether a run that `began` then and has found `unique` states has reached one of its limits.
     pub(crate) fn is_exceeded(&self, began: Instant, unique: u64) -> bool {
-        let is_heavy = |most| resident_bytes().is_none_or(|used| used >= most);
         self.timeout.is_some_and(|timeout| began.elapsed() >= timeout)
             || self.max_states.is_some_and(|most| unique >= most)
-            || self.max_memory_bytes.map_or_else(is_memory_nearly_full, is_heavy)
+            || self.lacks_memory()
+    }
+
+    pub(crate) fn lacks_memory(&self) -> bool {
+        let is_heavy = |most| resident_bytes().is_none_or(|used| used >= most);
+        self.max_memory_bytes.map_or_else(is_memory_nearly_full, is_heavy)
     }
 }
 

@@ -290,7 +290,7 @@ fn repeat_and_search(
     progress: &Progress,
 ) -> Report {
     let start = (Instant::now(), Usage::now());
-    match repeat_first_steps(&*rules, header, progress) {
+    match repeat_first_steps(&*rules, header, options, progress) {
         Repeated::Pure => search_report(rules, explorer, header, options, progress),
         // A search would mean nothing.
         Repeated::Impure(violation) => {
@@ -308,13 +308,16 @@ pub(crate) fn impurity_unless_waived(
     rules: &dyn AnyRules,
     explorer: &'static str,
     header: &Header,
+    options: &RunOptions,
     progress: &Progress,
 ) -> Option<Report> {
     if rules.waives(Waiver::Repetition) {
         return None;
     }
     let began = Instant::now();
-    let Repeated::Impure(violation) = repeat_first_steps(rules, header, progress) else { return None };
+    let Repeated::Impure(violation) = repeat_first_steps(rules, header, options, progress) else {
+        return None;
+    };
     Some(Report::of_violation(violation, explorer, rules.bounds(), began.elapsed()))
 }
 

@@ -8,6 +8,7 @@ use crate::report::{Report, Verdict, failed};
 use crate::spec::Waiver;
 use crate::world::{
     CHOICES_ARE_FEW, CHOICES_DECLARED, COMMON_PROPERTIES, HISTORIES_HASH, INPUTS_HASH, NODES_HASH,
+    STARTS_ARE_FEW,
 };
 
 const SOMETHING_HAPPENS: &str = "a step changes a machine, or has an effect";
@@ -110,6 +111,9 @@ pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
             "a search tries each result of `cx.choose`. Make the range a setting, and small in this world, or call `assert_walks_hold`, \
              which draws a result. If your machine wraps Raft, step it through `quorate::machine::InnerContext`, and begin with \
              `Member::registered_records` on each disk"
+        }
+        STARTS_ARE_FEW => {
+            "choose among fewer values, call `assert_walks_hold`, or return `Waiver::FirstStart` from `Spec::waivers`"
         }
         _ => return None,
     })

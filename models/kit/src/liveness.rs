@@ -183,7 +183,7 @@ fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
 
 /// Checks every claim. `header` becomes the header of the trace to an unsafe state.
 fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, progress: &Progress) -> Report {
-    if let Some(report) = impurity_unless_waived(rules, EXPLORER, header, progress) {
+    if let Some(report) = impurity_unless_waived(rules, EXPLORER, header, options, progress) {
         return report;
     }
     let claims = rules.claims();

@@ -3,6 +3,7 @@
 //!
 //! A walk goes far beyond the bounds of an exhaustive search. It checks every safety property after every action.
 
+use crate::hash::fingerprint;
 use crate::replay::{Trace, TraceOf};
 use crate::skipped;
 use crate::spec::Spec;
@@ -25,6 +26,9 @@ const WEIGHTS: [(Kind, u16); 9] = [
 
 /// The sum of all weights.
 const WEIGHTS_TOTAL: u16 = 128;
+
+/// The number of actions of one kind that a choice can tell apart.
+const PICKABLE: usize = (1 << u16::BITS) / WEIGHTS_TOTAL as usize;
 
 /// The largest number of actions that shrinking may execute in total.
 const SHRINKING_ACTIONS: usize = 3_000_000;
@@ -164,6 +168,19 @@ pub(crate) fn walk_from<S: Spec>(
     origin: usize,
     world: World<S>,
     choices: impl IntoIterator<Item = u16>,
+    visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
+) -> Walk<S> {
+    let calm_choices = 0;
+    walk_with_late_faults(rules, origin, world, choices, calm_choices, visit)
+}
+
+/// As [`walk_from`], but skips each crash and each duplicate that one of the first `calm_choices` picks.
+pub(crate) fn walk_with_late_faults<S: Spec>(
+    rules: &Rules<S>,
+    origin: usize,
+    world: World<S>,
+    choices: impl IntoIterator<Item = u16>,
+    calm_choices: usize,
     mut visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
     let world = world.counting();
@@ -171,13 +188,21 @@ pub(crate) fn walk_from<S: Spec>(
     let violated = rules.violated(&world);
     let mut walk = Walk { choices: Vec::new(), trace, violated, withheld: 0, world };
     let mut actions = Vec::new();
-    for choice in choices {
+    for (number, choice) in choices.into_iter().enumerate() {
         if walk.violated.is_some() {
             break;
         }
         actions.clear();
         rules.actions_of_walk(&walk.world, &mut actions);
+        // Otherwise no choice would pick the requests of the last nodes.
+        if actions.len() > PICKABLE {
+            let first = fingerprint(&(choice, walk.steps())) % actions.len() as u64;
+            actions.rotate_left(usize::try_from(first).unwrap_or(0));
+        }
         let Some(mut action) = pick(&actions, choice).cloned() else { break };
+        if number < calm_choices && matches!(kind(&action), Kind::Crash | Kind::Duplicate) {
+            continue;
+        }
         if action.choices() == TOO_WIDE {
             rules.fill_in_choices(&walk.world, &mut action, &mut draws_from(&(choice, walk.steps())));
         }

@@ -31,7 +31,7 @@ use crate::symmetry::RenameCache;
 
 pub(crate) use breach::Breach;
 use breach::Reason;
-pub(crate) use choices::{CHOICES_ARE_FEW, TOO_WIDE, draws_from};
+pub(crate) use choices::{CHOICES_ARE_FEW, SEARCH_LIMITS, STARTS_ARE_FEW, TOO_WIDE, draws_from};
 pub use enabled::Withheld;
 pub(crate) use enabled::count_withheld;
 use interner::Interner;

@@ -25,9 +25,20 @@ pub(super) enum Flaw {
     TrustsOrder,
     /// A bound ends the steps of a timer.
     BoundsTimer,
+    /// The spec lets no timer expire.
+    WithholdsTimer,
+    ReadsClock,
     DrawsNonce,
     DrawsAtStart,
     PanicsAtChoice,
+    /// Each start draws one of 100 delays. Sometimes one is long.
+    HasJitter,
+    /// It stores nothing, so its world is finite without a limit of requests.
+    IsDiskless,
+    /// Each node has 512 requests. Sometimes node 1 writes.
+    HasManyRequests,
+    /// Sometimes node 0 restarts after 30 requests.
+    RestartsLate,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
@@ -54,11 +65,15 @@ impl Machine for Courier {
             (Input::Request(_), Flaw::DrawsNonce) | (Input::Start, Flaw::DrawsAtStart) => {
                 self.nonce = cx.choose(u32::MAX);
             }
+            (Input::Start, Flaw::ReadsClock) => _ = cx.now(),
+            (Input::Start, Flaw::HasJitter) => self.nonce = cx.choose(100),
+            (Input::Request(_), Flaw::RestartsLate) => self.nonce += 1,
             (Input::Request(_), Flaw::PanicsAtChoice) => assert_ne!(cx.choose(3), 1),
-            (Input::Start | Input::Timer(()), Flaw::BoundsTimer) => {
+            (Input::Start | Input::Timer(()), Flaw::BoundsTimer | Flaw::WithholdsTimer) => {
                 self.beats += 1;
                 cx.set_timer((), Delay::exactly(PAUSE));
             }
+            (Input::Request(value), Flaw::IsDiskless) => cx.send(NodeId(1), value),
             (Input::Request(value), _) => {
                 cx.persist(Record::Put { cell: CellId(0), value });
                 cx.persist(Record::Put { cell: CellId(1), value });
@@ -100,6 +115,9 @@ impl Spec for Flaw {
 
     fn requests(&self, world: &World<Self>, me: NodeId, requests: &mut Vec<u64>) {
         requests.extend((me == NodeId(0)).then_some(world.spent().requests));
+        if *self == Self::HasManyRequests {
+            requests.extend(0..512);
+        }
     }
 
     fn observe(&self, seen: &Observation<'_, Self>, (): &mut ()) -> Result<(), &'static str> {
@@ -121,6 +139,15 @@ impl Spec for Flaw {
             Self::DrawsNonce | Self::DrawsAtStart => {
                 Property::<Self>::sometimes(CLAIM, |world| world.machines().any(|it| it.nonce > 1 << 20))
             }
+            Self::HasJitter => {
+                Property::<Self>::sometimes(CLAIM, |world| world.machines().any(|it| it.nonce > 80))
+            }
+            Self::HasManyRequests => {
+                Property::<Self>::sometimes(CLAIM, |world| world.nodes()[1].ledger.has_pending())
+            }
+            Self::RestartsLate => Property::<Self>::sometimes(CLAIM, |world| {
+                world.spent().requests >= 30 && world.nodes()[0].machine.nonce == 0
+            }),
             _ => Property::sometimes("a number arrives", has_arrived),
         }]
     }
@@ -132,7 +159,11 @@ impl Spec for Flaw {
 
 impl Environment<Self> for Flaw {
     fn makes_choices(&self) -> bool {
-        matches!(self, Self::DrawsNonce | Self::DrawsAtStart | Self::PanicsAtChoice)
+        matches!(self, Self::DrawsNonce | Self::DrawsAtStart | Self::PanicsAtChoice | Self::HasJitter)
+    }
+
+    fn can_expire(&self, _: NodeId, (): &()) -> bool {
+        *self != Self::WithholdsTimer
     }
 
     fn exceeded_bound(&self, courier: &Courier) -> Option<&'static str> {

@@ -20,7 +20,7 @@ pub fn assert_holds<R: Replicated>(subject: R, bounds: Bounds) {
 /// As [`assert_holds`], with [`stateright`] as the engine. Each history is one of its states.
 ///
 /// # Panics
-/// As [`assert_holds`].
+/// As [`assert_holds`], and [near the end of memory](crate::check::RunOptions::max_memory_bytes).
 #[track_caller]
 pub fn assert_holds_with_stateright<R: Replicated>(subject: R, bounds: Bounds) {
     assert_search(bounds, |progress| model::explore(subject, bounds, progress).err());

@@ -12,12 +12,12 @@ use super::counts::Count;
 use super::reached::ReachedProperties;
 use super::search::follow;
 use super::shortest::{untraced, violation_at_end};
-use crate::engine::Progress;
+use crate::engine::{POLL_STATES, Progress, RunOptions};
 use crate::erased::{AnyRules, AnyWorld};
 use crate::replay::Header;
 use crate::report::Violation;
 use crate::usage::Usage;
-use crate::world::Withheld;
+use crate::world::{SEARCH_LIMITS, Withheld};
 
 /// A property. A clock, a random number or the order of a `HashMap` violates it.
 pub(super) const REPEATABLE: &str = "steps and properties are deterministic";
@@ -56,12 +56,17 @@ enum Interruption {
 }
 
 /// Expands the first states on several replicas, and evaluates the properties in each.
-pub(super) fn repeat_first_steps(rules: &dyn AnyRules, header: &Header, progress: &Progress) -> Repeated {
+pub(super) fn repeat_first_steps(
+    rules: &dyn AnyRules,
+    header: &Header,
+    options: &RunOptions,
+    progress: &Progress,
+) -> Repeated {
     let mut replicas: Vec<_> = (0..=REPETITIONS).map(|_| rules.with_empty_caches()).collect();
     let first = &*replicas[0];
     let mut counts = Count::default();
     let reached = ReachedProperties::of(rules);
-    let violating_path = match compare_replicas(&replicas, &mut counts, &reached, progress) {
+    let violating_path = match compare_replicas(&replicas, &mut counts, &reached, options, progress) {
         Ok(()) => return Repeated::Pure,
         Err(Interruption::Divergent(path)) => return Repeated::Impure(impure_step(first, &path, header)),
         Err(Interruption::Violating(path)) => Some(path),
@@ -90,10 +95,18 @@ fn compare_replicas(
     replicas: &[Box<dyn AnyRules>],
     counts: &mut Count,
     reached: &ReachedProperties,
+    options: &RunOptions,
     progress: &Progress,
 ) -> Result<(), Interruption> {
     let mut frontier = Frontier::default();
-    let initial = replicas.iter().map(|rules| rules.initial_worlds()).collect();
+    let mut initial = vec![replicas[0].initial_worlds()];
+    // If the starts are too many for a search, no further replica needs to build them.
+    let is_refused =
+        |world: &AnyWorld| world.violated_property().is_some_and(|it| SEARCH_LIMITS.contains(&it));
+    if let Some((origin, _)) = (0..).zip(&initial[0]).find(|(_, world)| is_refused(world)) {
+        return Err(Interruption::Violating(vec![origin]));
+    }
+    initial.extend(replicas[1..].iter().map(|rules| rules.initial_worlds()));
     frontier.extend(&[], initial).map_err(Interruption::Divergent)?;
     counts.states = frontier.queue.len() as u64;
     while let Some(Reached { copies, path }) = frontier.queue.pop_front() {
@@ -108,9 +121,9 @@ fn compare_replicas(
         if progress.is_stopped() {
             return Err(Interruption::Stopped);
         }
-        let mut lists = vec![successors(&*replicas[0], &copies[0], &mut counts.withheld, progress)];
+        let mut lists = vec![successors(&*replicas[0], &copies[0], &mut counts.withheld, options, progress)?];
         for (rules, world) in own().skip(1) {
-            lists.push(successors(&**rules, world, &mut Withheld::new(), progress));
+            lists.push(successors(&**rules, world, &mut Withheld::new(), options, progress)?);
         }
         reached.note(&*replicas[0], &copies[0]);
         counts.count_expanded(u32::try_from(path.len() - 1).unwrap_or(u32::MAX));
@@ -155,10 +168,16 @@ fn successors(
     rules: &dyn AnyRules,
     world: &AnyWorld,
     withheld: &mut Withheld,
+    options: &RunOptions,
     progress: &Progress,
-) -> Vec<AnyWorld> {
+) -> Result<Vec<AnyWorld>, Interruption> {
     let mut successors = Vec::new();
     rules.successors(world, &mut successors, withheld);
-    progress.states.fetch_add(successors.len() as u64, Ordering::Relaxed);
-    successors
+    let count = successors.len() as u64;
+    let earlier = progress.states.fetch_add(count, Ordering::Relaxed);
+    // Each replica has its own copy of each state, so large states can fill the memory before the search begins.
+    if earlier % POLL_STATES + count >= POLL_STATES && options.lacks_memory() {
+        return Err(Interruption::Stopped);
+    }
+    Ok(successors)
 }

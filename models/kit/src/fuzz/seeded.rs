@@ -10,7 +10,7 @@ use crate::report::Verdict;
 use crate::simulate::{Rng, to_usize};
 use crate::skipped;
 use crate::spec::{Claim, Spec};
-use crate::walk::walk_from;
+use crate::walk::walk_with_late_faults;
 use crate::world::{COMMON_PROPERTIES, Limits, Rules, World};
 
 /// What the walks of [`assert_walks_hold`] have reached.
@@ -27,6 +27,8 @@ pub struct WalkSummary {
 ///
 /// `limits` can be far wider than in a search. A walk proves nothing about the states that it misses. So this function only prints
 /// and returns how many walks have met each `sometimes`. It also prints each unmet premise, and each `LeadsTo`, as not judged.
+///
+/// With an odd seed, crashes and duplicates begin at a random point of the walk, so that they also meet late states.
 ///
 /// # Panics
 /// If a property is violated: with the seed, a short trace, and the files of [`fuzz::world`](super::world()). Also if no machine
@@ -52,8 +54,11 @@ pub fn assert_walks_hold<S: Spec>(
             }
         };
         note(&start);
+        // A walk can spend its whole budget of faults within its first few dozen actions.
+        let calm_choices = if seed % 2 == 0 { 0 } else { to_usize(rng.below(actions_max as u64)) };
         let choices = (0..actions_max).map(|_| u16::try_from(rng.below(1 << u16::BITS)).unwrap_or(0));
-        let walk = walk_from(&rules, origin, start, choices, |_, _, after| note(after));
+        let walk =
+            walk_with_late_faults(&rules, origin, start, choices, calm_choices, |_, _, after| note(after));
         if let Some(property) = walk.violated {
             let remedy = remedy(Verdict::Violated(property)).map(|it| format!("{it}\n")).unwrap_or_default();
             panic!(

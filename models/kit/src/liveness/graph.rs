@@ -7,15 +7,13 @@ use std::time::Instant;
 use foldhash::fast::FixedState;
 
 use super::Fairness;
-use crate::engine::{Progress, RunOptions};
+use crate::engine::{POLL_STATES, Progress, RunOptions};
 use crate::erased::{AnyAction, AnyClaim, AnyRules, AnyTrace, AnyWorld, Step};
 use crate::replay::Trace;
 use crate::world::Withheld;
 
 /// Stands for "no state" or "no class".
 pub(super) const NONE: u32 = u32::MAX;
-/// Time and memory are checked each time this many states have been expanded.
-const CLOCK_INTERVAL: usize = 1024;
 
 /// A transition: its target state, and the class of its action.
 #[derive(Clone, Copy, Debug)]
@@ -95,13 +93,18 @@ impl Graph {
             }
         }
         let mut expanded = 0;
+        let mut next_poll = 0;
         while !level.is_empty() {
             let mut next = Vec::new();
             builder.graph.by_depth.push(level.len() as u64);
             for world in level.drain(..) {
                 let graph = &builder.graph;
                 let full = options.max_states.is_some_and(|most| graph.len() as u64 >= most);
-                let late = expanded % CLOCK_INTERVAL == 0 && options.is_exceeded(began, graph.len() as u64);
+                let is_due = graph.generated >= next_poll;
+                if is_due {
+                    next_poll = graph.generated + POLL_STATES;
+                }
+                let late = is_due && options.is_exceeded(began, graph.len() as u64);
                 if full
                     || late
                     || progress.is_stopped()

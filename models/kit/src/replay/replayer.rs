@@ -10,7 +10,7 @@ use crate::basics::Kind;
 use crate::draw::Drawing;
 use crate::erased::{AnyAction, AnyRules, AnyWorld};
 use crate::spec::Spec;
-use crate::world::{Refused, Rules};
+use crate::world::{Refused, Rules, SEARCH_LIMITS};
 
 /// Property: a simulation only attempts possible actions, and no bound of the protocol withholds one.
 pub const NOTHING_WITHHELD: &str = "nothing is withheld in a simulation";
@@ -217,7 +217,7 @@ impl dyn AnyRules {
             }
         };
         match &recorded.header.property {
-            Some(name) if !known.contains(&name.as_str()) => {
+            Some(name) if !known.iter().chain(&SEARCH_LIMITS).any(|known| known == name) => {
                 let known = known.into_iter().map(str::to_owned).collect();
                 Err(TraceErrorKind::UnknownProperty { name: name.clone(), known }.at_line(1))
             }

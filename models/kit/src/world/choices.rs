@@ -10,7 +10,9 @@ use crate::node::Node;
 use crate::panics::catch_panic;
 use crate::spec::Spec;
 
-/// A property of searches. Only a report of its violation lists it.
+/// The properties of searches, which do not apply to walks. Only the report of a violation lists one.
+pub(crate) const SEARCH_LIMITS: [&str; 2] = [CHOICES_ARE_FEW, STARTS_ARE_FEW];
+pub(crate) const STARTS_ARE_FEW: &str = "the choices of the first start have no more than 4096 combinations";
 pub(crate) const CHOICES_ARE_FEW: &str = "the choices of a step have at most 65,536 results";
 pub(super) const SEARCH_SCRIPTS_MAX: u32 = 1 << 16;
 /// A walk picks among only 512 actions of a kind, so the results of one step must leave room for other steps.

@@ -13,9 +13,9 @@ use quorate::machine::Input;
 use quorate::time::Time;
 use smallvec::SmallVec;
 
-use super::choices::SEARCH_SCRIPTS_MAX;
+use super::choices::{SEARCH_LIMITS, SEARCH_SCRIPTS_MAX, STARTS_ARE_FEW};
 use super::transition::Cause;
-use super::{Breach, CHOICES_ARE_FEW, Rules, Script, Spent, TOO_WIDE, Withheld, World, draws_from};
+use super::{Breach, CHOICES_ARE_FEW, Rules, Script, Spent, TOO_WIDE, Withheld, World};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
@@ -27,15 +27,15 @@ const PROLOGUE_ACTIONS: usize = 256;
 const SETTLING_ROUNDS: usize = 64;
 /// The largest number of combinations of the choices at the first start. All are built before the search can be stopped.
 const STARTS_MAX: usize = 4096;
-/// The number of results of a wide choice at the first start of a node, among which walks pick.
-const WIDE_START_SAMPLES: u8 = 2;
+/// If there are more, walks pick among this many drawn ones.
+const DRAWN_STARTS: usize = 256;
 
 impl<S: Spec> Rules<S> {
     /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
     /// records durable, all loopbacks delivered, and the prologue is done. See [`Waiver::FirstStart`] for those that follow.
     ///
-    /// # Panics
-    /// If the choices of the first start have more than 4,096 combinations.
+    /// If the choices of the first start have more than 4,096 combinations, one world violates a property, so that a search fails.
+    /// Up to 256 drawn combinations follow it, for walks.
     #[must_use]
     pub fn initial_worlds(&self) -> Vec<World<S>> {
         let mut worlds = self.usual_worlds();
@@ -62,7 +62,9 @@ impl<S: Spec> Rules<S> {
     pub(crate) fn starts_of_walks(&self) -> Vec<(usize, World<S>)> {
         let worlds = self.initial_worlds().into_iter().enumerate();
         let starts: Vec<_> = worlds
-            .filter(|(origin, world)| *origin == 0 || world.violated_property != Some(CHOICES_ARE_FEW))
+            .filter(|(origin, world)| {
+                *origin == 0 || world.violated_property.is_none_or(|it| !SEARCH_LIMITS.contains(&it))
+            })
             .collect();
         assert!(!starts.is_empty(), "the protocol has no initial world");
         starts
@@ -87,8 +89,7 @@ impl<S: Spec> Rules<S> {
             let settled = self.settled(started.clone());
             let begun = self.run_prologue(settled.clone());
             // A prologue says that the exploration begins later.
-            let is_pending = begun == settled
-                && started.nodes.iter().any(|node| node.ledger.has_pending() || !node.inbox.is_empty());
+            let is_pending = begun == settled && has_pending_effects(&started);
             worlds.push(self.canonicalize(begun));
             if is_pending {
                 worlds.push(self.canonicalize(self.with_canonical_nodes(started)));
@@ -103,10 +104,16 @@ impl<S: Spec> Rules<S> {
         for (id, node) in recovered.ids().zip(recovered.nodes()) {
             let mut scripts = Vec::new();
             self.for_each_script(node, SEARCH_SCRIPTS_MAX, || Input::Start, |script| scripts.push(script));
-            // A trace names its initial world by an index, so a walk cannot draw these choices itself.
             if scripts.iter().any(|script| **script == TOO_WIDE) {
-                let sample = |number| self.drawn_script(node, &Input::Start, &mut draws_from(&(id, number)));
-                scripts.extend((0..WIDE_START_SAMPLES).map(sample));
+                return self.drawn_starts(&recovered, CHOICES_ARE_FEW);
+            }
+            // Whether a bound refuses a start depends on its node alone, so the combinations can be counted before they are built.
+            let room = STARTS_MAX.checked_div(worlds.len()).unwrap_or(usize::MAX);
+            let mut allowed = scripts
+                .iter()
+                .filter(|script| self.apply_event(&mut worlds[0].clone(), id, &Cause::Start, script).is_ok());
+            if scripts.len() > room && allowed.nth(room).is_some() {
+                return self.drawn_starts(&recovered, STARTS_ARE_FEW);
             }
             for world in std::mem::take(&mut worlds) {
                 for script in &scripts {
@@ -114,15 +121,28 @@ impl<S: Spec> Rules<S> {
                     if self.apply_event(&mut started, id, &Cause::Start, script).is_ok() {
                         worlds.push(started);
                     }
-                    assert!(
-                        worlds.len() <= STARTS_MAX,
-                        "the choices of the first start have more than {STARTS_MAX} combinations: choose among fewer values, \
-                         or return `Waiver::FirstStart` from `Spec::waivers`"
-                    );
                 }
             }
         }
         worlds
+    }
+
+    /// A world that violates `limit`, and then a sample of the starts. A trace names its initial world by an index, so a walk cannot
+    /// draw these choices itself.
+    fn drawn_starts(&self, recovered: &World<S>, limit: &'static str) -> Vec<World<S>> {
+        let mut refused = recovered.clone();
+        refused.note_breach(&Breach::of(limit));
+        // No fingerprint is the seed, since a trace must name the same world on each platform.
+        let mut random = oorandom::Rand32::new(0);
+        let drawn = (0..DRAWN_STARTS).filter_map(|_| {
+            let mut started = recovered.clone();
+            for (id, node) in recovered.ids().zip(recovered.nodes()) {
+                let script = self.drawn_script(node, &Input::Start, &mut |upto| random.rand_range(0..upto));
+                self.apply_event(&mut started, id, &Cause::Start, &script).ok()?;
+            }
+            Some(started)
+        });
+        [refused].into_iter().chain(drawn).collect()
     }
 
     /// A world whose nodes have recovered from their disks, but have not started.
@@ -163,6 +183,9 @@ impl<S: Spec> Rules<S> {
     fn settled(&self, mut world: World<S>) -> World<S> {
         let script = Script::new();
         for _ in 0..SETTLING_ROUNDS {
+            if !has_pending_effects(&world) {
+                break;
+            }
             for id in world.ids() {
                 while self.apply_event(&mut world, id, &Cause::Flush, &script).is_ok() {}
                 while self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok() {}
@@ -196,4 +219,8 @@ impl<S: Spec> Rules<S> {
         }
         world
     }
+}
+
+fn has_pending_effects<S: Spec>(world: &World<S>) -> bool {
+    world.nodes.iter().any(|node| node.ledger.has_pending() || !node.inbox.is_empty())
 }

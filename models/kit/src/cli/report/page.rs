@@ -153,7 +153,11 @@ fn verdict(report: &Report) -> Markup {
         | Verdict::UnmetPremise(_)
         | Verdict::NotViolated(_) => "badge bad",
     };
-    html! { span class=(class) { (verdict.json_name().replace('_', " ")) } @if let Some(violated) = verdict.failed_property() { br; (violated) } }
+    html! {
+        span class=(class) { (verdict.json_name().replace('_', " ")) }
+        @if let Some(violated) = verdict.failed_property() { br; (violated) }
+        @if let Some(reservation) = report.reservation() { br; (reservation) }
+    }
 }
 
 /// The table of every property in every world.

@@ -1,12 +1,13 @@
 //! The histories of a type as a stateright model: a state is a history, and an action adds one change.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use stateright::{Checker, Model, Property};
 
 use super::{Bounds, Choice, Explored, History, Replicated, Violation, unless_vacuous};
 use crate::engine::Progress;
 use crate::explore::poll;
+use crate::usage::is_memory_nearly_full;
 
 const RULES: &str = "the rules of a replicated type";
 
@@ -17,14 +18,21 @@ pub(in crate::crdt) fn explore<R: Replicated>(
     progress: &Progress,
 ) -> Result<Explored, Violation> {
     let ops = subject.ops();
-    let mut checker = Histories { subject, ops, bounds }.checker().spawn_bfs();
+    let mut checker =
+        Histories { subject, ops, bounds, is_stopped: AtomicBool::new(false) }.checker().spawn_bfs();
     for worker in checker.handles() {
         poll(&mut || {
             progress.unique.store(checker.unique_state_count() as u64, Ordering::Relaxed);
+            checker.model().is_stopped.fetch_or(is_memory_nearly_full(), Ordering::Relaxed);
             worker.is_finished()
         });
         worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
+    assert!(
+        !checker.model().is_stopped.load(Ordering::Relaxed),
+        "INCOMPLETE: the search stopped at the end of memory. Lower `changes`, which is {}, or use the built-in search",
+        bounds.changes
+    );
     if let Some(path) = checker.discovery(RULES) {
         let Histories { subject, ops, .. } = checker.model();
         let replayed = History::new(subject).replay(&path.last_state().choices, ops);
@@ -39,6 +47,7 @@ struct Histories<R: Replicated> {
     subject: R,
     ops: Vec<R::Op>,
     bounds: Bounds,
+    is_stopped: AtomicBool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -57,7 +66,10 @@ impl<R: Replicated> Model for Histories<R> {
     }
 
     fn actions(&self, state: &Checked, actions: &mut Vec<Checked>) {
-        if state.violates || state.choices.len() >= self.bounds.changes {
+        if state.violates
+            || state.choices.len() >= self.bounds.changes
+            || self.is_stopped.load(Ordering::Relaxed)
+        {
             return;
         }
         let mut history = History::new(&self.subject);
