@@ -94,13 +94,15 @@ fn cases() -> Vec<(String, Vec<Batch>)> {
     cases
 }
 
-/// More entries than a page of a scan usually has. In their middle, at 65,536, the two low bytes of the index wrap around, so keys
-/// in a wrong byte order sort differently.
+/// More entries than a page of a scan or of a deletion usually has. In their middle, the four low bytes of the index wrap around, so
+/// keys that are too short or in a wrong byte order sort differently.
 fn long_log() -> Vec<Batch> {
+    const WRAP: u64 = 1 << 32;
     let log = LogId(0);
     vec![
-        vec![append(log, 64_986, 1100)],
-        vec![Record::Discard { log, upto: 65_500 }, Record::Truncate { log, from: 65_570 }],
+        vec![append(log, WRAP - 550, 1100)],
+        vec![Record::Truncate { log, from: WRAP - 540 }],
+        vec![append(log, WRAP - 540, 1100), Record::Discard { log, upto: WRAP + 550 }],
     ]
 }
 

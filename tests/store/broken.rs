@@ -15,7 +15,9 @@ enum Bug {
     HasNoLastEntry,
     VisitsFromStart,
     HasLittleEndianKeys,
+    HasShortKeys,
     ScansOnePage,
+    DiscardsOnePage,
     ClearsBuffer,
     LoadsPastRange,
     LoadsNothing,
@@ -46,6 +48,7 @@ impl DurableState<String, String> for Broken {
         })?;
         match self.bug {
             Bug::HasLittleEndianKeys => rows.sort_by_key(|(index, _)| index.to_le_bytes()),
+            Bug::HasShortKeys => rows.sort_by_key(|(index, _)| index % (1 << 32)),
             Bug::ScansOnePage => rows.truncate(1024),
             _ => {}
         }
@@ -63,7 +66,15 @@ impl Store<String, String> for Broken {
         if self.bug == Bug::ContinuesAfterError {
             self.inner = self.inner.reopen();
         }
-        let written = self.inner.write(records);
+        let mut records = records.to_vec();
+        if let (Bug::DiscardsOnePage, Some(Record::Discard { log, upto })) = (self.bug, records.last_mut()) {
+            let mut shorten = |first: u64, _| {
+                *upto = first.saturating_add(1023).min(*upto);
+                false
+            };
+            self.inner.entries(*log, 0, &mut shorten).unwrap();
+        }
+        let written = self.inner.write(&records);
         if self.bug == Bug::HidesErrors { Ok(()) } else { written }
     }
 
@@ -94,6 +105,8 @@ fn each_rule_detects_a_broken_store() {
         (Bug::VisitsFromStart, "a visit of"),
         (Bug::HasLittleEndianKeys, "a long log, batch 0: a visit of"),
         (Bug::ScansOnePage, "a long log, batch 0: a visit of"),
+        (Bug::HasShortKeys, "a long log, batch 0: a visit of"),
+        (Bug::DiscardsOnePage, "a long log, batch 2: a visit of"),
         (Bug::ClearsBuffer, "must only append"),
         (Bug::LoadsPastRange, "returns other entries"),
         (Bug::LoadsNothing, "must return the first entry"),
