@@ -65,7 +65,7 @@ pub use self::state_machine::{Batch, DiskStateMachine, Fallible};
 /// |---|---|
 /// | a batch | 1,024 entries, or about 1 MiB; one batch at a time |
 /// | the health shows `Applying` | after a call of 1 s |
-/// | a leader hands over | once, after a batch of 60 s; and after its copies have failed for about a minute |
+/// | a leader hands over | once, after a batch of 60 s; after its copies have failed for about a minute; once, after a checkpoint has left no room for writes for a minute |
 /// | disk space | three times the state, plus the log |
 /// | the growth of the log between two calls of `sync` | about half the state, and at least `compact_after_bytes` (64 MiB) |
 /// | a copy | always the whole database. A backup waits while one is made for a follower; a follower waits for no backup |

@@ -1,7 +1,9 @@
 //! The quota, and full disks.
 
-use quorate::id::NodeId;
-use quorate::replicated::{Cause, Error};
+use std::time::Duration;
+
+use quorate::id::{NodeId, RequestId};
+use quorate::replicated::{Cause, Error, Request};
 
 use super::fixture::{Fixture, KIB, MIB};
 use super::host::{Event, Part};
@@ -105,6 +107,46 @@ fn growth_during_a_copy_counts_once_and_aborts_no_copy() {
         fixture.wait(10);
         assert_eq!(fixture.host(leader).replica.room(), Some((leader, 0)));
     }
+}
+
+/// The files of the leader outgrow its quota, during a checkpoint that does not return for 70 intervals of the clock.
+fn block_writes_by_a_checkpoint(fixture: &mut Fixture, leader: NodeId, lagging: NodeId) {
+    fixture.event(leader, Event::Hold(Part::Copier));
+    fixture.event(lagging, Event::Isolate(false));
+    fixture.wait(1);
+    fixture.set_state_bytes(leader, 450 * MIB);
+    fixture.write_many(leader, 1);
+    fixture.report_space(leader, 0, 50 * MIB);
+    assert_eq!(fixture.write(leader), Err(Error::NotApplied(Cause::DiskFull(leader))));
+    fixture.wait(7);
+}
+
+#[test]
+fn a_checkpoint_that_blocks_writes_causes_one_handover() {
+    let (mut fixture, [leader, follower, lagging]) =
+        Fixture::lagging(|config| config.clock_interval = Duration::from_millis(100));
+    fixture.report_space(leader, 0, 500 * MIB);
+    block_writes_by_a_checkpoint(&mut fixture, leader, lagging);
+    assert_eq!(fixture.leader(), Some(follower));
+    assert_eq!(fixture.write(follower), Ok(32));
+    fixture.wait(1);
+    assert_eq!(fixture.rows(lagging), 32);
+
+    // The checkpoint was only slow, so the next one may finish.
+    fixture.event(leader, Event::Resume(Part::Copier));
+    fixture.set_state_bytes(leader, 0);
+    fixture.report_space(leader, 0, 1000 * MIB);
+    fixture.wait(1);
+    fixture.write_many(follower, 1);
+    fixture.wait(1);
+    fixture.report_space(leader, 0, 500 * MIB);
+    fixture.event(follower, Event::Call(Request::TransferLeadership { id: RequestId(0), to: leader }));
+    fixture.wait(1);
+    fixture.event(lagging, Event::Isolate(true));
+    fixture.wait(4);
+    fixture.write_many(leader, 30);
+    block_writes_by_a_checkpoint(&mut fixture, leader, lagging);
+    assert_eq!((fixture.leader(), fixture.count(leader, &Job::Checkpoint)), (Some(leader), 2));
 }
 
 #[test]

@@ -16,6 +16,9 @@
 //!
 //! Either kind may replace the other at the same index. A leader must not wait for a new entry: its commit may need the very follower
 //! that waits for the copy. A leader whose copies keep failing hands over, for the same reason.
+//!
+//! A leader also hands over once its checkpoint has left no room for writes for a minute, because it may never return. If it does
+//! return, this node's later checkpoints may take any time. Otherwise leaders with slow copies would take turns without an end.
 
 use super::contents::Content;
 use super::external::SAVE;
@@ -34,6 +37,8 @@ use crate::wire::Encoding;
 const MAX_PAUSE_INTERVALS: u8 = 64;
 /// A node without room syncs after this many intervals. A database may free space only then, for example that of its own log.
 const FULL_INTERVALS: u8 = 16;
+/// A leader hands over after this many intervals without room during one checkpoint.
+const BLOCKED_INTERVALS: u8 = 60;
 /// An upper bound for one part of a marker, without its response.
 const PART_BYTES: u64 = 64;
 /// An upper bound for the other parts and records of a marker.
@@ -51,6 +56,9 @@ pub(super) struct Saver<E> {
     copy_pause: u8,
     /// The intervals since the last marker in which this node had no room, up to [`FULL_INTERVALS`].
     full_intervals: u8,
+    /// The same during the current job of the copier, up to [`BLOCKED_INTERVALS`], and whether a job has ever returned after those.
+    blocked_intervals: u8,
+    is_copier_slow: bool,
     /// Whether the files of a checkpoint for a backup are on the disk.
     pub(super) is_backing_up: bool,
     /// Whether the latest attempt has produced a copy.
@@ -112,6 +120,8 @@ impl<E> Default for Saver<E> {
             until_copy: 0,
             copy_pause: 0,
             full_intervals: 0,
+            blocked_intervals: 0,
+            is_copier_slow: false,
             is_backing_up: false,
             has_copied: false,
             copied_bytes: 0,
@@ -126,6 +136,9 @@ impl<E> Saver<E> {
     /// `is_full`: the quota of this node admits no further growth.
     pub(super) fn on_interval(&mut self, is_full: bool) {
         self.full_intervals = if is_full { FULL_INTERVALS.min(self.full_intervals + 1) } else { 0 };
+        if is_full && self.is_copying() && self.copier == Copier::Busy && !self.is_copier_slow {
+            self.blocked_intervals = BLOCKED_INTERVALS.min(self.blocked_intervals + 1);
+        }
         self.is_resting = false;
         if self.save.is_none() {
             self.until_copy = self.until_copy.saturating_sub(1);
@@ -151,9 +164,10 @@ impl<E> Saver<E> {
         self.is_resting = true;
     }
 
-    /// Whether the attempts to make a copy have failed for about a minute.
+    /// Whether the attempts to make a copy have failed, or one has blocked the writes, for about a minute.
     pub(super) fn cannot_copy(&self) -> bool {
-        self.copy_pause == MAX_PAUSE_INTERVALS && !self.has_copied && !self.is_copying()
+        let has_failed = self.copy_pause == MAX_PAUSE_INTERVALS && !self.has_copied && !self.is_copying();
+        has_failed || self.blocked_intervals == BLOCKED_INTERVALS
     }
 
     fn is_copying(&self) -> bool {
@@ -360,6 +374,8 @@ impl<S: Application> OnDisk<S> {
         result: JobResult,
         cx: &mut impl Context<Replica<S>>,
     ) {
+        self.saver.is_copier_slow |= self.saver.blocked_intervals == BLOCKED_INTERVALS;
+        self.saver.blocked_intervals = 0;
         if result == JobResult::CopyDeleted {
             self.saver.copier = Copier::Idle;
             return;
