@@ -30,6 +30,8 @@ const LENGTHS: [u64; 3] = [2, 3, LONGEST];
 const LONGEST: u64 = 1024;
 /// In each round, the database is copied beside one sync, and then beside batches.
 const COPY_ROUNDS: usize = 16;
+/// Only some rounds meet the moment at which a sync moves data. So cheaper ones follow, which examine only the stamps.
+const STAMP_ROUNDS: usize = 64;
 /// The batches between two rounds. They give the sync data to move.
 const UNSYNCED_BATCHES: u64 = 32;
 /// The most copies beside one sync, which may wait for a gap between them, and how many of the last ones are examined.
@@ -44,6 +46,7 @@ const BATCHES_UNTIL_KILL: u32 = 4;
 const COMMANDS: &str = "commands";
 const KILLED: &str = "killed";
 const ONE_TRANSACTION: &str = "`checkpoint` must read stamp and data in one transaction. In a copy";
+const LATEST_STAMP: &str = "a copy must have the stamp of the latest batch, and has none or an older one";
 
 /// Checks an implementation of [`DiskStateMachine`] with your `commands`. Call it in a `#[test]`.
 ///
@@ -97,7 +100,8 @@ fn run(subject: Subject, dump: Dump<'_>) -> Fallible {
             check.bounds()?;
             check.stamps()?;
             check.kills()?;
-            check.copies()
+            check.copies()?;
+            check.stamps_of_copies()
         }
     }
 }
@@ -116,6 +120,9 @@ struct Instance {
     opened: Opened,
     applied: u64,
 }
+
+/// [`Instance::apply`] or [`Instance::skip`].
+type NextBatch = fn(&mut Instance, u64) -> Fallible<Vec<Response>>;
 
 impl Subject {
     fn open(&self, directory: &Path) -> Fallible<Instance> {
@@ -136,6 +143,11 @@ impl Instance {
         let last = self.applied + length;
         let commands = (self.applied + 1..=last).map(Index).zip(following.cloned()).collect();
         self.apply_stamped(commands, last)
+    }
+
+    /// Applies a batch of `length` entries that have no command.
+    fn skip(&mut self, length: u64) -> Fallible<Vec<Response>> {
+        self.apply_stamped(Vec::new(), self.applied + length)
     }
 
     fn apply_stamped(&mut self, commands: Vec<(Index, Encoded)>, last: u64) -> Fallible<Vec<Response>> {
@@ -203,7 +215,7 @@ impl Check<'_> {
         let mut instance = self.create("reopened")?;
         instance.apply(1)?;
         // Entries without a command raise the stamp too.
-        instance.apply_stamped(Vec::new(), 2)?;
+        instance.skip(1)?;
         instance.sync()?;
         drop(instance);
         if self.subject.open(&self.path("reopened"))?.applied != 2 {
@@ -256,7 +268,7 @@ impl Check<'_> {
         let original = Arc::new(Mutex::new(self.create("copied")?));
         lock(&original).apply(1)?;
         for _ in 0..COPY_ROUNDS {
-            let copies = self.copy_beside_writer(&original)?;
+            let copies = self.copy_beside_writer(&original, Instance::apply)?;
             // These batches also change a copy that shares its files with the original.
             for _ in 0..UNSYNCED_BATCHES {
                 lock(&original).apply(WRITER_LENGTH)?;
@@ -270,9 +282,29 @@ impl Check<'_> {
         Ok(())
     }
 
+    fn stamps_of_copies(&self) -> Fallible {
+        let original = Arc::new(Mutex::new(self.create("stamped")?));
+        for _ in 0..STAMP_ROUNDS {
+            for _ in 0..UNSYNCED_BATCHES {
+                lock(&original).skip(WRITER_LENGTH)?;
+            }
+            for Copied { directory, possible } in self.copy_beside_writer(&original, Instance::skip)? {
+                if self.open_copy(&directory)?.applied < *possible.start() {
+                    return Err(LATEST_STAMP.into());
+                }
+                tree::remove(&directory)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn open_copy(&self, directory: &Path) -> Fallible<Instance> {
+        Ok(self.subject.open(directory).map_err(|error| format!("{ONE_TRANSACTION}, {error}"))?)
+    }
+
     /// A node opens a checkpoint once, and then sends its files to another directory.
     fn transfer(&self, directory: &Path) -> Fallible<PathBuf> {
-        drop(self.subject.open(directory).map_err(|error| format!("{ONE_TRANSACTION}, {error}"))?);
+        drop(self.open_copy(directory)?);
         let mut packer = Packer::new(directory)?;
         while packer.next_part()?.is_some() {}
         let moved = directory.with_extension("moved");
@@ -296,7 +328,7 @@ impl Check<'_> {
             );
         }
         if copy.applied < at_copy.applied.max(*possible.start()) {
-            return Err("a copy must have the stamp of the latest batch, and has none or an older one".into());
+            return Err(LATEST_STAMP.into());
         }
         at_copy.advance(copy.applied, LONGEST)?;
         self.compare(&copy, at_copy, ONE_TRANSACTION)?;
@@ -317,13 +349,18 @@ impl Check<'_> {
         Ok(())
     }
 
-    fn copy_beside_writer(&self, original: &Arc<Mutex<Instance>>) -> Fallible<VecDeque<Copied>> {
+    fn copy_beside_writer(
+        &self,
+        original: &Arc<Mutex<Instance>>,
+        next_batch: NextBatch,
+    ) -> Fallible<VecDeque<Copied>> {
         let reader = Arc::clone(&lock(original).opened.reader);
         let applied = AtomicU64::new(lock(original).applied);
         let writer = Arc::new(Writer { applied, ..Writer::default() });
         let shared = Arc::clone(&writer);
         let original = Arc::clone(original);
-        let thread = spawn_joinable("batches".into(), Box::new(move || shared.run(&mut lock(&original))))?;
+        let thread =
+            spawn_joinable("batches".into(), Box::new(move || shared.run(&mut lock(&original), next_batch)))?;
         let copies = self.copy_until_synced(&reader, &writer);
         writer.is_stopped.store(true, Ordering::SeqCst);
         thread.join();
@@ -404,11 +441,11 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(&self, instance: &mut Instance) {
+    fn run(&self, instance: &mut Instance, next_batch: NextBatch) {
         let mut outcome = instance.sync();
         self.has_synced.store(true, Ordering::SeqCst);
         while outcome.is_ok() && !self.is_stopped.load(Ordering::SeqCst) {
-            outcome = instance.apply(WRITER_LENGTH).map(drop);
+            outcome = next_batch(instance, WRITER_LENGTH).map(drop);
             self.applied.store(instance.applied, Ordering::SeqCst);
         }
         self.failure.change(|failure| *failure = outcome.err());
