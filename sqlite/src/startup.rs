@@ -3,13 +3,15 @@
 use std::time::Duration;
 use std::{fmt, thread};
 
-use quorate::driver::service::DiskService;
+use quorate::driver::service::{CommandGuard, DiskService, DiskStateMachine};
 use quorate::replicated::{Cause, Error};
 
 use crate::migration::has_run;
 use crate::{Refusal, SqlStateMachine, Sqlite};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A session may expire while its migration waits for an upgrade. A refused migration runs at most once in each.
+const MAX_SESSIONS: u32 = 3;
 
 /// Submits those of `texts` that this node's data lack, as the migrations 1, 2 and so on. Call it at each start, at every node.
 ///
@@ -26,32 +28,55 @@ pub fn migrate<S: SqlStateMachine>(
     command: impl Fn(u32, String) -> S::Command,
 ) -> Result<(), MigrationError> {
     for (number, text) in (1..).zip(texts) {
-        while !has_run_at(node, number, text) {
-            match node.write(command(number, (*text).to_owned())).wait() {
-                Ok(Ok(_)) => break,
-                Ok(Err(refusal)) => return Err(MigrationError::Refused(number, refusal)),
-                Err(error) if may_repeat(&error) => thread::sleep(RETRY_PAUSE),
-                Err(error) => return Err(MigrationError::Request(number, error)),
+        submit(node, number, text, || command(number, (*text).to_owned()))?;
+    }
+    Ok(())
+}
+
+/// The attempts share a session. Otherwise a migration that is refused after the timeout would run again and again, and block all writes.
+fn submit<S: SqlStateMachine>(
+    node: &DiskService<Sqlite<S>>,
+    number: u32,
+    text: &str,
+    command: impl Fn() -> S::Command,
+) -> Result<(), MigrationError> {
+    let mut guard = None;
+    let mut sessions = 1;
+    while !has_run_at(node, number, text) {
+        let error = match attempt(node, &mut guard, command()) {
+            Ok(Ok(_)) => break,
+            Ok(Err(refusal)) => return Err(MigrationError::Refused(number, refusal)),
+            Err(error) => error,
+        };
+        let (Error::NotApplied(cause) | Error::Unknown(cause)) = &error;
+        match cause {
+            Cause::SessionExpired | Cause::ResponseNotRetained if sessions < MAX_SESSIONS => {
+                guard = None;
+                sessions += 1;
             }
+            _ if error.is_transient() && *cause != Cause::Stopped => thread::sleep(RETRY_PAUSE),
+            _ => return Err(MigrationError::Request(number, error)),
         }
     }
     Ok(())
+}
+
+fn attempt<D: DiskStateMachine>(
+    node: &DiskService<D>,
+    guard: &mut Option<CommandGuard>,
+    command: D::Command,
+) -> Result<D::Response, Error> {
+    let guard = match guard {
+        Some(guard) => guard,
+        None => guard.insert(node.open_session().wait()?.command()),
+    };
+    node.write_once(guard.number(), command).wait()
 }
 
 /// A restart then needs neither a majority nor room for a write. If this read fails, the write decides.
 fn has_run_at<S: SqlStateMachine>(node: &DiskService<Sqlite<S>>, number: u32, text: &str) -> bool {
     let Ok(pool) = node.local_reader().wait() else { return false };
     pool.connection().and_then(|connection| has_run(&connection, number, text)).unwrap_or(false)
-}
-
-/// A migration runs once, however often it is submitted.
-fn may_repeat(error: &Error) -> bool {
-    let (Error::NotApplied(cause) | Error::Unknown(cause)) = error;
-    match cause {
-        Cause::Stopped => false,
-        Cause::ResponseNotRetained => true,
-        _ => error.is_transient(),
-    }
 }
 
 /// Why [`migrate`] has ended at the migration with this number.

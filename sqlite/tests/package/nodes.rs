@@ -1,20 +1,22 @@
-//! Three nodes in this process.
+//! Nodes in this process.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::thread;
+use std::time::Duration;
 
 use example_support::{free_ports, wait};
-use quorate::driver::service::{DiskService, Setup};
+use quorate::driver::service::{DiskService, DiskStateMachine, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate_sqlite::rusqlite::Connection;
-use quorate_sqlite::{MigrationError, migrate};
+use quorate_sqlite::{MigrationError, Refusal, Sql, SqlStateMachine, Sqlite, migrate};
 
 use crate::fixture::{Command, State, query, rows};
 
-const NODES: [u16; 3] = [1, 2, 3];
+pub(crate) const NODES: [u16; 3] = [1, 2, 3];
 const MIGRATIONS: &[&str] = &["CREATE TABLE t (v)", "INSERT INTO t VALUES (1)"];
 
-fn start(root: &Path, port: u16, me: u16) -> DiskService<State> {
+pub(crate) fn start<D: DiskStateMachine<Options = ()>>(root: &Path, port: u16, me: u16) -> DiskService<D> {
     let nodes = NODES.map(|node| (NodeId(node.into()), format!("127.0.0.1:{}", port + node - 1)));
     let setup = Setup::new(ClusterId(1), NodeId(me.into()), nodes);
     let directory = root.join(me.to_string());
@@ -28,7 +30,7 @@ fn start(root: &Path, port: u16, me: u16) -> DiskService<State> {
 fn every_node_migrates_at_every_start() {
     let root = tempfile::tempdir().unwrap();
     let port = free_ports(3);
-    let nodes = NODES.map(|me| start(root.path(), port, me));
+    let nodes = NODES.map(|me| start::<State>(root.path(), port, me));
     thread::scope(|scope| {
         for node in &nodes {
             scope.spawn(|| migrate(node, MIGRATIONS, Command::Migrate).unwrap());
@@ -46,7 +48,7 @@ fn every_node_migrates_at_every_start() {
     }
     let stopped = migrate(&nodes[0], MIGRATIONS, Command::Migrate);
     assert!(matches!(stopped, Err(MigrationError::Request(1, _))), "{stopped:?}");
-    let alone = start(root.path(), port, 1);
+    let alone = start::<State>(root.path(), port, 1);
     assert_eq!(migrate(&alone, MIGRATIONS, Command::Migrate), Ok(()));
 }
 
@@ -54,7 +56,7 @@ fn every_node_migrates_at_every_start() {
 fn a_row_that_differs_is_reported_once_a_command_changes_it() {
     let root = tempfile::tempdir().unwrap();
     let port = free_ports(3);
-    let nodes = NODES.map(|me| start(root.path(), port, me));
+    let nodes = NODES.map(|me| start::<State>(root.path(), port, me));
     migrate(&nodes[2], MIGRATIONS, Command::Migrate).unwrap();
     let outsider = Connection::open(root.path().join("3/quorate.state/1/sqlite.db")).unwrap();
     outsider.execute("UPDATE t SET v = 1000", []).unwrap();
@@ -63,4 +65,38 @@ fn a_row_that_differs_is_reported_once_a_command_changes_it() {
         (nodes.each_ref().map(|node| node.health().status.diverged.is_some()) == [false, false, true])
             .then_some(())
     });
+}
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+static RUNS: AtomicU32 = AtomicU32::new(0);
+
+/// Its first command outlasts the request.
+struct SlowRefuser;
+
+impl SqlStateMachine for SlowRefuser {
+    type Command = ();
+    type Response = ();
+
+    fn execute(_: &mut Sql<'_>, (): ()) -> Result<(), Refusal> {
+        if RUNS.fetch_add(1, SeqCst) == 0 {
+            thread::sleep(REQUEST_TIMEOUT * 2);
+        }
+        Err(Refusal::new("too late"))
+    }
+}
+
+#[test]
+fn a_migration_that_is_refused_after_the_timeout_runs_once() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("data");
+    let mut setup =
+        Setup::new(ClusterId(1), NodeId(1), [(NodeId(1), format!("127.0.0.1:{}", free_ports(1)))]);
+    setup.config.request_timeout = REQUEST_TIMEOUT;
+    setup.create(&directory).unwrap();
+    let node = setup.start_on_disk::<Sqlite<SlowRefuser>>(directory, ()).unwrap();
+    assert_eq!(
+        migrate(&node, MIGRATIONS, |_, _| ()),
+        Err(MigrationError::Refused(1, Refusal::new("too late")))
+    );
+    assert_eq!(RUNS.load(SeqCst), 1);
 }
