@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DEFENSIVE;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
-pub(crate) use self::text::check_text;
+pub(crate) use self::text::{check_text, check_trigger};
 use crate::{Refusal, lock};
 
 /// After the highest possible rowid, SQLite picks random ones. No statement inserts enough rows to cross this margin.
@@ -68,6 +68,15 @@ impl Guards {
                 &format!("use at most {MAX_ROWID}"),
             ));
         }
+    }
+
+    /// An ignored insertion changes no row, but raises the counter of `AUTOINCREMENT`. At its maximum, SQLite reports a full disk.
+    pub(crate) fn check_sequences(&self, connection: &Connection) -> rusqlite::Result<()> {
+        if connection.table_exists(Some(c"main"), c"sqlite_sequence")? {
+            let query = "SELECT coalesce(max(CAST(seq AS INTEGER)), 0) AS quorate_id FROM sqlite_sequence";
+            self.check_rowid(connection.prepare_cached(query)?.query_row([], |row| row.get(0))?);
+        }
+        Ok(())
     }
 
     fn report(&self, violation: Refusal) {

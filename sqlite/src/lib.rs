@@ -58,7 +58,8 @@
 //! # What is refused
 //!
 //! This SQL could give the nodes different data, or stop all of them. So its command gets a [`Refusal`], and changes nothing.
-//! Queries through the [`Pool`] may use every function.
+//! Queries through the [`Pool`] may use every function. In a view for them, write `datetime('now')` for `CURRENT_TIMESTAMP`.
+//! Quote a column that has a name such as `current_time`.
 //!
 //! | refused | instead |
 //! |---|---|
@@ -83,8 +84,10 @@
 //!   float. The digest reports such a divergence, if it affects the outcome of a command or one of its first 64 changed rows.
 //! - The digest omits `WITHOUT ROWID` tables, virtual tables and the rows of migrations. It does not search files for damage.
 //! - A damaged FTS5 index can cause a refusal at one node. SQLite gives it the same error as an index that lacks a deleted row.
-//! - A panic or an endless statement stops every node. So can an `AUTOINCREMENT` id that reaches its maximum.
+//! - The column that has the name of its FTS5 table is only for `MATCH` and FTS5's functions. Its own value differs between nodes.
+//! - A panic or an endless statement stops every node. So can one statement that takes an `AUTOINCREMENT` id past `i64::MAX`.
 //! - A command needs memory for the pages that it overwrites, and for its sorts. It uses no temporary file.
+//!   Its time can grow with the square of its statements, so split one that has more than a few thousand.
 //! - The WAL has up to 80 MiB. Writes then wait up to 3 s for older queries. A longer query, or a copy, lets the WAL grow further.
 
 // | file | concern |

@@ -4,7 +4,7 @@ use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, Connection, OptionalExtension};
 
-use crate::guards::Scope;
+use crate::guards::{Scope, check_trigger};
 use crate::{Refusal, RefusalKind, Sql};
 
 impl Sql<'_> {
@@ -15,6 +15,9 @@ impl Sql<'_> {
     ///
     /// Foreign keys are off meanwhile, and all are checked at the end. So you can create a table, fill it, drop the old one and rename
     /// the new one, and the rows of other tables stay. For the same reason, a deletion does not cascade here.
+    ///
+    /// A dropped table loses its indices, its triggers and its `AUTOINCREMENT` counter in `sqlite_sequence`, so restore those. The renaming
+    /// fails while a view or another table's trigger names the dropped table: drop those first, and create them again.
     ///
     /// # Errors
     /// As [`execute`](Self::execute). Also if an earlier number is missing, or if this one has run with another text. Each error
@@ -51,6 +54,9 @@ impl Sql<'_> {
             self.check_foreign_keys(&table)?;
             self.judged(|| evaluate_defaults(connection, &table))?;
         }
+        for trigger in self.judged(|| triggers(connection))? {
+            check_trigger(&trigger)?;
+        }
         self.judged(|| connection.execute("INSERT INTO quorate_migration VALUES (?, ?)", (number, text)))
             .map(drop)
     }
@@ -61,9 +67,12 @@ impl Sql<'_> {
         let parent: Option<String> =
             self.judged(|| connection.query_row(query, [table], |row| row.get(0)))?;
         let Some(parent) = parent else { return Ok(()) };
-        let message = format!(
-            "a row of {table} lacks its FOREIGN KEY in {parent}: update or delete it in the migration"
-        );
+        let remedy = if self.judged(|| connection.table_exists(None, parent.as_str()))? {
+            "update or delete it in the migration"
+        } else {
+            "that table is missing. Keys follow a renamed table, so to rebuild one, rename only the new table"
+        };
+        let message = format!("a row of {table} lacks its FOREIGN KEY in {parent}: {remedy}");
         Err(Refusal::of_kind(RefusalKind::Constraint, message))
     }
 }
@@ -92,6 +101,11 @@ fn execute_all(connection: &Connection, text: &str) -> rusqlite::Result<()> {
 /// Sorted, so that every node names the same violation.
 fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
     let query = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0 ORDER BY name";
+    connection.prepare(query)?.query_map([], |row| row.get(0))?.collect()
+}
+
+fn triggers(connection: &Connection) -> rusqlite::Result<Vec<String>> {
+    let query = "SELECT sql FROM sqlite_schema WHERE type = 'trigger' ORDER BY name";
     connection.prepare(query)?.query_map([], |row| row.get(0))?.collect()
 }
 

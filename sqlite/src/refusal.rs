@@ -73,6 +73,11 @@ impl Refusal {
                 let message = "the index of a virtual table disagrees with its content: for FTS5, insert the command 'rebuild'";
                 return Some(Self::of_kind(RefusalKind::Statement, message));
             }
+            _ if code == ffi::SQLITE_LOCKED_VTAB => {
+                let message =
+                    "a statement cannot change an R-tree while it reads it: read in an earlier statement";
+                return Some(Self::of_kind(RefusalKind::Statement, message));
+            }
             _ => return None,
         };
         Some(Self::of_kind(kind, message))

@@ -49,6 +49,15 @@ pub(super) fn violation_of(function: &str) -> Option<Refusal> {
     Some(Refusal::forbidden(name, remedy))
 }
 
+/// For a call with `'now'`, or without arguments. `None` unless `function` is one for dates.
+pub(super) fn violation_with_clock(function: &str) -> Option<Refusal> {
+    DATES.iter().any(|(name, _)| *name == function).then(|| clock_refusal(function))
+}
+
+fn clock_refusal(function: &str) -> Refusal {
+    Refusal::forbidden(format_args!("{function}() of the current time or time zone"), PASS_THE_TIME)
+}
+
 pub(super) fn replace(connection: &Connection, guards: &Guards) -> rusqlite::Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     for (name, count, remedy) in REFUSED {
@@ -67,8 +76,7 @@ pub(super) fn replace(connection: &Connection, guards: &Guards) -> rusqlite::Res
         connection.create_scalar_function(name, count, flags, move |arguments| {
             lock(&calendar).evaluate(name, arguments).map_err(|error| match error {
                 Error::SqliteFailure(cause, _) if cause.extended_code.get() == ffi::SQLITE_ERROR => {
-                    let what = format!("{name}() of the current time or time zone");
-                    refuse(&guards, Refusal::forbidden(what, PASS_THE_TIME))
+                    refuse(&guards, clock_refusal(name))
                 }
                 // With a text, SQLite would replace the code, and a lack of memory would become a refusal.
                 Error::SqliteFailure(cause, _) => Error::SqliteFailure(cause, None),

@@ -27,6 +27,33 @@ pub(crate) fn check_text(text: &str, scope: Scope) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// SQLite compiles a trigger only with a statement that fires it. So its migration would pass, and all such statements be refused.
+pub(crate) fn check_trigger(text: &str) -> Result<(), Refusal> {
+    let text = text.to_ascii_lowercase();
+    let tokens: Vec<_> = tokens(&text).collect();
+    // The token before each open bracket.
+    let mut calls = Vec::new();
+    for window in tokens.windows(3) {
+        let violation = match *window {
+            // With a list in its brackets, `changes` or `time` may be a table.
+            [name, "(", ")"] | [name @ "randomblob", "(", _] => {
+                functions::violation_of(name).or_else(|| functions::violation_with_clock(name))
+            }
+            ["(" | ",", "'now'" | "'localtime'" | "'utc'", "," | ")"] => {
+                calls.last().copied().and_then(functions::violation_with_clock)
+            }
+            _ => None,
+        };
+        violation.map_or(Ok(()), Err)?;
+        match window[1] {
+            "(" => calls.push(window[0]),
+            ")" => _ = calls.pop(),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// `None` if `token` may follow the two `earlier` ones. Most keywords are also valid names of columns.
 fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static str> {
     Some(match (earlier, token) {
@@ -46,6 +73,8 @@ fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static 
             "it would undo other commands too, so use ABORT"
         }
         ([_, "INITIALLY"], "DEFERRED") => "use an immediate foreign key, and write the parent row first",
+        // The name of a parameter or a column.
+        ([_, ":" | "@" | "."], _) => return None,
         (_, "CURRENT_TIMESTAMP" | "CURRENT_DATE" | "CURRENT_TIME") => functions::PASS_THE_TIME,
         _ => return None,
     })

@@ -18,6 +18,8 @@ pub(crate) enum Command {
     Regret(Box<Command>),
     /// The next migration. They are counted in the table `migrated`.
     MigrateNext(String),
+    /// A query with one parameter.
+    Bound(String, i64),
 }
 
 pub(crate) const COUNTER: &str = "CREATE TABLE migrated AS SELECT 1 AS last";
@@ -35,6 +37,7 @@ impl SqlStateMachine for Interpreter {
         match command {
             Command::Migrate(number, text) => sql.migrate(number, &text).map(|()| String::new()),
             Command::Query(text) => Ok(sql.rows(&text, [], show)?.join("\n")),
+            Command::Bound(text, value) => sql.row(&text, [value], show),
             Command::Careless(texts) => {
                 let counts: Vec<_> = texts.iter().map(|text| sql.execute(text, []).ok()).collect();
                 Ok(format!("{counts:?}"))
@@ -46,6 +49,10 @@ impl SqlStateMachine for Interpreter {
                 Self::execute(sql, Command::Migrate(number, text))
             }
         }
+    }
+
+    fn may_grow(command: &Command) -> bool {
+        !matches!(command, Command::Query(text) if text.starts_with("DELETE"))
     }
 }
 

@@ -129,3 +129,49 @@ fn a_row_that_its_search_index_lacks_stops_no_node() {
     fixture.run("INSERT INTO search (search) VALUES ('rebuild')").unwrap();
     assert_eq!(fixture.run("DELETE FROM note RETURNING text").as_deref(), Ok("early"));
 }
+
+#[test]
+fn a_write_to_an_rtree_during_its_read_stops_no_node() {
+    let mut fixture = Fixture::new(
+        "CREATE TABLE place (id); INSERT INTO place VALUES (1);
+         CREATE VIRTUAL TABLE area USING rtree (id, low, high); INSERT INTO area VALUES (1, 2, 3);
+         CREATE TRIGGER unlist AFTER DELETE ON place BEGIN DELETE FROM area WHERE id = old.id; END",
+    );
+    let refusal =
+        fixture.run("DELETE FROM place WHERE id = (SELECT id FROM area WHERE low > 1)").unwrap_err();
+    assert!(refusal.to_string().contains("earlier statement"), "{refusal}");
+    assert_eq!(fixture.run("DELETE FROM place RETURNING id").as_deref(), Ok("1"));
+}
+
+#[test]
+fn an_ignored_row_cannot_exhaust_the_ids() {
+    let mut fixture = Fixture::new(SCHEMA);
+    fixture.migrate(2, "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, v NOT NULL)").unwrap();
+    let ignored = query("INSERT OR IGNORE INTO u VALUES (9223372036854775807, NULL)");
+    expect_refusal(&mut fixture, &ignored, "at most");
+    assert_eq!(fixture.run("INSERT INTO u (v) VALUES (0) RETURNING id").as_deref(), Ok("1"));
+}
+
+#[test]
+fn a_trigger_that_could_never_run_refuses_its_migration() {
+    let mut fixture = Fixture::new(&format!("{SCHEMA}; CREATE TABLE changes (v)"));
+    let trigger = |value| {
+        let body = format!("INSERT INTO changes (v) VALUES ({value})");
+        Command::Migrate(2, format!("CREATE TRIGGER audit AFTER DELETE ON t BEGIN {body}; END"))
+    };
+    for value in
+        ["DATETIME('now')", "strftime(trim('%s'), 'now')", "unixepoch()", "random()", "randomblob(8)"]
+    {
+        expect_refusal(&mut fixture, &trigger(value), "into the command");
+    }
+    fixture.apply(trigger("coalesce(date(nullif(old.v, 'now')), 'now')")).unwrap();
+    fixture.run("DELETE FROM t").unwrap();
+    assert_eq!(fixture.read("SELECT v FROM changes"), "now");
+}
+
+#[test]
+fn a_parameter_may_have_the_name_of_a_clock() {
+    let mut fixture = Fixture::new("CREATE TABLE t AS SELECT 1 AS [current_date]");
+    let sum = Command::Bound("SELECT t.current_date + :current_time FROM t".into(), 2);
+    assert_eq!(fixture.apply(sum).as_deref(), Ok("3"));
+}

@@ -5,12 +5,12 @@ use quorate_sqlite::RefusalKind;
 
 use crate::fixture::{COUNTER, Command, Fixture, State, dump, query};
 
-const SCHEMA: &str = "
+pub(crate) const SCHEMA: &str = "
     CREATE TABLE author (id INTEGER PRIMARY KEY, name);
     CREATE TABLE book (author REFERENCES author ON DELETE CASCADE);
     INSERT INTO author VALUES (1, 'ada');
     INSERT INTO book VALUES (1), (1)";
-const REBUILD: &str = "
+pub(crate) const REBUILD: &str = "
     CREATE TABLE rebuilt (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
     INSERT INTO rebuilt SELECT id, name FROM author;
     DROP TABLE author;
@@ -29,7 +29,11 @@ fn a_rebuilt_table_retains_the_rows_that_refer_to_it() {
 fn a_failed_migration_leaves_no_trace() {
     let mut fixture = Fixture::new(SCHEMA);
     let before = dump(&fixture.pool).unwrap();
-    for (text, reason) in [("DELETE FROM author", "a row of book"), ("DROP TABLE book; SELEC", "syntax")] {
+    for (text, reason) in [
+        ("DELETE FROM author", "a row of book"),
+        ("DROP TABLE book; SELEC", "syntax"),
+        ("ALTER TABLE author RENAME TO old; DROP TABLE old", "only the new table"),
+    ] {
         assert!(fixture.migrate(2, text).unwrap_err().to_string().contains(reason));
         assert_eq!(dump(&fixture.pool).unwrap(), before);
         assert_eq!(fixture.run("INSERT INTO book VALUES (9)").unwrap_err().kind(), RefusalKind::Constraint);
