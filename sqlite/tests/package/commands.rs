@@ -70,3 +70,9 @@ fn the_definition_of_the_digest_is_frozen() {
     fixture.run("DELETE FROM missing").unwrap_err();
     assert_eq!(fixture.digest(), 37_909_363_248_844_379);
 }
+
+#[test]
+fn the_quota_learns_which_commands_are_deletions() {
+    assert!(State::may_grow(&query(INSERT)));
+    assert!(!State::may_grow(&query("DELETE FROM t")));
+}

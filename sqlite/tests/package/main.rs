@@ -3,6 +3,7 @@
 mod commands;
 mod fixture;
 mod guards;
+mod kills;
 mod migrations;
 mod nodes;
 mod queries;

@@ -1,8 +1,9 @@
 //! Queries beside the writes, and the size of the files.
 
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use quorate::driver::service::DiskStateMachine;
 use quorate_sqlite::rusqlite::Connection;
@@ -82,4 +83,44 @@ fn deleted_bytes_are_reusable_until_a_sync_frees_them() {
     assert!(fixture.state.reusable_bytes().unwrap() >= MIB);
     fixture.state.sync().unwrap();
     assert!(fixture.directory.path().join("sqlite.db").metadata().unwrap().len() < MIB / 16);
+}
+
+#[test]
+fn a_long_query_does_not_pause_every_batch() {
+    const BATCHES: u32 = 10;
+    const PAUSE: Duration = Duration::from_secs(3);
+    let Fixture { mut state, pool, directory: _directory } = Fixture::new(SCHEMA);
+    let _running = begin_query(&pool);
+    apply(&mut state, &[query(&format!("INSERT INTO t VALUES (zeroblob({}))", 81 * MIB))]).unwrap();
+    let began = Instant::now();
+    for _ in 0..BATCHES {
+        apply(&mut state, &[query("INSERT INTO t VALUES (1)")]).unwrap();
+    }
+    assert!(began.elapsed() < PAUSE * BATCHES);
+}
+
+/// The query prevents a checkpoint, which would sync too. The test runs itself again, under `strace`.
+#[test]
+fn a_sync_beside_a_query_reaches_the_disk() {
+    const MARK: &str = "BEFORE_AND_AFTER_THE_SYNC";
+    if env::var_os(MARK).is_some() {
+        let Fixture { mut state, pool, directory: _directory } = Fixture::new(SCHEMA);
+        state.sync().unwrap();
+        let _running = begin_query(&pool);
+        apply(&mut state, &[query("UPDATE t SET v = 1")]).unwrap();
+        eprintln!("{MARK}");
+        state.sync().unwrap();
+        return eprintln!("{MARK}");
+    }
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-y", "-e", "fsync,fdatasync"]).arg(env::current_exe().unwrap());
+    strace.args(["a_sync_beside_a_query_reaches_the_disk", "--nocapture"]).env(MARK, "1");
+    let output = match strace.output() {
+        Err(_) if env::var_os("CI").is_none() || !cfg!(target_os = "linux") => {
+            return eprintln!("skipped: strace is not installed");
+        }
+        output => output.expect("strace runs"),
+    };
+    let trace = String::from_utf8_lossy(&output.stderr);
+    assert!(trace.split(MARK).nth(1).is_some_and(|calls| calls.contains("sqlite.db-wal")), "{trace}");
 }

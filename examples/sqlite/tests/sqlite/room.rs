@@ -39,8 +39,8 @@ fn a_full_bank_on_redb_has_room_after_deletions() {
     });
     wait("the deletion", || bank.write(Command::CloseEmpty).wait().ok()).unwrap();
     wait("room", || bank.health().room_bytes.filter(|room| *room > DISK_BYTES / 16));
+    assert!(is_file_large(), "the room has returned only once the file has shrunk");
     wait("a write", || bank.write(transfer("ada".into(), 1)).wait().ok()).unwrap();
-    assert!(is_file_large());
     bank.shutdown();
     bank.join().unwrap();
 }
