@@ -4,6 +4,7 @@
 // | file | concern |
 // |---|---|
 // | `spec.rs` | Raft in a world: configuration, bounds, initial states |
+// | `late_replies.rs` | the replies that a search removes, because they have no effect |
 // | `application.rs` | an application that is replicated with Raft, and its own properties |
 // | `check.rs` | a user's configuration, in a test |
 // | `history.rs` | ghost state: the past events that properties need |
@@ -41,6 +42,7 @@ mod foreign;
 pub mod fuzz;
 mod history;
 mod lagging;
+mod late_replies;
 pub mod liveness;
 mod member_properties;
 mod members;
@@ -64,9 +66,9 @@ pub(crate) mod worlds;
 pub use application::{Application, NoApplication};
 pub use check::ConfigCheck;
 pub use history::{CommittedEntry, History, NodeSet};
-pub use read_worlds::Call;
 #[cfg(any(feature = "commit-on-raft", feature = "replicated"))]
-pub(crate) use spec::is_stale_reply;
+pub(crate) use late_replies::{is_stale_reply, lose_spare_vote};
+pub use read_worlds::Call;
 pub use spec::{Expect, RaftSpec};
 pub use walks::{Swarm, changing_cluster, cluster};
 pub use worlds::protocol;

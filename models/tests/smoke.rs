@@ -11,7 +11,7 @@ use quorate_check::simulate::{Campaign, Options, campaign};
 
 /// The maximum number of distinct states of a world; some worlds are smaller.
 const STATES_MAX: u64 = 8_000;
-/// Worlds that must be explored completely within that, so that their `sometimes` properties are checked as well.
+/// Worlds that must be explored completely within twice that, so that their `sometimes` properties are checked as well.
 const ENDING: [&str; 2] = ["one-term", "settles"];
 const SEEDS: u64 = 40;
 /// Simulated events of each seed.
@@ -60,10 +60,11 @@ fn every_larger_world_holds_in_a_short_search() {
 
 /// Searches the worlds that run from these levels on. Returns those that were explored completely.
 fn search_briefly(is_selected: fn(Level) -> bool) -> Vec<&'static str> {
-    let options = RunOptions { threads: 1, max_states: Some(STATES_MAX), ..RunOptions::default() };
     let mut ended = Vec::new();
     let checks = protocols().into_iter().flat_map(|protocol| protocol.checks);
     for check in checks.filter(|check| is_selected(check.min_level())) {
+        let max_states = if ENDING.contains(&check.name()) { 2 * STATES_MAX } else { STATES_MAX };
+        let options = RunOptions { threads: 1, max_states: Some(max_states), ..RunOptions::default() };
         let report = check.run(Level::Quick, &options, &Progress::default());
         let violated = report.violation.as_ref().map(|violation| violation.property);
         let is_expected = violated.is_none() || violated == report.expected_violation;

@@ -7,6 +7,7 @@ mod changes;
 mod cluster;
 mod diverged;
 mod election;
+mod equality;
 mod heartbeats;
 mod hostile;
 mod identity;

@@ -11,7 +11,7 @@ use quorate::raft::{self, Cell, HARD_STATE, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{History, Message, Node, properties};
-use crate::raft::is_stale_reply;
+use crate::raft::{is_stale_reply, lose_spare_vote};
 use crate::{refinement, waivers};
 use quorate_check::check::Bounds;
 use quorate_check::hash::fingerprint;
@@ -256,7 +256,12 @@ impl Environment<Self> for CommitOnRaftSpec {
             Action::Request(..) if has_ready_coordinator(world) => 3,
             _ => 9,
         };
-        offered.iter().min_by_key(rank).filter(|action| rank(action) < 9).cloned()
+        let loss =
+            lose_spare_vote(world, properties::replicas(world).next()?.raft(), |message| match message {
+                Message::Raft(message) => Some(message),
+                _ => None,
+            });
+        loss.or_else(|| offered.iter().min_by_key(rank).filter(|action| rank(action) < 9).cloned())
     }
 
     fn can_expire(&self, id: NodeId, timer: &TimerOf<Self>) -> bool {

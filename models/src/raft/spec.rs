@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use quorate::Payload;
 use quorate::durable::{Image, Record, Recover, RecoverError};
 use quorate::id::{ClusterId, NodeId};
 use quorate::raft::{
-    Cell, Config, Entry, EntryPayload, HARD_STATE, LINEAGE, LOG, MemberChange, Message, Mode, Notice, Raft,
+    Cell, Config, Entry, EntryPayload, HARD_STATE, LINEAGE, LOG, MemberChange, Message, Mode, Notice,
     Request, Role, StoreId, Term, Timer,
 };
 use quorate::time::Time;
@@ -14,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::application::has_state;
 use super::history::CommittedEntry;
+use super::late_replies::{is_redundant_reply, is_stale_reply, lose_spare_vote};
 use super::{
     Application, Call, HistoryOf, NoApplication, RaftOf, foreign, lagging, member_properties, members,
     mistakes, outages, properties, reads, snapshots,
@@ -177,6 +177,14 @@ impl<A: Application> RaftSpec<A> {
         self
     }
 
+    /// Whether a leader's record of a reply stays current for its whole term. It ages if the clock moves. It is lost if one change
+    /// removes the peer, and another adds it again.
+    fn has_lasting_contacts(&self) -> bool {
+        let is_change = |call: &Call| matches!(call, Call::Change(_));
+        let scripted = self.script.iter().filter(|calls| calls.iter().any(is_change)).count();
+        !self.has_clocks && self.member_changes.len() + scripted < 2
+    }
+
     /// The disk of a registered voter, in this term and with entries of these terms.
     fn disk(&self, node: NodeId, term: u64, entries: &[u64]) -> ImageOf<Self> {
         let mut disk = Image::default();
@@ -328,7 +336,7 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
         vec![InitialState { disks: disks.collect(), history }]
     }
 
-    /// The first node campaigns. Nothing is lost or late until it leads and all nodes have its first entry. The
+    /// The first node campaigns. Only spare votes are lost until it leads and all nodes have its first entry. The
     /// prologue ends with the request: its consequences are explored.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         if self.has_successors() {
@@ -349,7 +357,8 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
             _ => 4,
         };
         let next = offered.iter().min_by_key(rank).filter(|action| rank(action) < 4);
-        next.cloned().or_else(|| self.prepare_members(world))
+        let loss = lose_spare_vote(world, world.machines().next()?, |message| Some(message));
+        loss.or_else(|| next.cloned()).or_else(|| self.prepare_members(world))
     }
 
     fn exceeded_bound(&self, machine: &RaftOf<A>) -> Option<&'static str> {
@@ -459,14 +468,16 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     fn is_without_effect(
         &self,
         receiver: &Frozen<Self>,
-        _from: NodeId,
+        from: NodeId,
         message: &Message<A::Command>,
     ) -> bool {
         let durable = match receiver.disk().get(HARD_STATE) {
             Some(Cell::HardState { term, .. }) => *term,
             _ => Term(0),
         };
-        !self.keeps_late_replies && is_stale_reply(&receiver.machine, durable, message)
+        let raft = &receiver.machine;
+        let is_redundant = || is_redundant_reply(raft, from, message) && self.has_lasting_contacts();
+        !self.keeps_late_replies && (is_stale_reply(raft, durable, message) || is_redundant())
     }
 
     /// A timer may expire at any time, so its due time makes no difference.
@@ -487,32 +498,5 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
 
     fn faults_are_invisible(&self) -> bool {
         true
-    }
-}
-
-/// Whether `message` is a reply that its receiver can never use any more; `durable` is the term on the receiver's disk.
-///
-/// This is sound for two reasons:
-/// - The receiver learns no term from the reply, now or after a crash, since its disk is in the reply's term or a later
-///   one.
-/// - A vote counts only for a candidate of its term, and an acknowledgement only for a leader of its term. A node whose
-///   durable term is the reply's, and that is neither, never becomes either in that term: a campaign begins a later
-///   term, and only a candidate becomes a leader.
-pub(crate) fn is_stale_reply<C: Payload>(raft: &Raft<C>, durable: Term, message: &Message<C>) -> bool {
-    let leads_or_may = matches!(raft.role(), Role::Candidate { .. } | Role::Leader(_));
-    match message {
-        // This reply only counts for the quorum check.
-        Message::HeartbeatReply { term, round: 0, priority: 0, .. } if !raft.config().check_quorum => {
-            *term <= durable
-        }
-        Message::RequestVoteReply { term, granted, .. } => {
-            let counts = *granted && raft.term() == *term && matches!(raft.role(), Role::Candidate { .. });
-            *term <= durable && !counts
-        }
-        Message::PreVoteReply { term, .. } => *term <= durable,
-        Message::AppendEntriesReply { term, .. } | Message::HeartbeatReply { term, .. } => {
-            *term <= durable && !(raft.term() == *term && leads_or_may)
-        }
-        _ => false,
     }
 }

@@ -42,7 +42,11 @@ pub fn protocol() -> Protocol {
         .cross_checked("all-faults")
         .world("late-votes", "votes that arrive after their term", late_votes)
         .world("late-acks", "acknowledgements that arrive after their term", late_acks)
-        .world("late-pre-votes", "pre-vote replies that arrive after the campaign has begun", late_pre_votes)
+        .standard(
+            "late-pre-votes",
+            "pre-vote replies that arrive after the campaign has begun",
+            late_pre_votes,
+        )
         .standard("late-conflicts", "conflict replies that arrive after their term", late_conflicts)
         .standard("late-loads", "entries read from disk by a node that no longer leads", late_loads)
         .world("late-loads-asking", "entries read from disk by a node in pre-vote", late_loads_asking)
@@ -51,7 +55,7 @@ pub fn protocol() -> Protocol {
             "entries read from disk while another leader truncates them",
             late_loads_truncated,
         )
-        .world("late-disk", "writes of a slow disk that finish in a later term", late_disk)
+        .standard("late-disk", "writes of a slow disk that finish in a later term", late_disk)
         .world("compaction", "snapshots that are saved while a node crashes", compaction)
         .world("snapshot", "a follower that needs entries which only a snapshot has", snapshots)
         .liveness("settles", "the past of a leader and its followers", settles)

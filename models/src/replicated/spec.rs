@@ -13,7 +13,7 @@ use super::caller::Kind;
 use super::counter::{write, write_in_term, write_plain};
 use super::properties::{self, Goal};
 use super::{History, Increment, Node, Request};
-use crate::raft::is_stale_reply;
+use crate::raft::{is_stale_reply, lose_spare_vote};
 use crate::waivers;
 use quorate::internal::replicated::ASK_LEVEL;
 use quorate_check::check::Bounds;
@@ -242,7 +242,13 @@ impl Environment<Self> for ReplicatedSpec {
             Action::Request(..) if world.history().requests < self.prepared => Some(3),
             _ => None,
         };
-        offered.iter().filter(|action| rank(action).is_some()).min_by_key(|action| rank(action)).cloned()
+        let loss = lose_spare_vote(world, world.machines().next()?.raft(), |message| match message {
+            Message::Raft(message) => Some(message),
+            _ => None,
+        });
+        loss.or_else(|| {
+            offered.iter().filter(|action| rank(action).is_some()).min_by_key(|action| rank(action)).cloned()
+        })
     }
 
     fn can_expire(&self, id: NodeId, timer: &Timer) -> bool {

@@ -47,8 +47,7 @@ pub struct Progress {
 
 /// Whether a peer replies, and stores what it receives.
 ///
-/// It only makes a leader refuse or delay a change of members or a snapshot, report the peer, or stop sending to a removed one. All
-/// are safe at any time, so comparisons and hashes ignore it.
+/// A leader decides by it whether to accept a change of members, delay a snapshot, or stop sending to a removed peer.
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -82,18 +81,26 @@ impl Contact {
     pub(super) fn silence(self, now: Time) -> Duration {
         now.since(self.at)
     }
+
+    /// What comparisons and hashes cover. `gap` only leads to a report, and its count would make a new state of each repeated reply.
+    fn compared(self) -> impl Eq + Hash {
+        let Self { at, has_replied, has_stored, lacks_since, gap: _, is_full, is_transfer_known } = self;
+        (at, has_replied, has_stored, lacks_since, is_full, is_transfer_known)
+    }
 }
 
 impl PartialEq for Contact {
-    fn eq(&self, _: &Self) -> bool {
-        true
+    fn eq(&self, other: &Self) -> bool {
+        self.compared() == other.compared()
     }
 }
 
 impl Eq for Contact {}
 
 impl Hash for Contact {
-    fn hash<H: Hasher>(&self, _state: &mut H) {}
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.compared().hash(state);
+    }
 }
 
 /// How entries are sent to a peer.
