@@ -27,6 +27,7 @@
 // | `liveness.rs` | liveness: what eventually happens once faults have ended |
 // | `render.rs` | short forms of messages and records, for traces |
 // | `worlds.rs` | all worlds, and the bounds of each |
+// | `induction.rs` | the world that begins at every small set of disks |
 // | `successors.rs` | worlds that begin after several leaders |
 // | `walks.rs` | larger worlds, for random walks |
 // | `simulation.rs` | long runs with injected faults, reproducible from a seed |
@@ -41,6 +42,7 @@ mod features;
 mod foreign;
 pub mod fuzz;
 mod history;
+mod induction;
 mod lagging;
 mod late_replies;
 pub mod liveness;

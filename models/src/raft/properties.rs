@@ -38,6 +38,9 @@ pub const STATE_MACHINE_SAFETY: &str = "state-machine safety";
 pub const ONE_VOTE_PER_TERM: &str = "at most one vote per term, across crashes";
 /// Committed entries, and so all acknowledged ones, are on the disks of a quorum.
 pub const COMMITTED_DURABLE: &str = "committed entries are durable on a quorum";
+/// The last committed entry is on each disk that has an entry of a later term. Together with [`COMMITTED_DURABLE`], this means that
+/// a node without that entry cannot be elected.
+pub const LATER_TERMS_HAVE_COMMITTED: &str = "a log with a later term has the last committed entry";
 /// An acknowledgement is sent only once the sender's log, up to the acknowledged index, is durable and equals the
 /// leader's.
 pub const ACKED: &str = "acknowledged entries are durable before the reply is sent";
@@ -70,6 +73,8 @@ pub(super) fn all<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A
         Property::always(ACKED, acknowledgements_are_durable).with_premise(acknowledges),
         Property::observed(COMMIT_INDEX_MONOTONIC).with_premise(receives_lower_commit_index),
         Property::always(APPLIED_DURABLE, applied_is_durable).with_premise(crashes_after_applying),
+        Property::always(LATER_TERMS_HAVE_COMMITTED, later_terms_have_committed)
+            .with_premise(elected_after_a_commit),
         Property::observed(DELIVERED_IN_ORDER).with_premise(applies_more),
         Property::observed(NEVER_REJECTED).with_premise(is_sent_by_a_peer),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
@@ -417,6 +422,17 @@ fn committed_is_durable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     members::holders(world).into_iter().all(|(voters, upto)| {
         let held = holders.iter().take(usize::try_from(upto.0).unwrap_or(usize::MAX));
         held.into_iter().all(|holders| holders.intersection(voters).len() > voters.len() / 2)
+    })
+}
+
+fn later_terms_have_committed<A: Application>(world: &World<RaftSpec<A>>) -> bool {
+    let committed = &world.history().committed;
+    let Some(CommittedEntry { entry, .. }) = committed.last() else { return true };
+    let index = committed.len() as u64;
+    world.nodes().iter().map(|node| node.disk()).all(|disk| {
+        let last = disk.last_index(LOG).and_then(|last| disk.entry(LOG, last));
+        let has_later_term = last.is_some_and(|last| last.term > entry.term);
+        !has_later_term || index <= snapshot_end(disk) || disk.entry(LOG, index) == Some(entry)
     })
 }
 

@@ -15,8 +15,8 @@ use super::application::has_state;
 use super::history::CommittedEntry;
 use super::late_replies::{is_redundant_reply, is_stale_reply, lose_spare_vote};
 use super::{
-    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, lagging, member_properties, members,
-    mistakes, outages, properties, reads, snapshots,
+    Application, Call, HistoryOf, NoApplication, RaftOf, foreign, induction, lagging, member_properties,
+    members, mistakes, outages, properties, reads, snapshots,
 };
 use crate::waivers;
 use quorate_check::check::Bounds;
@@ -51,6 +51,9 @@ pub struct RaftSpec<A = NoApplication> {
     pub saves_snapshots: bool,
     /// The term of each disk, and the terms of its entries. Empty for new nodes. Entry `i` of term `t` has the same
     /// content on every disk.
+    ///
+    /// With the disks of several clusters, one after the other, each cluster is an initial state. Whatever may be committed on its
+    /// disks then counts as committed.
     pub initial_disks: Vec<(u64, Vec<u64>)>,
     /// The only node that may campaign in each of these terms, to lead up to a certain situation. In other terms any
     /// node may. Prevented campaigns are counted under the bound `candidates`, and nodes are no longer symmetric.
@@ -185,6 +188,30 @@ impl<A: Application> RaftSpec<A> {
         !self.has_clocks && self.member_changes.len() + scripted < 2
     }
 
+    /// A cluster with these disks. `committed` has the term of each committed entry.
+    fn initial_state(&self, disks: &[(u64, Vec<u64>)], committed: &[u64]) -> InitialState<Self> {
+        let disks = (0..self.nodes()).map(|at| {
+            let node = NodeId(at as u64);
+            let (term, entries) = disks.get(at).map_or((0, &[][..]), |(term, entries)| (*term, entries));
+            let mut disk = if self.has_new_stores {
+                mistakes::new_disk(self, node, StoreId::default())
+            } else {
+                self.disk(node, term, entries)
+            };
+            let applied = self.initial_snapshots.get(at).copied().unwrap_or(0);
+            if applied > 0 {
+                snapshots::save_on_disk(self, node, applied, &mut disk);
+            }
+            (disk, applied)
+        });
+        let mut history = HistoryOf::<A>::new(self.nodes());
+        for term in committed.iter().copied().map(Term) {
+            let entry = Entry { term, payload: EntryPayload::Noop };
+            history.committed.push(CommittedEntry { entry, committed_in_term: term });
+        }
+        InitialState { disks: disks.collect(), history }
+    }
+
     /// The disk of a registered voter, in this term and with entries of these terms.
     fn disk(&self, node: NodeId, term: u64, entries: &[u64]) -> ImageOf<Self> {
         let mut disk = Image::default();
@@ -311,29 +338,16 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
     }
 
     fn initial_states(&self) -> Vec<InitialState<Self>> {
-        let disks = (0..self.nodes()).map(|at| {
-            let node = NodeId(at as u64);
-            let (term, entries) =
-                self.initial_disks.get(at).map_or((0, &[][..]), |(term, entries)| (*term, entries));
-            let mut disk = if self.has_new_stores {
-                mistakes::new_disk(self, node, StoreId::default())
-            } else {
-                self.disk(node, term, entries)
-            };
-            let applied = self.initial_snapshots.get(at).copied().unwrap_or(0);
-            if applied > 0 {
-                snapshots::save_on_disk(self, node, applied, &mut disk);
-            }
-            (disk, applied)
-        });
-        let mut history = HistoryOf::<A>::new(self.nodes());
-        let committed = self.initial_snapshots.iter().zip(&self.initial_disks).max_by_key(|(last, _)| **last);
-        for term in committed.iter().flat_map(|(last, (_, terms))| terms.iter().zip(1..=**last)) {
-            let term = Term(*term.0);
-            let entry = Entry { term, payload: EntryPayload::Noop };
-            history.committed.push(CommittedEntry { entry, committed_in_term: term });
+        if self.nodes() > 0 && self.initial_disks.len() >= 2 * self.nodes() {
+            let clusters = self.initial_disks.chunks_exact(self.nodes());
+            return clusters
+                .map(|disks| self.initial_state(disks, induction::longest_committed(disks)))
+                .collect();
         }
-        vec![InitialState { disks: disks.collect(), history }]
+        let latest = self.initial_snapshots.iter().zip(&self.initial_disks).max_by_key(|(last, _)| **last);
+        let replaced = latest.iter().flat_map(|(last, (_, terms))| terms.iter().zip(1..=**last));
+        let committed: Vec<_> = replaced.map(|(term, _)| *term).collect();
+        vec![self.initial_state(&self.initial_disks, &committed)]
     }
 
     /// The first node campaigns. Only spare votes are lost until it leads and all nodes have its first entry. The

@@ -1,7 +1,7 @@
 //! The worlds of Raft: many small state spaces, each explored completely, rather than one that is too large to finish.
 
 use super::application::Sizes;
-use super::{Expect, RaftSpec, members, mistakes, pair_worlds, read_worlds, successors};
+use super::{Expect, RaftSpec, induction, members, mistakes, pair_worlds, read_worlds, successors};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::world::Limits;
@@ -23,6 +23,7 @@ pub fn protocol() -> Protocol {
         .world("figure-8", "an entry of an old term on a majority, and a rival with a later one", figure_8)
         .world("rivals", "figure 8's logs, and crashes while one of them wins", rivals)
         .world("divergence", "followers with suffixes that the leader lacks", divergence)
+        .standard("induction", "one more term, from every three small logs", induction::world)
         .world("two-nodes", "a majority of two nodes", two_nodes)
         .world("eager-commit", "commit indices that are sent at once, late or twice", eager_commit)
         .world("five-nodes", "quorums of three", five_nodes)
