@@ -9,6 +9,7 @@
 // | `check.rs` | a user's configuration, in a test |
 // | `history.rs` | ghost state: the past events that properties need |
 // | `properties.rs` | the safety properties |
+// | `recovery.rs` | a recovered node has the vote and the entries that it promised |
 // | `answers.rs` | the answers to proposals are true |
 // | `availability.rs` | properties that keep a working leader in office, and nodes in the cluster |
 // | `coverage.rs` | the situations to cover, and the premise of each property |
@@ -55,6 +56,7 @@ pub mod properties;
 mod read_quorums;
 mod read_worlds;
 pub mod reads;
+mod recovery;
 mod render;
 mod simulation;
 mod snapshots;

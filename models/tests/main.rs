@@ -24,6 +24,7 @@ mod published_counts;
 mod raft;
 mod raft_starts;
 mod real_loop;
+mod recovered;
 mod reductions;
 mod refinement;
 mod simulate;

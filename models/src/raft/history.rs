@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::Command;
 use super::reads::ReadHistory;
+use super::recovery::Acknowledgements;
 
 /// A set of nodes, of the first 64.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -105,6 +106,7 @@ pub struct History<C = Command, R = ()> {
     /// The state of the application's replica, by node ([`Application`](super::Application)).
     pub replicas: Vec<R>,
     pub(super) reads: ReadHistory,
+    pub(super) acknowledged: Acknowledgements,
 }
 
 impl<C, R> Default for History<C, R> {
@@ -120,6 +122,7 @@ impl<C, R> Default for History<C, R> {
             unreported: none(),
             replicas: Vec::new(),
             reads: ReadHistory::default(),
+            acknowledged: Acknowledgements::default(),
         }
     }
 }
@@ -182,6 +185,10 @@ impl<C, R> History<C, R> {
         }
     }
 
+    pub(super) fn vote(&self, node: NodeId) -> Option<(Term, NodeId)> {
+        *self.votes.get(usize::try_from(node.0).ok()?)?
+    }
+
     fn vote_mut(&mut self, node: NodeId) -> Option<&mut Option<(Term, NodeId)>> {
         usize::try_from(node.0).ok().and_then(|at| self.votes.get_mut(at))
     }
@@ -193,6 +200,7 @@ impl<C, R: Clone> Permute for History<C, R> {
         self.leaders.iter_mut().for_each(|(_, node)| node.permute(by));
         self.emptied.permute(by);
         self.reads.permute(by);
+        self.acknowledged.permute(by);
         self.outdated.permute(by);
         self.unreported.permute(by);
         let replicas = self.replicas.clone();

@@ -16,7 +16,7 @@ use super::coverage::{
     is_sent_by_a_peer, leads_with_entries, receives_lower_commit_index, replaces_snapshot,
 };
 use super::history::{CommittedEntry, History, NodeSet};
-use super::{Application, HistoryOf, RaftOf, RaftSpec, answers, availability, members, snapshots};
+use super::{Application, HistoryOf, RaftOf, RaftSpec, answers, availability, members, recovery, snapshots};
 use quorate_check::node::PendingInput;
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
@@ -77,6 +77,7 @@ pub(super) fn all<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A
             .with_premise(elected_after_a_commit),
         Property::observed(DELIVERED_IN_ORDER).with_premise(applies_more),
         Property::observed(NEVER_REJECTED).with_premise(is_sent_by_a_peer),
+        recovery::property(),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::sometimes("a leader is elected", |world| world.machines().any(RaftOf::<A>::is_leader)),
     ];
@@ -141,6 +142,7 @@ pub(super) fn observe<A: Application>(
     ensure(!seen.outputs.iter().any(|output| is_rejection(seen.node, output)), NEVER_REJECTED)?;
     availability::observe(seen, history)?;
     answers::observe(application, seen)?;
+    recovery::observe(seen, history)?;
     ensure(seen.after.check().is_ok(), INVARIANTS)
 }
 
