@@ -7,6 +7,7 @@
 // | `history.rs` | the ghost state of the properties |
 // | `properties.rs` | the properties of a world, and the premise of each |
 // | `observe.rs` | the properties that are checked at each event |
+// | `recovery.rs` | a recovered node has what it promised |
 // | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
 // | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `turns.rs` | the properties of ordered prepares |
@@ -25,6 +26,7 @@ mod history;
 pub mod liveness;
 mod observe;
 pub mod properties;
+mod recovery;
 mod refinement;
 mod render;
 mod resources;

@@ -40,3 +40,13 @@ fn a_follower_must_recover_its_acknowledged_entries() {
         disk.apply(Record::Truncate { log: quorate::raft::LOG, from: 1 }).unwrap();
     }));
 }
+
+#[test]
+fn both_roles_of_commit_must_recover_their_transactions() {
+    let spec =
+        quorate_models::commit::CommitSpec::new(2).with_transaction(quorate::commit::Mode::PresumedAbort);
+    for node in [0, 1].map(NodeId) {
+        assert!(!breaks_promise(&spec, node, |_| {}));
+        assert!(breaks_promise(&spec, node, |disk| *disk = Default::default()), "{node}");
+    }
+}

@@ -44,6 +44,7 @@ pub(super) fn observe(spec: &CommitSpec, seen: &CommitObservation<'_>, history: 
     }
     super::ways_out::observe(spec, seen, history)?;
     super::turns::observe(spec, seen, history)?;
+    super::recovery::observe(seen, history)?;
     reset_minimal_applications(spec, history);
     let checked = match seen.after {
         Either::Left(coordinator) => coordinator.check(),

@@ -69,6 +69,7 @@ pub(super) fn all(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
         Property::observed(OUTCOME_ONCE).with_premise(notifies_outcome),
         Property::observed(VALID_MESSAGES_ACCEPTED)
             .with_premise(|seen, _| matches!(seen.event, Event::Received { .. })),
+        super::recovery::property(),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
     ];
     if spec.resolutions > 0 {
