@@ -7,7 +7,7 @@
 // | service | `service.rs` | |
 // | choreography | `choreography.rs` | `participant.rs` |
 // | engine | `commands.rs`, `retention.rs`, `clocks.rs`, `lanes.rs`, `records.rs`, `functions.rs` | `reference.rs`, `store.rs`, `plans.rs`, `fixture.rs` |
-// | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs`, `forwarding.rs` | `callers.rs`, `succession.rs`, `group.rs` |
+// | gateway | `gateway.rs`, `handovers.rs`, `survival.rs`, `origins.rs` | `callers.rs`, `succession.rs`, `group.rs` |
 
 mod callers;
 mod choreography;
@@ -15,7 +15,6 @@ mod clocks;
 mod commands;
 mod definitions;
 mod fixture;
-mod forwarding;
 mod functions;
 mod gateway;
 mod graphs;
@@ -49,7 +48,6 @@ pub(super) const GENERATORS: &[Generator] = &[
     lanes::GENERATOR,
     records::GENERATOR,
     functions::GENERATOR,
-    forwarding::GENERATOR,
     handovers::GENERATOR,
     survival::GENERATOR,
     origins::GENERATOR,
