@@ -4,10 +4,12 @@
 // | file | concern |
 // |---|---|
 // | `spec.rs` | Raft in a world: configuration, bounds, initial states |
+// | `late_replies.rs` | the replies that a search removes, because they have no effect |
 // | `application.rs` | an application that is replicated with Raft, and its own properties |
 // | `check.rs` | a user's configuration, in a test |
 // | `history.rs` | ghost state: the past events that properties need |
 // | `properties.rs` | the safety properties |
+// | `recovery.rs` | a recovered node has the vote and the entries that it promised |
 // | `answers.rs` | the answers to proposals are true |
 // | `availability.rs` | properties that keep a working leader in office, and nodes in the cluster |
 // | `coverage.rs` | the situations to cover, and the premise of each property |
@@ -26,6 +28,7 @@
 // | `liveness.rs` | liveness: what eventually happens once faults have ended |
 // | `render.rs` | short forms of messages and records, for traces |
 // | `worlds.rs` | all worlds, and the bounds of each |
+// | `induction.rs` | the world that begins at every small set of disks |
 // | `successors.rs` | worlds that begin after several leaders |
 // | `walks.rs` | larger worlds, for random walks |
 // | `simulation.rs` | long runs with injected faults, reproducible from a seed |
@@ -40,7 +43,9 @@ mod features;
 mod foreign;
 pub mod fuzz;
 mod history;
+mod induction;
 mod lagging;
+mod late_replies;
 pub mod liveness;
 mod member_properties;
 mod members;
@@ -51,6 +56,7 @@ pub mod properties;
 mod read_quorums;
 mod read_worlds;
 pub mod reads;
+mod recovery;
 mod render;
 mod simulation;
 mod snapshots;
@@ -64,9 +70,9 @@ pub(crate) mod worlds;
 pub use application::{Application, NoApplication};
 pub use check::ConfigCheck;
 pub use history::{CommittedEntry, History, NodeSet};
-pub use read_worlds::Call;
 #[cfg(any(feature = "commit-on-raft", feature = "replicated"))]
-pub(crate) use spec::is_stale_reply;
+pub(crate) use late_replies::{is_stale_reply, lose_spare_vote};
+pub use read_worlds::Call;
 pub use spec::{Expect, RaftSpec};
 pub use walks::{Swarm, changing_cluster, cluster};
 pub use worlds::protocol;

@@ -1,7 +1,7 @@
 //! The worlds of Raft: many small state spaces, each explored completely, rather than one that is too large to finish.
 
 use super::application::Sizes;
-use super::{Expect, RaftSpec, members, mistakes, pair_worlds, read_worlds, successors};
+use super::{Expect, RaftSpec, induction, members, mistakes, pair_worlds, read_worlds, successors};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::liveness::LivenessCheck;
 use quorate_check::world::Limits;
@@ -23,6 +23,7 @@ pub fn protocol() -> Protocol {
         .world("figure-8", "an entry of an old term on a majority, and a rival with a later one", figure_8)
         .world("rivals", "figure 8's logs, and crashes while one of them wins", rivals)
         .world("divergence", "followers with suffixes that the leader lacks", divergence)
+        .standard("induction", "one more term, from every three small logs", induction::world)
         .world("two-nodes", "a majority of two nodes", two_nodes)
         .world("eager-commit", "commit indices that are sent at once, late or twice", eager_commit)
         .world("five-nodes", "quorums of three", five_nodes)
@@ -42,7 +43,11 @@ pub fn protocol() -> Protocol {
         .cross_checked("all-faults")
         .world("late-votes", "votes that arrive after their term", late_votes)
         .world("late-acks", "acknowledgements that arrive after their term", late_acks)
-        .world("late-pre-votes", "pre-vote replies that arrive after the campaign has begun", late_pre_votes)
+        .standard(
+            "late-pre-votes",
+            "pre-vote replies that arrive after the campaign has begun",
+            late_pre_votes,
+        )
         .standard("late-conflicts", "conflict replies that arrive after their term", late_conflicts)
         .standard("late-loads", "entries read from disk by a node that no longer leads", late_loads)
         .world("late-loads-asking", "entries read from disk by a node in pre-vote", late_loads_asking)
@@ -51,7 +56,7 @@ pub fn protocol() -> Protocol {
             "entries read from disk while another leader truncates them",
             late_loads_truncated,
         )
-        .world("late-disk", "writes of a slow disk that finish in a later term", late_disk)
+        .standard("late-disk", "writes of a slow disk that finish in a later term", late_disk)
         .world("compaction", "snapshots that are saved while a node crashes", compaction)
         .world("snapshot", "a follower that needs entries which only a snapshot has", snapshots)
         .liveness("settles", "the past of a leader and its followers", settles)
