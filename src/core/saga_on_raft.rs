@@ -35,14 +35,13 @@
 pub(crate) mod gateway;
 
 use alloc::sync::Arc;
-use core::mem::{size_of, size_of_val};
 
 use crate::Payload;
 use crate::machine::RecordOf;
 use crate::on_raft::{OnRaft, Replicated};
 use crate::replicated::Data;
 use crate::saga::workflow::{self, Command, Engine, Event, MAX_NAME_BYTES};
-use crate::saga::{Entry, MAX_STEPS, Orchestrator, SagaState};
+use crate::saga::{Entry, MAX_STEPS, Orchestrator};
 use crate::versions::{ARCHIVE_LEVEL, SAGA_LEVEL};
 
 /// A replica of an orchestrator.
@@ -53,11 +52,12 @@ pub type EngineOnRaft = OnRaft<Engine>;
 
 /// The size of a record without the saga's own data.
 const RECORD_BYTES: usize = 32;
+/// An upper bound for the fixed fields of an orchestrator's saga. Limits follow from it, so it is the same on every platform.
+const STATE_BYTES: usize = 96;
 
 impl<D: Payload + Data> Replicated for Orchestrator<D> {
     fn fit_to_records(member: &mut Self::Config, max_bytes: usize) {
-        let own = size_of::<SagaState<D>>().saturating_sub(size_of::<D>());
-        let room = max_bytes.saturating_sub(RECORD_BYTES + own + MAX_STEPS * size_of::<u16>());
+        let room = max_bytes.saturating_sub(RECORD_BYTES + STATE_BYTES + MAX_STEPS * size_of::<u16>());
         if member.config.max_input_bytes > room {
             Arc::make_mut(&mut member.config).max_input_bytes = room;
         }
@@ -66,9 +66,8 @@ impl<D: Payload + Data> Replicated for Orchestrator<D> {
     fn size_bytes(record: &RecordOf<Self>) -> usize {
         let entries = record.appended().map(|(_, entry)| match entry {
             Entry::Saga { state, .. } => {
-                let own = size_of_val(&**state).saturating_sub(size_of::<D>());
                 let failed_attempts = state.failed_attempts.len() * size_of::<u16>();
-                own.saturating_add(failed_attempts).saturating_add(state.input.size_bytes())
+                STATE_BYTES.saturating_add(failed_attempts).saturating_add(state.input.size_bytes())
             }
             Entry::Event { .. } | Entry::Forgotten { .. } => 0,
         });

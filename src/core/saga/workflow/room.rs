@@ -9,10 +9,14 @@
 use alloc::sync::Arc;
 
 use super::failures::shortened;
-use super::{Config, MAX_NAME_BYTES, Outline, Refusal, StepState, Workflow};
+use super::{Config, MAX_NAME_BYTES, Outline, Refusal, Workflow};
 
 /// Values leave this much room for errors.
 const ERRORS_BYTES: usize = MAX_NAME_BYTES;
+/// An upper bound for the fixed fields of a saga. Limits follow from it, so it is the same on every platform.
+const SAGA_BYTES: usize = 216;
+/// The same for each step.
+const STEP_BYTES: usize = 64;
 
 impl Config {
     /// Checks that `value` fits into the saga with this key and outline, whose values have `stored_bytes`.
@@ -69,6 +73,6 @@ impl Workflow {
 
 /// The size of a saga without its values and errors.
 fn bare_bytes(key: &str, outline: &Outline) -> usize {
-    let steps = outline.steps.iter().map(|name| name.len().saturating_add(size_of::<StepState>()));
-    steps.chain([key.len(), outline.name.len()]).fold(size_of::<Workflow>(), usize::saturating_add)
+    let steps = outline.steps.iter().map(|name| name.len().saturating_add(STEP_BYTES));
+    steps.chain([key.len(), outline.name.len()]).fold(SAGA_BYTES, usize::saturating_add)
 }
