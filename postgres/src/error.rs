@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::time::Duration;
 use std::{fmt, io};
 
-use quorate::driver::transactions::ResourceError;
+use quorate::driver::transactions::{BranchEnded, ResourceError};
 use tokio_postgres::error::SqlState;
 
 const REPAIR: &str = "check whether the data has its changes, then prepare the missing ones, or none, under that name as this user";
@@ -34,7 +34,11 @@ pub enum Error {
     Timeout(Duration),
     /// The server has `max_prepared_transactions = 0`.
     PreparingDisabled,
-    /// Your function committed or rolled back.
+    /// Your function committed or rolled back, so its changes may remain. After a commit, this replaces any later error of the function.
+    /// `RESET ALL` has the same result, because it removes the setting that marks the transaction.
+    ///
+    /// The abort of such a branch is [not retryable](BranchEnded). But its caller learns only the first cause of an abort: a timeout, a lost
+    /// connection or the error of a parallel prepare can hide this one.
     TransactionEnded,
     /// The prepared transaction of this name is missing, and this server lacks its commit: a failover has lost it, an operator has
     /// ended it, or the server has [replaced](crate::Options::accepted_server) another. See [a lost branch](crate#a-lost-branch).
@@ -122,9 +126,7 @@ impl fmt::Display for Error {
             Self::PreparingDisabled => {
                 f.write_str("max_prepared_transactions is 0: raise it, and restart the server")
             }
-            Self::TransactionEnded => {
-                f.write_str("the statements ended their transaction: remove COMMIT or ROLLBACK")
-            }
+            Self::TransactionEnded => BranchEnded.fmt(f),
             Self::Vanished(name) => write!(
                 f,
                 "the prepared transaction {name} is gone, by a failover, a move or by hand: {REPAIR}"

@@ -37,6 +37,10 @@ const DURABLE: &str = "SELECT set_config(name, value, false)
     WHERE current_setting(name) = old";
 /// Returns to the user and the role of the connection's start.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
+/// A plain `SET` outlasts a commit, but no rollback. It is reset before the regular end, so it remains only if the statements commit.
+const MARK_COMMIT: &str = "SET quorate.has_committed = yes";
+/// Reads that mark, and removes it.
+const TAKE_MARK: &str = "SELECT current_setting('quorate.has_committed', true); RESET quorate.has_committed";
 /// A condition that finds this session in `pg_stat_activity`. Another server or a later session may have the same process id.
 const PROCESS: &str =
     "format('pid = %s AND pg_postmaster_start_time() = %L AND backend_start <= %L AND application_name = %L',
@@ -151,7 +155,7 @@ impl Session {
         // server must release the locks by itself.
         let limit = format!("SET LOCAL idle_in_transaction_session_timeout = {}", self.max_silence_millis);
         // No query may precede `body`, or it could not set the isolation level.
-        let begin = format!("BEGIN; SET LOCAL quorate.is_open = yes; {limit}");
+        let begin = format!("BEGIN; {MARK_COMMIT}; SET LOCAL quorate.is_open = yes; {limit}");
         let attempt = async {
             // A cancel can arrive after `BEGIN`, so this error needs the rollback too.
             self.client.batch_execute(&begin).await?;
@@ -167,9 +171,13 @@ impl Session {
         let result = attempt.await;
         if result.is_err() {
             // A `body` that has committed may have changed the settings for good.
-            let undo = format!("ROLLBACK; {RESET_USER}; RESET synchronous_commit; {DURABLE}");
+            let undo = format!("ROLLBACK; {TAKE_MARK}; {RESET_USER}; RESET synchronous_commit; {DURABLE}");
+            let undone = first_row(&self.client, &undo).await;
             // The end of the connection rolls back too.
-            self.set_reusable(self.client.batch_execute(&undo).await.is_ok());
+            self.set_reusable(undone.is_ok());
+            if undone.is_ok_and(|[has_committed]| has_committed == "yes") {
+                return Err(Error::TransactionEnded);
+            }
         }
         result
     }
@@ -179,7 +187,7 @@ impl Session {
         // If the statements have ignored an error, the end would roll back and report success. This query fails instead.
         let check =
             "SELECT current_setting('quorate.is_open'), current_user, current_setting('synchronous_commit');
-            RESET synchronous_commit; SHOW synchronous_commit";
+            RESET quorate.has_committed; RESET synchronous_commit; SHOW synchronous_commit";
         let messages = self.client.simple_query(check).await?;
         let [is_open, user, wanted] = values(messages.iter());
         let [mut configured] = values(messages.iter().rev());

@@ -64,6 +64,7 @@ fn a_database_is_a_resource() {
     admin(&server, "CREATE DATABASE other");
     two_databases_of_one_server_commit_together(&server, dir.path());
     a_function_can_vote_no(&server, dir.path());
+    a_branch_that_ends_its_transaction_is_not_retried(&server, dir.path());
     statements_that_break_their_transaction_are_not_prepared(&server);
     errors_name_their_cause(&server);
     options_are_kept_and_commits_are_synchronous(&server);
@@ -122,6 +123,23 @@ fn a_function_can_vote_no(server: &Server, dir: &Path) {
     // No abort follows a vote of no, so the lock must be free already.
     let balance = text(&connect(server, "").unwrap(), "SELECT balance::text FROM account FOR UPDATE NOWAIT");
     assert_eq!((balance.as_str(), prepared(server).len()), ("40", 0));
+}
+
+fn a_branch_that_ends_its_transaction_is_not_retried(server: &Server, dir: &Path) {
+    let mut setup = Setup::new().resource("a", connect(server, "").unwrap());
+    setup.config.vote_timeout = Delay::exactly(Duration::from_secs(120));
+    setup.config.prepare_timeout = setup.config.vote_timeout;
+    let transactions = setup.open(dir.join("ending")).unwrap();
+    let run = |statement: &str| transactions.run([("a", statement.to_owned())]).wait();
+    for statement in ["BEGIN; COMMIT", "ROLLBACK", "COMMIT; SELECT 1 / 0", "COMMIT; BEGIN; SELECT 1 / 0"] {
+        let error = run(statement).unwrap_err();
+        assert!(error.may_have_run() && !error.is_transient(), "{statement}: {error}");
+
+        // Neither that commit nor a regular one marks a later branch on the connection.
+        assert!(run("SELECT 1 / 0").unwrap_err().may_retry(false), "after {statement}");
+        run("SAVEPOINT a; ROLLBACK TO a; SAVEPOINT b").unwrap();
+        assert!(run("SELECT 1 / 0").unwrap_err().may_retry(false));
+    }
 }
 
 fn statements_that_break_their_transaction_are_not_prepared(server: &Server) {

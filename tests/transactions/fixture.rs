@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate::driver::transactions::{BranchId, Reply, Resource, ResourceError, Setup, Vote, Work};
+use quorate::driver::transactions::{
+    BranchEnded, BranchId, Reply, Resource, ResourceError, Setup, Vote, Work,
+};
 use quorate::testing::simulation::Sim;
 use quorate::time::Delay;
 
@@ -30,6 +32,8 @@ pub struct State {
     pub passed: BTreeSet<&'static str>,
     /// The answer to a prepare, if not yes.
     pub vote: Option<Vote>,
+    /// Whether a prepare fails as one whose work has committed by itself.
+    pub ends_branches: bool,
     pub max_prepared: Option<usize>,
     pub max_concurrent_prepares: Option<usize>,
     /// The receipts that a prepare adds.
@@ -71,6 +75,9 @@ impl Account {
 impl Resource<i64> for Account {
     async fn prepare(&self, id: &BranchId, amount: &i64) -> Result<Vote, ResourceError> {
         assert_ne!(*amount, i64::MIN, "a bug in the resource");
+        if self.state().ends_branches {
+            return Err(BranchEnded.into());
+        }
         let vote = self.state().vote.unwrap_or(Vote::Yes);
         self.state().receipts.iter().for_each(|line| id.add_receipt(line));
         if vote == Vote::Yes {

@@ -37,7 +37,7 @@ pub use finished::discard_finished;
 pub use host::{Cell, Entry, Host, Main, Notice, Request, Timer, Work};
 pub use receipts::Receipt;
 pub use records::{AdapterCell, Catalog, Slot, Stored};
-pub use reports::{CallFailure, Error, Event, Status};
+pub use reports::{BranchEnded, CallFailure, Error, Event, Status};
 pub use roster::Roster;
 pub use shape::ShapeError;
 pub use waiters::Answer;

@@ -8,6 +8,7 @@ use quorate::driver::transactions::{
     Error, Event, Outcome, ResourceServer, Setup, Status, Transactions, Vote,
 };
 use quorate::id::{ClusterId, NodeId};
+use quorate::retryable::Retryable;
 
 use super::fixture::{Account, TIMEOUT, answer, patient, stop, wait};
 use super::scripted;
@@ -195,6 +196,20 @@ fn the_caller_learns_why_a_remote_resource_refused() {
         assert!(error().ends_with("because \"far\" voted no"));
         fixture.far.state().failing.insert("prepare");
         assert!(error().ends_with("because \"far\" did not prepare: prepare is broken"));
+    });
+}
+
+#[test]
+fn a_remote_branch_that_has_ended_itself_is_not_retried() {
+    scripted(|_| {
+        let fixture = Fixture::new();
+        let transactions = fixture.coordinator();
+        let _server = fixture.server();
+        fixture.far.state().ends_branches = true;
+        for branches in [&TRANSFER[..], &[("far", 1)]] {
+            let error = answer(transactions.run(branches.iter().copied())).unwrap_err();
+            assert!(error.may_have_run() && !error.is_transient(), "{error}");
+        }
     });
 }
 

@@ -44,7 +44,32 @@ impl Hash for CallFailure {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// Why a request failed. Only after [`Unknown`](Self::Unknown) may it have taken effect.
+/// The error of a prepare whose work has ended the resource's own transaction, so that no abort can undo it.
+///
+/// The caller gets [`Error::Aborted`], which then may have run, and is not transient. Only the text of an error reaches another node.
+/// So any error counts whose text contains this one, within its first 512 bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "made by a resource")]
+pub struct BranchEnded;
+
+impl BranchEnded {
+    /// Nodes of all releases exchange this text, so it never changes.
+    const TEXT: &str = "the statements ended their transaction: remove COMMIT or ROLLBACK";
+
+    fn is_cause_of(error: &Error) -> bool {
+        matches!(error, Error::Aborted { cause: Some(cause), .. } if cause.to_string().contains(Self::TEXT))
+    }
+}
+
+impl fmt::Display for BranchEnded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(Self::TEXT)
+    }
+}
+
+impl core::error::Error for BranchEnded {}
+
+/// Why a request failed. It may have taken effect only after [`Unknown`](Self::Unknown), or in part after [`BranchEnded`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -85,13 +110,14 @@ pub enum Error {
     NoLeader,
 }
 
-/// An abort is transient, unless a resource is known to have voted no. The error of a resource may be a deadlock or a lost connection.
+/// An abort is transient, unless a resource is known to have voted no, or to have [ended its branch](BranchEnded).
+/// Any other error of a resource may be a deadlock or a lost connection.
 impl Retryable for Error {
     fn may_have_run(&self) -> bool {
         match self {
             Self::Unknown { .. } => true,
-            Self::Aborted { .. }
-            | Self::NoSuchResource(_)
+            Self::Aborted { .. } => BranchEnded::is_cause_of(self),
+            Self::NoSuchResource(_)
             | Self::DuplicateResource(_)
             | Self::WrittenOff(_)
             | Self::Refused(_)
@@ -104,6 +130,7 @@ impl Retryable for Error {
 
     fn is_transient(&self) -> bool {
         match self {
+            Self::Aborted { .. } if BranchEnded::is_cause_of(self) => false,
             Self::Aborted { resource, cause, .. } => resource.is_none() || cause.is_some(),
             Self::Refused(refusal) => *refusal == coordinator::Refusal::Full,
             Self::Unknown { .. } | Self::Busy | Self::Stopped | Self::NoLeader => true,
