@@ -1,5 +1,5 @@
 use quorate::driver::transactions::{BranchId, Resource, ResourceError, Setup, Vote};
-use std::{fs, io, path::Path, path::PathBuf};
+use std::{fs, io, io::Write, path::Path, path::PathBuf};
 
 type Result<T> = std::result::Result<T, ResourceError>;
 
@@ -26,8 +26,9 @@ impl Resource<i64> for Account {
         if *amount < -100 {
             return Err("the limit is 100".into());
         }
-        fs::write(self.file("held", id), amount.to_string())?;
-        fs::File::open(self.file("held", id))?.sync_all()?;
+        let mut file = fs::File::create(self.file("held", id))?;
+        write!(file, "{amount}")?;
+        file.sync_all()?;
         self.sync(Ok(())).map(|()| Vote::Yes)
     }
 
@@ -63,6 +64,10 @@ impl Account {
     /// Makes a change durable. A missing file is no error, because calls are repeated.
     fn sync(&self, change: io::Result<()>) -> Result<()> {
         change.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
-        ["booked", "held"].iter().try_for_each(|state| Ok(fs::File::open(self.0.join(state))?.sync_all()?))
+        #[cfg(unix)] // On Windows, `File::open` refuses a directory.
+        for state in ["booked", "held"] {
+            fs::File::open(self.0.join(state))?.sync_all()?;
+        }
+        Ok(())
     }
 }
