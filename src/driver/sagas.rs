@@ -11,6 +11,7 @@
 //! | later, to | use |
 //! |---|---|
 //! | set the timeout and the retries of a step | [`Policy`] |
+//! | poll, or await another saga | [`Failure::not_yet`], [`Sagas::wake`], [`Step::sagas`] |
 //! | find and resolve stuck sagas | [`Sagas::list`], [`Filter`], [`StepReport`], [`Resolution`] |
 //! | monitor a node | [`SagaStatistics`], [`StepStatistics`] |
 //!
@@ -115,7 +116,12 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
 ///
 /// Each method submits its request at once. Replies report only what is durable. After any [`Error`], a request may be repeated.
 #[derive(Clone)]
-pub struct Sagas(Arc<Node>);
+pub struct Sagas(Arc<Node>, #[allow(dead_code, reason = "it acts when it is dropped")] Option<Arc<Owner>>);
+
+/// Stops the node when it is dropped. The handles of [`Step::sagas`] have none.
+struct Owner {
+    node: Arc<Node>,
+}
 
 struct Node {
     #[cfg(feature = "raft")]
@@ -127,13 +133,21 @@ struct Node {
     drain_time: core::time::Duration,
 }
 
-impl Drop for Node {
+impl Drop for Owner {
     fn drop(&mut self) {
-        self.shutdown();
+        self.node.shutdown();
     }
 }
 
 impl Node {
+    /// Returns the first handle, and lets the steps begin.
+    fn into_handle(self) -> Sagas {
+        let node = Arc::new(self);
+        node.workers.attach(Arc::downgrade(&node));
+        let owner = Arc::new(Owner { node: Arc::clone(&node) });
+        Sagas(node, Some(owner))
+    }
+
     /// Begins a clean stop, which has a ticket until the engine has drained.
     fn shutdown(&self) {
         let drain = self.running.drain();
@@ -264,6 +278,16 @@ impl Sagas {
             value,
             unfit: unfit.clone(),
         })
+    }
+
+    /// Ends the pause of a step, or of its compensation, that has answered [`Failure::not_yet`]. Name an item as `ship[2]`.
+    ///
+    /// A wake carries no value: first store what the step waits for, and then wake it. If the function is running and answers "not yet",
+    /// it is called again at once. In any other state, such as the backoff after an error, a wake succeeds and changes nothing.
+    ///
+    /// A wake that fails only delays the step until the end of its pause. A leader of a release before 0.1.3 refuses every wake.
+    pub fn wake(&self, key: &str, step: &str) -> Reply<Report> {
+        self.ask(false, |id| Command::wake(id, key.into(), step))
     }
 
     /// Resolves a stuck step. [`Resolution::Succeeded`] is for a compensation that was done by hand; a step needs a result, so

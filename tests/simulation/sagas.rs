@@ -12,6 +12,7 @@ mod handover;
 mod isolation;
 mod outages;
 mod plans;
+mod polling;
 mod replicated;
 mod shop;
 mod stopped;

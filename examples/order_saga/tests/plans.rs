@@ -61,6 +61,17 @@ fn a_plan_holds_on_both_engines() {
 }
 
 #[test]
+fn a_plan_with_a_polling_step_holds() {
+    check_payment(&order().deadline(HOUR)).polling("charge").max_crashes(0).assert_holds();
+}
+
+#[test]
+#[should_panic(expected = "the plan has no step \"nap\" with a function")]
+fn a_sleep_cannot_poll() {
+    check(&order().sleep("nap", HOUR)).polling("nap").assert_holds();
+}
+
+#[test]
 fn a_missing_dependency_is_explained() {
     let check = check_payment(&order().after(&[]));
     let words = [PAID, "start order v", "n0: Running, charge called, ship called"];

@@ -5,6 +5,7 @@
 // | `properties.rs` | the ghost state and the safety properties |
 // | `functions.rs` | the application's side: functions that outlive their timeouts |
 // | `scheduling.rs` | lanes, items and the archive; liveness |
+// | `polling.rs` | steps that answer "not yet", and their wakes |
 // | `wrong_clock.rs` | a wall clock that is set back |
 // | `on_raft.rs` | the engine on two replicas |
 // | `worlds.rs` | the worlds and their scripts |
@@ -17,6 +18,7 @@ pub mod fuzz;
 mod on_raft;
 mod plan_history;
 mod plan_spec;
+mod polling;
 mod properties;
 mod scheduling;
 pub(crate) mod worlds;
@@ -63,6 +65,7 @@ pub struct WorkflowSpec {
     /// The steps that are deployed at a restart, under the same name and version.
     pub changed_steps: Option<Vec<PlanStep>>,
     /// Commands that are sent at most once each, at any time. The id of each is its position.
+    /// A step with a [wake](Command::wake) here may answer "not yet" once, and so may its compensation.
     pub script: Vec<Command>,
     /// The latest time.
     pub max_time: u64,
@@ -107,6 +110,9 @@ impl WorkflowSpec {
             commands.extend(true_result.map(|result| call.answer(Returned::Done(result))));
             commands.extend(self.failures.then(|| call.answer(Returned::Failed("".into()))));
             commands.extend(self.refusals.then(|| call.answer(Returned::Refused("".into()))));
+            if history.polls.allows(self, call.step, call.action) {
+                commands.push(call.answer(Returned::NotYet(polling::PAUSE)));
+            }
             if self.has_bad_values() {
                 let unreadable = |has_begun| Returned::Unreadable { reason: "".into(), has_begun };
                 let answers = [unreadable(false), unreadable(true), Returned::Unstorable("".into())];

@@ -15,6 +15,7 @@
 //! - **An unknown outcome is never "not done".** A step that has failed or was interrupted is compensated, or stuck.
 //! - **Restarts during a step have a limit**, [`Config::max_restarts`]. Each call is recorded before it leaves, so only steps that
 //!   were running are counted.
+//! - **A step may poll without a limit**: see [`Returned::NotYet`] and [`Command::wake`].
 //! - **A signal or its deadline wins, never both.** Sleeps and deadlines are recorded as wall-clock times, and survive restarts.
 //! - **The end of a saga that was given up names its remaining effects.**
 //! - **A saga runs only under the plan with which it began.** Without that plan, it is paused.
@@ -52,6 +53,7 @@
 // | `serial.rs` | values as byte strings, for serde |
 // | `decide.rs` | which event follows from a state |
 // | `execution.rs` | calls, their answers, and alarms |
+// | `polling.rs` | steps that answer "not yet", and their wakes |
 // | `lanes.rs` | which waiting step is called next |
 // | `failures.rs` | the errors of steps, and the sagas that retry them |
 // | `succession.rs` | on Raft: calls during a hand-over, and after an election |
@@ -73,6 +75,7 @@ pub(crate) mod failures;
 mod items;
 pub(crate) mod lanes;
 mod plan;
+mod polling;
 mod recovery;
 mod request;
 mod room;

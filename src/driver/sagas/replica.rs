@@ -49,6 +49,7 @@ impl Setup {
     /// does so no earlier than 30 s after the second of them has failed, and only if no call of the step has succeeded or was refused
     /// since the first. A saga that had failed before this leader's last such call does not count. A new leader has made none yet, so it counts
     /// each saga. A compensation counts as a step of its own. [`yields_leadership`](Self::yields_leadership) turns the rule off.
+    /// The answer [`not_yet`](super::Failure::not_yet) counts as a success, and the later failures of that step do not count at this leader.
     ///
     /// The leader first holds the new calls of the failing steps, and waits up to 90 s for their running calls. A failing
     /// compensation skips this wait. Then it does the same for all steps that run at most once. If such a call is still running, the leader stays.

@@ -39,7 +39,7 @@ pub struct StepReport {
 pub enum StepStatus {
     /// It has not begun, or waits for its turn.
     Pending,
-    /// It waits for its next attempt, for its signal, or for the end of its sleep.
+    /// It waits for its next attempt, for its signal, or for the end of its sleep or pause.
     Waiting,
     /// Its function runs.
     Running,
@@ -117,19 +117,19 @@ impl Report {
             status: if skipped.contains(id) { StepStatus::Skipped } else { self.status_of(id, state) },
             calls: state.calls,
             failed_attempts: self.saga.progress.failed_attempts.get(id),
-            last_error: state.error.as_deref().map(str::to_owned),
+            last_error: error_of(state).map(str::to_owned),
         };
         (0..=u8::MAX).map(StepId).zip(&self.saga.steps).map(report).collect()
     }
 
     /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes. The success of
-    /// the step clears it.
+    /// the step clears it, and so does its answer "not yet". An empty reason counts as none.
     ///
     /// A step that has never succeeded retains its own error before that of its compensation:
     /// `sold out; its compensation: connection reset`.
     #[must_use]
     pub fn error(&self, name: &str) -> Option<&str> {
-        self.saga.step(self.saga.step_named(name)?)?.error.as_deref()
+        error_of(self.saga.step(self.saga.step_named(name)?)?)
     }
 
     /// The steps that need an operator. If there is a [cause](Self::cause), their compensations are stuck.
@@ -181,6 +181,11 @@ impl Report {
     fn name(&self, step: StepId) -> &str {
         self.saga.outline.steps.get(usize::from(step.0)).map_or("", |name| name)
     }
+}
+
+/// The answer "not yet" leaves an empty text, which is no error.
+fn error_of(state: &StepState) -> Option<&str> {
+    state.error.as_deref().filter(|error| !error.is_empty())
 }
 
 impl fmt::Display for Report {

@@ -217,7 +217,7 @@ impl Setup {
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
             let (running, cluster) = self.launch_replica(directory, member, router, drain_time)?;
-            return Ok(Sagas(Arc::new(Node { cluster, running, requests, workers, drain_time })));
+            return Ok(Node { cluster, running, requests, workers, drain_time }.into_handle());
         }
         if let Some(socket) = self.own.listen_on {
             let problem =
@@ -231,14 +231,15 @@ impl Setup {
         #[cfg(feature = "raft")]
         let cluster = router.monitor.handle();
         let handle = launch(self.options, engine, store, router)?;
-        Ok(Sagas(Arc::new(Node {
+        let node = Node {
             #[cfg(feature = "raft")]
             cluster: cluster.attach_alone(&handle),
             running: Running::Local(handle),
             requests,
             workers,
             drain_time,
-        })))
+        };
+        Ok(node.into_handle())
     }
 
     pub(super) fn catalog(&self) -> Result<Catalog, ConfigError> {

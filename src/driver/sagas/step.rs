@@ -1,10 +1,11 @@
 //! What a step or a compensation receives, and how it fails.
 
 use core::fmt;
-use std::sync::{Arc, Mutex, OnceLock};
+use core::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::definition::{Catalog, decode, name_of};
-use super::{Error, Value};
+use super::{Error, Node, Sagas, Value};
 use crate::driver::runtime::lock;
 use crate::saga::workflow::{Call, ItemOrder, Returned};
 use crate::saga::{MAX_STEPS, SagaId};
@@ -21,6 +22,7 @@ pub(super) struct Invocation {
     pub(super) call: Call,
     pub(super) catalog: Arc<Catalog>,
     pub(super) reads: Arc<FailedReads>,
+    pub(super) node: Weak<Node>,
 }
 
 /// The errors that a function has received for values of its saga. Another call would receive them again.
@@ -34,14 +36,16 @@ pub(super) struct FailedReads {
 
 impl FailedReads {
     /// The answer of a function that has not succeeded.
-    pub(super) fn answer(&self, Failure { reason, is_refusal }: Failure) -> Returned {
+    pub(super) fn answer(&self, Failure { reason, kind }: Failure) -> Returned {
         // A function may handle a missing result, and then fail for another reason. Only the text shows which error it has passed
         // on, through a type of its own or through `unwrap`.
         let is_cause =
             |error: &Error| reason.contains(&error.to_string()) || reason.contains(&format!("{error:?}"));
         if let Some(unreadable) = self.unreadable.get() {
             unreadable.clone()
-        } else if is_refusal {
+        } else if let FailureKind::NotYet(pause) = kind {
+            Returned::NotYet(pause)
+        } else if kind == FailureKind::Refused {
             Returned::Refused(reason)
         } else if lock(&self.mistakes).iter().any(is_cause) {
             Returned::Mistaken(reason)
@@ -121,6 +125,18 @@ impl<I: Value> Step<I> {
         &self.invocation.call.saga.key
     }
 
+    /// A weak handle of the node that runs this step, for example to start a child saga. Neither it nor its clones keep the node running.
+    ///
+    /// A function that waits in [`Sagas::run`] or [`Sagas::wait`] holds its place, and its timeout applies. So for a slow child, read its
+    /// report and answer [`Failure::not_yet`]. Never call [`Sagas::join`] in a step: it waits for that step.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`], if the node has no handle left. During a stop, each request fails with that error too.
+    pub fn sagas(&self) -> Result<Sagas, Error> {
+        let node = self.invocation.node.upgrade().ok_or(Error::Stopped)?;
+        Ok(Sagas(node, None))
+    }
+
     /// The saga's number in its store.
     #[must_use]
     pub fn id(&self) -> SagaId {
@@ -196,7 +212,14 @@ impl<I: fmt::Debug> fmt::Debug for Step<I> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Arc<str>,
-    is_refusal: bool,
+    kind: FailureKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FailureKind {
+    Unknown,
+    Refused,
+    NotYet(Duration),
 }
 
 impl Failure {
@@ -204,7 +227,26 @@ impl Failure {
     /// compensated. A compensation, or a step behind the pivot, is stuck instead.
     #[must_use]
     pub fn refused(reason: impl fmt::Display) -> Self {
-        Self { reason: reason.to_string().into(), is_refusal: true }
+        Self { reason: reason.to_string().into(), kind: FailureKind::Refused }
+    }
+
+    /// The function waits for something: call it again after `pause`, or after a [wake](Sagas::wake). Meanwhile it holds no thread and
+    /// no place. This is no failed attempt: the step regains all its attempts and restarts.
+    ///
+    /// **The next call may come early**, so check the condition in each one. The pause is at least the [policy's](super::Saga::policy)
+    /// `backoff`, and at most its `max_backoff`: 100 ms and 30 s by default. Each round writes a few small events.
+    ///
+    /// The step counts as one that may have had an effect. Before the pivot, a deadline or `cancel` ends the wait, and compensates the step.
+    /// **Only the function can end the wait of a pivot, a later step or a compensation.** So put a time limit into the input, and
+    /// return an error after it: the step is stuck once its attempts are used up.
+    ///
+    /// All rounds have the same [call key](Step::call_key). For an effect in each round, append a number from your own data. The
+    /// [call number](Step::call_number) does not suit, because a crash raises it too.
+    ///
+    /// For a step that runs [at most once](super::Saga::at_most_once), this is an ordinary failure.
+    #[must_use]
+    pub fn not_yet(pause: Duration) -> Self {
+        Self { reason: "not yet".into(), kind: FailureKind::NotYet(pause) }
     }
 }
 
@@ -218,7 +260,7 @@ impl<E: Into<Box<dyn core::error::Error + Send + Sync>>> From<E> for Failure {
                 reason = format!("{reason}: {cause}");
             }
         }
-        Self { reason: reason.into(), is_refusal: false }
+        Self { reason: reason.into(), kind: FailureKind::Unknown }
     }
 }
 

@@ -4,8 +4,9 @@ use core::any::Any;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use super::Node;
 use super::definition::{Catalog, Function, Outcome};
 use super::failures::Failures;
 use super::step::{FailedReads, Invocation};
@@ -37,6 +38,10 @@ pub(super) struct Workers {
 #[derive(Default)]
 struct State {
     table: CallTable,
+    /// `None` until the node has a handle.
+    node: Option<Weak<Node>>,
+    /// The calls that wait for that handle, at most one for each step. The event loop resumes its sagas before the start returns.
+    early_calls: Vec<Call>,
     /// The asynchronous functions of open calls. Aborting one may drop its future, so do that without the lock.
     tasks: BTreeMap<(SagaId, StepId), Abort>,
     /// When the timeouts are checked next.
@@ -65,6 +70,15 @@ impl Workers {
         Ok(workers)
     }
 
+    /// Sets the node that the functions receive, and starts those that have waited for it.
+    pub(super) fn attach(self: &Arc<Self>, node: Weak<Node>) {
+        let mut state = lock(&self.state);
+        state.node = Some(node);
+        let early_calls = core::mem::take(&mut state.early_calls);
+        drop(state);
+        early_calls.into_iter().for_each(|call| self.run(call));
+    }
+
     /// Sets the receiver of answers, once.
     pub(super) fn answer_to(&self, answers: impl FnOnce() -> Answers) {
         self.answers.get_or_init(answers);
@@ -77,6 +91,10 @@ impl Workers {
         let deadline = now.after(timeout.min(CallTable::THREAD_WAIT));
         let mut state = lock(&self.state);
         let starts = state.table.submit(&call, now, timeout);
+        let is_early = starts && state.node.is_none();
+        if is_early {
+            state.early_calls.push(call.clone());
+        }
         let is_earliest = state.next_watch.is_none_or(|watch| deadline < watch);
         if is_earliest {
             state.next_watch = Some(deadline);
@@ -84,6 +102,9 @@ impl Workers {
         drop(state);
         if is_earliest {
             self.news.change(|()| {});
+        }
+        if is_early {
+            return;
         }
         if starts {
             self.run(call);
@@ -223,7 +244,10 @@ impl Turn {
     /// memory that crosses threads makes them contend for the allocator.
     fn begin(&self) -> Option<Invocation> {
         let now = self.workers.runtime.now();
-        let is_open = lock(&self.workers.state).table.begin(&self.call, now);
+        let mut state = lock(&self.workers.state);
+        let is_open = state.table.begin(&self.call, now);
+        let node = state.node.clone().unwrap_or_default();
+        drop(state);
         if is_open {
             self.workers.report_begin(&self.call);
         }
@@ -231,6 +255,7 @@ impl Turn {
             call: self.call.clone(),
             catalog: Arc::clone(&self.workers.catalog),
             reads: Arc::default(),
+            node,
         })
     }
 

@@ -23,6 +23,7 @@ const BLOCKING_STEPS: [&str; 2] = [INSURE, CHARGE];
 const USUAL_LATENCY: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_millis(500);
 pub const LONGEST_LATENCY: Duration = Duration::from_secs(2);
+pub const POLL_PAUSE: Duration = Duration::from_millis(500);
 const COOLING_OFF: Duration = Duration::from_millis(200);
 const APPROVAL_DEADLINE: Duration = Duration::from_secs(1);
 /// During the faults, one in this many ways to or from a service fails. Refusals are as rare.
@@ -40,6 +41,8 @@ pub struct Shop {
     orders: Arc<Mutex<BTreeMap<String, Order>>>,
     /// The call key of each effect.
     call_keys: Arc<Mutex<BTreeMap<Effect, String>>>,
+    /// The orders and steps that have answered "not yet", and await a wake.
+    polling: Arc<Mutex<Vec<(String, &'static str)>>>,
 }
 
 /// What one call key stands for.
@@ -82,7 +85,7 @@ impl Booking {
 
 impl Shop {
     pub fn new(sim: Sim) -> Self {
-        Self { sim, orders: Arc::default(), call_keys: Arc::default() }
+        Self { sim, orders: Arc::default(), call_keys: Arc::default(), polling: Arc::default() }
     }
 
     pub fn saga(&self) -> Saga<Token> {
@@ -135,6 +138,11 @@ impl Shop {
         }
     }
 
+    /// An order and its step that has answered "not yet". It may have moved on since.
+    pub fn take_polling(&self) -> Option<(String, &'static str)> {
+        self.polling.lock().unwrap().pop()
+    }
+
     pub fn is_idle(&self) -> bool {
         self.orders().values().flat_map(Order::values).all(|booking| booking.running.is_empty())
     }
@@ -164,6 +172,7 @@ impl Shop {
         if state == State::Barred {
             return Err(Failure::refused("sold out"));
         }
+        self.poll(name, &step, "step polls")?;
         self.edit(step.key(), name, |booking| booking.returned.insert(step.call_number()));
         Ok(step.call_number())
     }
@@ -184,6 +193,7 @@ impl Shop {
             }
         });
         self.travel(name).await?;
+        self.poll(name, &step, "compensation polls")?;
         self.edit(step.key(), name, |booking| booking.state = State::Barred);
         self.travel(name).await
     }
@@ -231,6 +241,16 @@ impl Shop {
             Some(_) => pending().await,
         }
         Ok(())
+    }
+
+    /// Sometimes answers "not yet", and counts that as `path`.
+    fn poll(&self, name: &'static str, step: &Step<Token>, path: &'static str) -> Result<(), Failure> {
+        if !self.misbehaves() {
+            return Ok(());
+        }
+        self.sim.count(path);
+        self.polling.lock().unwrap().push((step.key().to_owned(), name));
+        Err(Failure::not_yet(POLL_PAUSE))
     }
 
     fn misbehaves(&self) -> bool {

@@ -15,7 +15,7 @@ use quorate::saga::{Cause, Resolution};
 use quorate::testing::simulation::{Boot, Down, Fault, Sim, SimNodes, Simulation};
 
 use self::burst::Burst;
-use super::shop::{APPROVAL, LONGEST_LATENCY, Shop, Token};
+use super::shop::{APPROVAL, LONGEST_LATENCY, POLL_PAUSE, Shop, Token};
 use crate::sites::{assert_ready_nodes_serve, draw_links};
 
 const CUSTOMERS: usize = 5;
@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DEPOSITION: Duration = Duration::from_secs(4);
 const PATIENCE: Duration = Duration::from_secs(120);
 
-const PATHS: [&str; 11] = [
+const PATHS: [&str; 14] = [
     "burst",
     "completed",
     "cancelled",
@@ -35,6 +35,9 @@ const PATHS: [&str; 11] = [
     "operator needed",
     "reply unknown",
     "step deduplicated",
+    "step polls",
+    "compensation polls",
+    "step woken",
     "unknown outcome compensated",
     "sagas: a call waits for an earlier one",
 ];
@@ -69,9 +72,12 @@ async fn place_orders(sim: Sim, replicas: usize) {
         tokens: Cell::default(),
         ended: RefCell::default(),
     };
-    sim.with_faults(sim.concurrently(CUSTOMERS + 1, async |number| {
+    sim.with_faults(sim.concurrently(CUSTOMERS + 2, async |number| {
         if number == CUSTOMERS {
             return customers.depose_leaders().await;
+        }
+        if number > CUSTOMERS {
+            return customers.wake_steps().await;
         }
         while sim.faults_continue() {
             let wish = match sim.random(0..8) {
@@ -243,6 +249,17 @@ impl Customers {
                 }
             }
             self.sim.delay(RETRY_PAUSE).await;
+        }
+    }
+
+    /// A wake meets its step in the pause, in a later call, or after its end.
+    async fn wake_steps(&self) {
+        while self.sim.faults_continue() {
+            self.sim.delay(2 * POLL_PAUSE).await;
+            let Some((key, step)) = self.shop.take_polling() else { continue };
+            let (_, reply) = self.request(|sagas, _| sagas.wake(&key, step)).await;
+            reply.expect("a wake suits each state of a step");
+            self.sim.count("step woken");
         }
     }
 

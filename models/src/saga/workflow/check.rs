@@ -12,11 +12,14 @@ use quorate_check::world::Limits;
 use super::WorkflowSpec;
 use super::plan_history::PlanHistory;
 use super::plan_spec::{Invariant, PlanSpec, lacks_undo};
+use super::polling::PAUSE;
 use super::properties::was_skipped;
 use crate::user_search::UserSearch;
 
 /// The items of each step that has items.
 const ITEMS: u32 = 2;
+/// The key of the only saga.
+const KEY: &str = "a";
 
 /// A test of the plan of a saga, on the engine that `driver::sagas` runs.
 ///
@@ -25,6 +28,7 @@ const ITEMS: u32 = 2;
 /// throughout, and the saga must be able to complete.
 ///
 /// A step with items runs for two, such as `reserve[0]` and `reserve[1]`. A condition is true or false. Rates are ignored.
+/// A plan does not show which functions answer "not yet", so name them with [`polling`](Self::polling).
 ///
 /// Your functions are not called. A retry has no backoff, no operator resolves a stuck step, and each request waits until earlier
 /// records are durable. [`docs/check/checking.md`] has an example.
@@ -80,6 +84,22 @@ impl PlanCheck {
         self
     }
 
+    /// Lets `step` and its compensation each answer "not yet" once. A wake for it arrives at any time or never. Name an item as `reserve[0]`.
+    ///
+    /// # Panics
+    /// If the plan has no such step with a function.
+    #[track_caller]
+    pub fn polling(mut self, step: &str) -> Self {
+        let WorkflowSpec { steps, script, .. } = &mut self.spec.workflow;
+        let names: Vec<&str> = steps.iter().filter(|it| it.work == Work::Call).map(|it| &*it.name).collect();
+        assert!(
+            names.contains(&step),
+            "the plan has no step {step:?} with a function: name one of {names:?}"
+        );
+        script.push(Command::wake(RequestId(script.len() as u64), KEY.into(), step));
+        self
+    }
+
     /// Lowers the attempts of each step and each compensation to this number: 1 by default. A crash repeats a call all the same.
     pub const fn max_attempts(mut self, attempts: u16) -> Self {
         self.max_attempts = attempts;
@@ -119,6 +139,7 @@ impl PlanCheck {
             policy.max_attempts = policy.max_attempts.min(max_attempts);
             policy.max_undo_attempts = policy.max_undo_attempts.min(max_attempts);
             policy.backoff = Duration::ZERO;
+            policy.max_backoff = PAUSE;
         }
         let limits = Limits { crashes: Some(max_crashes), ..Limits::default() };
         let varies = "results of calls, signals, a cancellation, time and crashes";
@@ -129,7 +150,6 @@ impl PlanCheck {
 
 /// The start, the cancellation, and one signal for each step that waits for one. A signal that a condition tests has two values.
 fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
-    const KEY: &str = "a";
     let start =
         Command::Start { id: RequestId(0), key: KEY.into(), name: name.into(), version, input: [].into() };
     let cancel = Command::Cancel { id: RequestId(1), key: KEY.into() };
@@ -157,7 +177,7 @@ fn script(name: &str, version: Version, steps: &[PlanStep]) -> Vec<Command> {
 /// | the step | `is_done` | `may_have_effect` |
 /// |---|---|---|
 /// | has not begun, was skipped, or was refused at its first call | no | no |
-/// | runs, or has an unknown outcome | no | yes |
+/// | runs, has answered "not yet", or has an unknown outcome | no | yes |
 /// | has succeeded before any compensation began | yes | yes, unless it only waits |
 /// | was compensated | as before | no |
 /// | has no undo, and its saga was compensated | as before | as before |

@@ -17,6 +17,7 @@ use quorate_check::world::World;
 
 use super::check::SagaView;
 use super::plan_history::PlanHistory;
+use super::polling::woken_step;
 use super::properties::{is_harmless, was_skipped};
 use super::{WorkflowSpec, true_result};
 use crate::canonical_log::{CanonicalLog, with_canonical_log};
@@ -57,12 +58,15 @@ impl Spec for PlanSpec {
         }
         let history = &world.history().application;
         let mut commands = self.workflow.commands(history);
-        // Signals, a cancellation and time change a saga only while it runs forward.
-        let mut sagas = world.machines().flat_map(Engine::sagas);
-        let saga = sagas.find(|saga| saga.ended_at.is_none() && saga.progress.cause.is_none());
-        if saga.is_none() {
-            commands.retain(|command| !matches!(command, Command::Signal { .. } | Command::Cancel { .. }));
-        }
+        let saga = world.machines().flat_map(Engine::sagas).find(|saga| saga.ended_at.is_none());
+        commands.retain(|command| match command {
+            _ if woken_step(command).is_some() => saga.is_some(),
+            // These change a saga only while it runs forward.
+            Command::Signal { .. } | Command::Cancel { .. } => {
+                saga.is_some_and(|saga| saga.progress.cause.is_none())
+            }
+            _ => true,
+        });
         // Time leaps to an alarm, because nothing is due in between. The last instant stands for "never".
         let alarms: BTreeSet<WallTime> = saga.into_iter().flat_map(|saga| self.alarms(saga)).collect();
         for now in alarms.into_iter().filter(|at| history.clock < at.0 && at.0 < u64::MAX) {
@@ -161,9 +165,12 @@ impl Rendering<Self> for PlanSpec {
             Shown::Notice(Notice::Call(call)) => format!("{:?} {}", call.action, self.name(call.step)),
             Shown::Notice(Notice::Accepted { .. }) => "accepted".to_owned(),
             Shown::Notice(Notice::Settled(saga)) => status_text(saga),
-            Shown::Record(Record::Append { entries, .. }) => {
-                entries.iter().map(|entry| self.entry_text(entry)).collect::<Vec<_>>().join(" and ")
-            }
+            Shown::Record(Record::Append { entries, .. }) => match &entries[..] {
+                [_, .., Entry::Event(_, Event::WaitsUntil(step, _))] => {
+                    format!("{} pauses", self.name(*step))
+                }
+                _ => entries.iter().map(|entry| self.entry_text(entry)).collect::<Vec<_>>().join(" and "),
+            },
             other => other.debug(),
         }
     }
@@ -172,6 +179,10 @@ impl Rendering<Self> for PlanSpec {
 impl PlanSpec {
     /// The deadline of a saga, and the end of each of its waits.
     fn alarms(&self, saga: &Workflow) -> Vec<WallTime> {
+        if saga.progress.cause.is_some() {
+            // Only the pauses of compensations remain.
+            return saga.steps.iter().filter_map(|step| step.wakes_at).collect();
+        }
         let deadline = self.workflow.deadline.map(|deadline| saga.started_at.after(deadline));
         let waiting = (0..).map(StepId).zip(&saga.steps).filter(|(id, _)| !saga.progress.done.contains(*id));
         waiting.filter_map(|(_, step)| step.wakes_at).chain(deadline).collect()
@@ -198,6 +209,9 @@ impl PlanSpec {
     }
 
     fn command_text(&self, command: &Command) -> String {
+        if let Some(step) = woken_step(command) {
+            return format!("wake {step}");
+        }
         match command {
             Command::Start { name, version, .. } => format!("start {name} {version}"),
             Command::Cancel { .. } => "cancel".to_owned(),
@@ -207,6 +221,7 @@ impl PlanSpec {
                 let outcome = match returned {
                     Returned::Done(_) => "success",
                     Returned::Refused(_) => "refusal",
+                    Returned::NotYet(_) => "pause",
                     _ => "failure",
                 };
                 format!("record the {outcome} of {}", self.name(*step))

@@ -11,6 +11,7 @@ use quorate::saga::workflow::{
 };
 use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
 
+use super::polling::{FREE_PAUSE, HARMLESS_WAKE, PAUSE_ENDS, Polls, woken_step};
 use super::{STALE, WorkflowSpec};
 use quorate_check::spec::{Event, Observation, Spec, ensure};
 
@@ -40,7 +41,7 @@ const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is ca
 /// A suspect excludes the others for at least this long.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 21] = [
+pub(super) const ALL: [&str; 24] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
@@ -62,6 +63,9 @@ pub(super) const ALL: [&str; 21] = [
     ONLY_NEEDED,
     CANCELLABLE,
     SKIPPED_HAS_NO_RESULT,
+    FREE_PAUSE,
+    PAUSE_ENDS,
+    HARMLESS_WAKE,
 ];
 
 type Verdict = Result<(), &'static str>;
@@ -77,6 +81,7 @@ pub struct History {
     pub(super) open: Vec<OpenCall>,
     /// Those of the previous run.
     pub(super) stale: Vec<OpenCall>,
+    pub(super) polls: Polls,
     has_crashed: bool,
     /// Whether this run has received [`Command::Drain`].
     is_draining: bool,
@@ -131,7 +136,7 @@ struct StepPast {
     /// Whether a call has returned a result in this run.
     has_returned: bool,
     is_undoing: bool,
-    /// The crashes during its calls, in the current direction, since the last retry by an operator.
+    /// The crashes during its calls, in the current direction, since the last retry by an operator or the last pause.
     crashes: u16,
 }
 
@@ -151,6 +156,7 @@ impl History {
     ) -> Verdict {
         if let Event::Requested(request) = seen.event {
             self.on_request(spec, request, seen.before);
+            self.polls.on_request(spec, request, seen.before, seen.after, self.is_draining)?;
             check_waits(spec, request.now, seen.before, seen.after)?;
             check_cancel(spec, &request.command, seen.before, seen.after)?;
             check_bad_values(&request.command, seen.before, seen.after)?;
@@ -234,6 +240,7 @@ impl History {
                         past.may_have_effect = call.had_effect;
                     }
                     (Action::Do, Returned::Done(_)) => past.has_returned = true,
+                    (_, Returned::NotYet(_)) => past.crashes = 0,
                     // Only the refusal of a pivot is trusted for earlier calls too.
                     (Action::Do, Returned::Refused(_)) => {
                         past.may_have_effect = call.had_effect && kind(spec, *step) != Some(Kind::Pivot);
@@ -263,6 +270,7 @@ impl History {
 
     fn on_crash(&mut self, spec: &WorkflowSpec) {
         (self.needs_tick, self.has_crashed) = (true, true);
+        self.polls.on_crash();
         self.is_draining = false;
         self.drain_deadline = None;
         self.was_drained = std::mem::take(&mut self.is_drained);
@@ -409,6 +417,7 @@ fn check_reply(command: Option<&Command>, saga: &Workflow) -> Verdict {
         Some(Command::Start { key, input, .. }) => {
             ensure((key, input) == (&saga.key, &saga.progress.input), ONE_SAGA)
         }
+        Some(command) if woken_step(command).is_some() => Ok(()),
         Some(Command::Signal { step, value, .. }) => {
             let recorded = saga.step_named(step).and_then(|step| saga.step(step)?.result.as_ref());
             ensure(recorded == Some(value), ONE_WINNER)

@@ -20,8 +20,9 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
+use super::polling::PAUSE;
 use super::properties::OpenCall;
-use super::worlds::Line::{Cancel, Start};
+use super::worlds::Line::{Cancel, Start, Wake};
 use super::worlds::{PIVOT, UNDOABLE, chain, crashes};
 use super::{History, NAME, WorkflowSpec};
 use crate::waivers;
@@ -97,6 +98,18 @@ pub(super) fn lanes(level: Level) -> (SchedulingSpec, Limits) {
     workflow.expect = [true, true, false];
     (
         SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
+        crashes(by_level(level, 1, 2, 3)),
+    )
+}
+
+pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
+    let mut workflow = chain(&[UNDOABLE], &[Start("a", 0), Cancel, Wake(0)]);
+    workflow.steps[0].policy.max_attempts = 2;
+    workflow.steps[0].policy.backoff = PAUSE;
+    workflow.failures = true;
+    workflow.expect = [true, true, false];
+    (
+        SchedulingSpec { workflow, max_minutes: by_level(level, 1, 2, 3), ..SchedulingSpec::default() },
         crashes(by_level(level, 1, 2, 3)),
     )
 }

@@ -32,6 +32,11 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
         )
         .world("at-most-once", "a step that is never repeated, and a stop that it outlasts", at_most_once)
         .world("lanes", "a pivot with a concurrency and a rate, cancelled while it waits", scheduling::lanes)
+        .world(
+            "polling",
+            "a step and a compensation that answer \"not yet\", and a wake",
+            scheduling::polling,
+        )
         .world("imported", "a waiting pivot that another system may have called", scheduling::imported)
         .world("items", "a step for each item, which an earlier result may skip", scheduling::items)
         .world(
@@ -52,10 +57,11 @@ pub(super) enum Line {
     Start(&'static str, u8),
     Cancel,
     Signal(u8, u8),
+    Wake(u8),
     Resolve(u8, Remedy),
 }
 
-use Line::{Cancel, Resolve, Signal, Start};
+use Line::{Cancel, Resolve, Signal, Start, Wake};
 
 /// A chain of steps with one attempt each and no backoff, and a script about the saga `a`.
 pub(super) fn chain(steps: &[(Kind, Work)], script: &[Line]) -> WorkflowSpec {
@@ -89,6 +95,7 @@ pub(super) fn command(id: RequestId, line: Line) -> Command {
             value: [value].into(),
             unfit: Vec::new(),
         },
+        Wake(step) => Command::wake(id, key, &step.to_string()),
         Resolve(step, remedy) => {
             Command::Resolve { id, key, step: step.to_string().into(), remedy, unfit: Vec::new() }
         }
@@ -185,7 +192,7 @@ fn drain(level: Level) -> (WorkflowSpec, Limits) {
 }
 
 fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
-    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
+    let mut spec = chain(&[UNDOABLE], &[Start("a", 0), Wake(0)]);
     spec.steps[0].is_at_most_once = true;
     spec.steps[0].policy.max_attempts = 2;
     spec.script.push(Command::DrainWithin(Duration::ZERO));

@@ -257,6 +257,11 @@ pub enum Returned {
     /// [`Unreadable`](Self::Unreadable), but only until its compensation starts. For a call that would not be repeated anyway,
     /// such as one that runs [at most once](super::PlanStep::is_at_most_once), it equals [`Failed`](Self::Failed).
     Mistaken(Arc<str>),
+    /// It waits for something, and may have had an effect. It is called again after this pause or a [wake](Command::wake), with all its
+    /// attempts and restarts. The pause is at least the `backoff` of its policy, and at most the `max_backoff`.
+    ///
+    /// For a step that runs [at most once](super::PlanStep::is_at_most_once), it equals [`Failed`](Self::Failed).
+    NotYet(Duration),
 }
 
 /// A call of a step or of its compensation.
@@ -365,7 +370,7 @@ pub enum Refusal {
     UnknownPlan,
     /// No retained saga has this key.
     UnknownKey,
-    /// The saga has no step of this name. For a signal: none that waits for one.
+    /// The saga has no step of this name. For a signal: none that waits for one. For a wake: none with a function.
     UnknownStep,
     /// The saga has reached its pivot or has ended, so it cannot be cancelled.
     PastPivot,

@@ -204,6 +204,14 @@ impl Engine {
             Returned::Unreadable { reason, has_begun } => Err(Withdrawal::Unreadable { reason, has_begun }),
             Returned::Unstorable(reason) => Err(Withdrawal::Unstorable(reason)),
             Returned::NotBegun(reason) => Err(Withdrawal::NotBegun(reason)),
+            Returned::NotYet(_) if action == Action::Do && self.is_at_most_once(id, step) => {
+                Ok(failed("the step has answered \"not yet\", but runs at most once: poll in a later step"))
+            }
+            Returned::NotYet(pause) => {
+                self.lanes.end((id, step), now);
+                self.begin_pause((id, step), pause, cx);
+                return self.advance(id, cx);
+            }
         };
         self.lanes.end((id, step), now);
         // A deadline that has passed must start the compensation before this answer completes the saga. Without an alarm, nothing

@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::polling::WAKE_SIGNAL;
 use super::{
     Command, Drain, Engine, Entry, Event, Filter, MAX_KEY_BYTES, Notice, Refusal, Remedy, Retained, Status,
     Work, Workflow,
@@ -49,6 +50,9 @@ impl Engine {
                 if self.runs_one_of(&key, &unfit) =>
             {
                 (id, Err(Refusal::WrongType))
+            }
+            Command::Signal { id, key, step, value, .. } if step.as_bytes() == WAKE_SIGNAL => {
+                (id, self.change(&key, cx, |engine, saga| engine.wake(saga, &value)))
             }
             Command::Signal { id, key, step, value, .. } => {
                 let outcome = self.change(&key, cx, |engine, saga| engine.signal(saga, &step, value));

@@ -104,6 +104,8 @@ impl Gateway {
         let has_failed = match returned {
             Returned::Failed(_) => true,
             Returned::Done(_) | Returned::Refused(_) | Returned::Unstorable(_) => false,
+            // A step that polls may have no other success for days. Its rare failures must not add up meanwhile.
+            Returned::NotYet(_) => false,
             Returned::Unreadable { .. } | Returned::NotBegun(_) | Returned::Mistaken(_) => return,
         };
         let now = cx.now();
