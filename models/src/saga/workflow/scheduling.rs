@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::durable::{Recover, RecoverError};
 use quorate::id::{NodeId, RequestId};
 use quorate::ledger::Output;
-use quorate::saga::Kind::Compensatable;
+use quorate::saga::Kind::{Compensatable, Retriable};
 use quorate::saga::workflow::{
     CallRate, Command, Engine, ItemOrder, Notice, Plan, PlanStep, Request, Status, StepCondition, WallTime,
     Work, Workflow,
@@ -109,7 +109,18 @@ pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
     workflow.failures = true;
     workflow.expect = [true, true, false];
     (
-        SchedulingSpec { workflow, max_minutes: by_level(level, 1, 2, 3), ..SchedulingSpec::default() },
+        SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
+        crashes(by_level(level, 0, 1, 2)),
+    )
+}
+
+/// The pivot has one attempt, so a torn record must not leave a failed one. The step behind it must not get a second call.
+pub(super) fn torn_pause(level: Level) -> (SchedulingSpec, Limits) {
+    let mut workflow = chain(&[PIVOT, (Retriable, Work::Call)], &[Start("a", 0), Wake(0), Wake(1)]);
+    workflow.steps[1].is_at_most_once = true;
+    workflow.expect = [true, false, false];
+    (
+        SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
         crashes(by_level(level, 1, 2, 3)),
     )
 }

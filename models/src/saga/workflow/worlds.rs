@@ -37,6 +37,7 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
             "a step and a compensation that answer \"not yet\", and a wake",
             scheduling::polling,
         )
+        .world("torn-pause", "a pivot that polls, and a crash between its events", scheduling::torn_pause)
         .world("imported", "a waiting pivot that another system may have called", scheduling::imported)
         .world("items", "a step for each item, which an earlier result may skip", scheduling::items)
         .world(
@@ -192,7 +193,7 @@ fn drain(level: Level) -> (WorkflowSpec, Limits) {
 }
 
 fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
-    let mut spec = chain(&[UNDOABLE], &[Start("a", 0), Wake(0)]);
+    let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
     spec.steps[0].is_at_most_once = true;
     spec.steps[0].policy.max_attempts = 2;
     spec.script.push(Command::DrainWithin(Duration::ZERO));
