@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate::durable::{Recover, RecoverError};
 use quorate::id::{NodeId, RequestId};
 use quorate::ledger::Output;
-use quorate::saga::Kind::Compensatable;
+use quorate::saga::Kind::{Compensatable, Retriable};
 use quorate::saga::workflow::{
     CallRate, Command, Engine, ItemOrder, Notice, Plan, PlanStep, Request, Status, StepCondition, WallTime,
     Work, Workflow,
@@ -20,8 +20,9 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Extensions, Liveness, Observation, Property, Spec, Waiver, ensure};
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
+use super::polling::PAUSE;
 use super::properties::OpenCall;
-use super::worlds::Line::{Cancel, Start};
+use super::worlds::Line::{Cancel, Start, Wake};
 use super::worlds::{PIVOT, UNDOABLE, chain, crashes};
 use super::{History, NAME, WorkflowSpec};
 use crate::waivers;
@@ -95,6 +96,29 @@ pub(super) fn lanes(level: Level) -> (SchedulingSpec, Limits) {
     workflow.steps[0].concurrency = Some(1);
     workflow.steps[0].rate = Some(CallRate::new(1, MINUTE));
     workflow.expect = [true, true, false];
+    (
+        SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
+        crashes(by_level(level, 1, 2, 3)),
+    )
+}
+
+pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
+    let mut workflow = chain(&[UNDOABLE], &[Start("a", 0), Cancel, Wake(0)]);
+    workflow.steps[0].policy.max_attempts = 2;
+    workflow.steps[0].policy.backoff = PAUSE;
+    workflow.failures = true;
+    workflow.expect = [true, true, false];
+    (
+        SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
+        crashes(by_level(level, 0, 1, 2)),
+    )
+}
+
+/// The pivot has one attempt, so a torn record must not leave a failed one. The step behind it must not get a second call.
+pub(super) fn torn_pause(level: Level) -> (SchedulingSpec, Limits) {
+    let mut workflow = chain(&[PIVOT, (Retriable, Work::Call)], &[Start("a", 0), Wake(0), Wake(1)]);
+    workflow.steps[1].is_at_most_once = true;
+    workflow.expect = [true, false, false];
     (
         SchedulingSpec { workflow, max_minutes: 1, ..SchedulingSpec::default() },
         crashes(by_level(level, 1, 2, 3)),
