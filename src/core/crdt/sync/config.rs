@@ -34,8 +34,8 @@ pub struct Config {
     /// message of an earlier run can hide what a restored disk lacks. With `None`, only the next change or start repairs this.
     pub max_message_delay: Option<Duration>,
     /// The most deltas that are retained for nodes that lack them. A node that lacks earlier ones gets a patch, whose computation
-    /// takes time in proportion to the state. With the [codec](crate::machine::Context::codec) of a driver, the retained deltas also have
-    /// at most 8 MiB, in their encoded form.
+    /// takes time in proportion to the state. With the [codec](crate::machine::Context::codec) of a driver, the deltas are retained in their
+    /// encoded form, and take at most 8 MiB. A restart retains only those of about the last 16,000 written or removed entries.
     pub max_recent_deltas: usize,
     /// The most changes that wait for the disk. Further ones of the application are refused, and those of other nodes are requested
     /// again later.

@@ -235,11 +235,7 @@ impl<S: DotStore> AntiEntropy<S> {
         if missing.is_empty() {
             return Changes::None;
         }
-        let mut group = Delta::default();
-        for delta in self.recent.iter().filter(|delta| !known.is_superset(delta.events())) {
-            group.join(delta);
-        }
-        if group.events().is_superset(&missing) {
+        if let Some(group) = self.recent.group(known, &missing) {
             Changes::Delta(group)
         } else {
             // After a pruning, an event can stand for any removal.

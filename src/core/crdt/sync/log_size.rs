@@ -4,9 +4,8 @@
 
 use core::mem::{replace, take};
 
-use super::recent::{Recent, retained_bytes};
-use super::short::encoded_len;
-use super::{AntiEntropy, Changes, Digest, Message, Purpose};
+use super::recent::{Encoded, Recent};
+use super::{AntiEntropy, Changes};
 use crate::crdt::DotStore;
 use crate::machine::Context;
 
@@ -26,20 +25,19 @@ crate::id::no_nodes_inside!(LogSize);
 
 impl<S: DotStore> AntiEntropy<S> {
     /// Estimates the log of earlier runs, since recovery has no codec. The retained deltas are a sample of its entries. A patch counts
-    /// as a whole state, and takes as long to replay. Those deltas get their own sizes too.
+    /// as a whole state, and takes as long to replay. Those deltas are encoded too.
     pub(super) fn estimate_log(&mut self, cx: &impl Context<Self>) {
         let patches = take(&mut self.log_size.replayed_patches);
         if cx.codec().is_none() {
             return;
         }
-        let sample = replace(&mut self.recent, Recent::new()).into_deltas();
+        let sample = replace(&mut self.recent, Recent::new());
         let sample_len = sample.len() as u64;
         let mut sample_bytes = 0_u64;
-        for delta in sample {
-            let entry = self.entry_for_disk(&Changes::Delta(delta.clone()));
-            let bytes = entry_bytes(&entry, cx);
-            sample_bytes = sample_bytes.saturating_add(bytes);
-            self.recent.push(delta, retained_bytes(&entry, bytes), self.config.max_recent_deltas);
+        for delta in sample.iter() {
+            let entry = encode_entry(&self.entry_for_disk(&Changes::Delta(delta.as_ref().clone())), cx);
+            sample_bytes = sample_bytes.saturating_add(entry.as_ref().map_or(0, Encoded::len));
+            self.recent.push(&delta, entry, self.config.max_recent_deltas);
         }
         let mean = sample_bytes.checked_div(sample_len).unwrap_or(0);
         let patch_bytes = if patches > 0 { patches.saturating_mul(self.measure_state(cx)) } else { 0 };
@@ -58,16 +56,17 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 
     fn measure_state(&mut self, cx: &impl Context<Self>) -> u64 {
-        self.log_size.state_bytes = bytes_of(Changes::State(self.data.for_disk()), cx);
+        let state = cx.codec().and_then(|codec| Encoded::new(Changes::State(self.data.for_disk()), codec));
+        self.log_size.state_bytes = state.as_ref().map_or(0, Encoded::len);
         self.log_size.state_bytes
     }
 }
 
-/// 0 without a codec, and for a whole state: those have a limit of their own.
-pub(super) fn entry_bytes<S: DotStore>(entry: &Changes<S>, cx: &impl Context<AntiEntropy<S>>) -> u64 {
-    if cx.codec().is_none() || matches!(entry, Changes::State(_)) { 0 } else { bytes_of(entry.clone(), cx) }
-}
-
-fn bytes_of<S: DotStore>(changes: Changes<S>, cx: &impl Context<AntiEntropy<S>>) -> u64 {
-    encoded_len(&Message::Exchange { digest: Digest::default(), purpose: Purpose::Push, changes }, cx) as u64
+/// `None` without a codec, and for a whole state: those have a limit of their own.
+pub(super) fn encode_entry<S: DotStore>(
+    entry: &Changes<S>,
+    cx: &impl Context<AntiEntropy<S>>,
+) -> Option<Encoded<S>> {
+    let codec = cx.codec().filter(|_| !matches!(entry, Changes::State(_)))?;
+    Encoded::new(entry.clone(), codec)
 }

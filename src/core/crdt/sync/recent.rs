@@ -1,62 +1,172 @@
 //! The latest deltas of a replica, bounded in number and in bytes.
+//!
+//! With a codec, they are retained as bytes. As a value, a delta has the whole struct of each record in which it sets one field.
 
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
-use super::Changes;
+use super::{Changes, Digest, Message, Purpose};
 use crate::clock::CausalContext;
+use crate::crdt::store::Derived;
 use crate::crdt::{Delta, DotStore};
+use crate::machine::Codec;
 
 /// The most bytes of all retained deltas.
 const MAX_BYTES: u64 = 8 << 20;
-/// A list is measured as packed runs, but retained with a dot and a parent for each item.
+/// A list is retained as packed runs, but an answer unpacks it, with a dot and a parent for each item.
 const UNPACKED_EVENT_BYTES: u64 = 64;
+/// Recovery has no codec, so it retains values. They may write or remove so many entries together.
+const MAX_REPLAYED_ENTRIES: u64 = 1 << 14;
 
 /// The latest changes, own and received: what other nodes are most likely to lack.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Recent<S> {
-    /// Each delta with its bytes, oldest first.
-    deltas: VecDeque<(Delta<S>, u64)>,
+    /// Oldest first.
+    deltas: VecDeque<Retained<S>>,
     bytes: u64,
+    entries: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+struct Retained<S> {
+    events: CausalContext,
+    /// What it counts for. Without a codec, 0.
+    bytes: u64,
+    /// About how many entries it writes or removes.
+    entries: u64,
+    content: Content<S>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "check", derive(crate::id::Permute))]
+enum Content<S> {
+    Value(Box<Delta<S>>),
+    Bytes(Encoded<S>),
 }
 
 impl<S: DotStore> Recent<S> {
     pub(super) const fn new() -> Self {
-        Self { deltas: VecDeque::new(), bytes: 0 }
+        Self { deltas: VecDeque::new(), bytes: 0, entries: 0 }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Delta<S>> {
-        self.deltas.iter().map(|(delta, _)| delta)
+    /// The deltas that a node with the events `known` lacks, as one. `None` unless they have all events of `missing`.
+    pub(super) fn group(&self, known: &CausalContext, missing: &CausalContext) -> Option<Delta<S>> {
+        // Nothing is decoded for a node that needs a patch.
+        let mut events = CausalContext::default();
+        self.beyond(known).for_each(|retained| events.union(&retained.events));
+        if !events.is_superset(missing) {
+            return None;
+        }
+        let mut group = Delta::default();
+        for retained in self.beyond(known) {
+            group.join(retained.delta()?.as_ref());
+        }
+        Some(group)
     }
 
     /// The bytes of the deltas that a node with the events `known` lacks.
     pub(super) fn bytes_beyond(&self, known: &CausalContext) -> u64 {
-        let lacking = self.deltas.iter().filter(|(delta, _)| !known.is_superset(delta.events()));
-        lacking.map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
+        self.beyond(known).map(|retained| retained.bytes).fold(0, u64::saturating_add)
     }
 
-    pub(super) fn into_deltas(self) -> impl ExactSizeIterator<Item = Delta<S>> {
-        self.deltas.into_iter().map(|(delta, _)| delta)
+    fn beyond(&self, known: &CausalContext) -> impl Iterator<Item = &Retained<S>> {
+        self.deltas.iter().filter(|retained| !known.is_superset(&retained.events))
     }
 
-    /// Adds a delta, and drops the oldest ones that exceed a limit.
-    pub(super) fn push(&mut self, delta: Delta<S>, bytes: u64, max_deltas: usize) {
-        self.deltas.push_back((delta, bytes));
-        self.bytes = self.bytes.saturating_add(bytes);
-        while (self.deltas.len() > max_deltas || self.bytes > MAX_BYTES)
-            && let Some((_, dropped)) = self.deltas.pop_front()
-        {
-            self.bytes = self.bytes.saturating_sub(dropped);
+    pub(super) fn len(&self) -> usize {
+        self.deltas.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Cow<'_, Delta<S>>> {
+        self.deltas.iter().filter_map(Retained::delta)
+    }
+
+    /// Adds a delta, and drops the oldest ones that exceed a limit. `entry` is its entry in the log.
+    pub(super) fn push(&mut self, delta: &Delta<S>, entry: Option<Encoded<S>>, max_deltas: usize) {
+        let retained = Retained::new(delta, entry);
+        self.bytes = self.bytes.saturating_add(retained.bytes);
+        self.entries = self.entries.saturating_add(retained.entries);
+        self.deltas.push_back(retained);
+        while !self.deltas.is_empty() && (self.deltas.len() > max_deltas || self.bytes > MAX_BYTES) {
+            self.drop_oldest();
+        }
+    }
+
+    /// Bounds the memory of a recovery. The latest delta remains, as a sample of the log.
+    pub(super) fn limit_replayed(&mut self) {
+        while self.deltas.len() > 1 && self.entries > MAX_REPLAYED_ENTRIES {
+            self.drop_oldest();
+        }
+    }
+
+    fn drop_oldest(&mut self) {
+        if let Some(dropped) = self.deltas.pop_front() {
+            self.bytes = self.bytes.saturating_sub(dropped.bytes);
+            self.entries = self.entries.saturating_sub(dropped.entries);
         }
     }
 }
 
-/// The bytes that a delta counts for, if its `entry` in the log has `entry_bytes`. Without a codec, both are 0.
-pub(super) fn retained_bytes<S: DotStore>(entry: &Changes<S>, entry_bytes: u64) -> u64 {
-    match entry {
-        Changes::Delta(delta) if entry_bytes > 0 && delta.history.is_packed() => {
-            entry_bytes.saturating_add(delta.events().len().saturating_mul(UNPACKED_EVENT_BYTES))
+impl<S: DotStore> Retained<S> {
+    fn new(delta: &Delta<S>, entry: Option<Encoded<S>>) -> Self {
+        let events = delta.events().clone();
+        let entries = events.len().max(delta.history.overtaken.as_context().len());
+        let Some(mut entry) = entry else {
+            return Self { events, bytes: 0, entries, content: Content::Value(Box::new(delta.clone())) };
+        };
+        entry.bytes.shrink_to_fit();
+        let unpacking = if entry.is_packed { events.len().saturating_mul(UNPACKED_EVENT_BYTES) } else { 0 };
+        Self { events, bytes: entry.len().saturating_add(unpacking), entries, content: Content::Bytes(entry) }
+    }
+
+    /// It may be packed. `None` if the codec does not read it back.
+    fn delta(&self) -> Option<Cow<'_, Delta<S>>> {
+        match &self.content {
+            Content::Value(delta) => Some(Cow::Borrowed(delta)),
+            Content::Bytes(entry) => entry.delta().map(Cow::Owned),
         }
-        _ => entry_bytes,
+    }
+}
+
+/// Changes as bytes. A codec encodes only messages, so they are inside a push without a digest.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Encoded<S> {
+    bytes: Vec<u8>,
+    /// Whether they are a packed delta.
+    is_packed: bool,
+    codec: Derived<Codec<Message<S>>>,
+}
+
+impl<S> Encoded<S> {
+    pub(super) fn new(changes: Changes<S>, codec: Codec<Message<S>>) -> Option<Self> {
+        let is_packed = matches!(&changes, Changes::Delta(delta) if delta.history.is_packed());
+        let push = Message::Exchange { digest: Digest::default(), purpose: Purpose::Push, changes };
+        Some(Self { bytes: (codec.encode)(&push)?, is_packed, codec: Derived(codec) })
+    }
+
+    pub(super) const fn len(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    fn delta(&self) -> Option<Delta<S>> {
+        match (self.codec.0.decode)(&self.bytes)? {
+            Message::Exchange { changes: Changes::Delta(delta), .. } => Some(delta),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(feature = "check")]
+impl<S: crate::id::Permute + Clone> crate::id::Permute for Encoded<S> {
+    fn permute(&mut self, by: &crate::id::Permutation<'_>) {
+        let Some(mut delta) = self.delta() else { return };
+        delta.permute(by);
+        if let Some(renamed) = Self::new(Changes::Delta(delta), self.codec.0) {
+            *self = renamed;
+        }
     }
 }

@@ -2,8 +2,8 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use super::log_size::{LogSize, entry_bytes};
-use super::recent::{Recent, retained_bytes};
+use super::log_size::{LogSize, encode_entry};
+use super::recent::{Encoded, Recent};
 use super::relay::{Echo, Relay};
 use super::short::Shortening;
 use super::summing::Summing;
@@ -129,8 +129,9 @@ impl<S: DotStore> AntiEntropy<S> {
         self.log_end = self.log_end.saturating_add(1);
         self.log_entries = self.log_entries.saturating_add(1);
         let entry = self.entry_for_disk(&changes);
-        let bytes = entry_bytes(&entry, cx);
-        self.remember(&changes, retained_bytes(&entry, bytes));
+        let encoded = encode_entry(&entry, cx);
+        let bytes = encoded.as_ref().map_or(0, Encoded::len);
+        self.remember(&changes, encoded);
         let has_outgrown_state = self.count_entry(bytes, cx);
         cx.persist(Record::append(LOG, self.log_end, entry));
         let is_whole = matches!(changes, Changes::State(_));
@@ -158,9 +159,9 @@ impl<S: DotStore> AntiEntropy<S> {
         self.unwritten = self.unwritten.saturating_add(1);
     }
 
-    fn remember(&mut self, changes: &Changes<S>, bytes: u64) {
+    fn remember(&mut self, changes: &Changes<S>, encoded: Option<Encoded<S>>) {
         if let Changes::Delta(delta) = changes {
-            self.recent.push(delta.clone(), bytes, self.config.max_recent_deltas);
+            self.recent.push(delta, encoded, self.config.max_recent_deltas);
         } else if let Changes::State(_) = changes {
             // Deltas of earlier generations may contain pruned events.
             self.recent = Recent::new();
@@ -173,9 +174,9 @@ impl<S: DotStore> AntiEntropy<S> {
             Changes::State(snapshot) => self.data.clone_from(snapshot),
             _ => _ = changes.join_into(&mut self.data.state),
         }
-        // Recovery has no codec, so the start measures the deltas.
-        let unmeasured = 0;
-        self.remember(changes, unmeasured);
+        // Recovery has no codec, so the start encodes the deltas.
+        self.remember(changes, None);
+        self.recent.limit_replayed();
         self.log_size.replayed_patches += u64::from(matches!(changes, Changes::Patch(_)));
     }
 }

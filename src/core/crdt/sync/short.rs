@@ -250,6 +250,6 @@ impl<S: DotStore> AntiEntropy<S> {
 }
 
 /// 0 without a codec.
-pub(super) fn encoded_len<S: DotStore>(message: &Message<S>, cx: &impl Context<AntiEntropy<S>>) -> usize {
+fn encoded_len<S: DotStore>(message: &Message<S>, cx: &impl Context<AntiEntropy<S>>) -> usize {
     cx.codec().and_then(|codec| (codec.encode)(message)).map_or(0, |bytes| bytes.len())
 }
