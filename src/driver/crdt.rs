@@ -104,6 +104,10 @@ impl<S: Syncable> SyncedCrdt<S> {
     }
 
     /// Calls `read` with the state. The node waits meanwhile, so `read` must be short, and must neither wait for a reply nor read again.
+    ///
+    /// **Replace a copy outside the members whole**: `copy = node.read(Crdt::clone)`. For another process, [`save`](Crdt::save) that
+    /// clone, and read it with [`from_saved`](Crdt::from_saved). A copy that [merges](Crdt::merge) or joins [patches](Crdt::patch) misses
+    /// the prunings of the members, and then shows wrong counts and removed entries.
     pub fn read<R>(&self, read: impl FnOnce(&Crdt<S>) -> R) -> R {
         self.0.hub.read(read)
     }

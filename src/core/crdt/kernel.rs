@@ -473,6 +473,10 @@ impl<S: DotStore> Crdt<S> {
     ///
     /// A patch also names each start of a replica that has edited, in about 12 bytes. After 80 such starts, the patch for one
     /// edit has 1 kB. So the driver sends deltas instead, unless a replica is far behind.
+    ///
+    /// **A copy of a state that [anti-entropy](super::sync) or the driver maintains cannot follow it by patches**, or by merges. They
+    /// omit its prunings, after which the copy would show wrong counts and removed entries, without any error. Replace such a copy
+    /// whole: `copy = state.clone()`, or `copy = Crdt::from_saved(&bytes)?` with the bytes of `state.save()`.
     #[must_use]
     pub fn patch(&self, base: &CausalContext) -> Patch<S> {
         let touched = self.journal.0.touched_since(base, self.seen()).filter(|_| S::HAS_LISTS);

@@ -51,7 +51,7 @@
 //!
 //! With shorter messages, a chunk is half a message, and a transfer moves up to 32 KiB in a round trip. Pushes pause meanwhile. So if
 //! more than a chunk is written in two round trips, one loss makes changes travel in transfers, up to seconds late, until the load falls.
-//! Each loss also slows a transfer. So at 100 kB a second, replicas keep up with 1 % loss at 60 ms, but fall behind with 2 % at 160 ms.
+//! Each loss also slows a transfer, so on a distant link that loses messages, replicas can fall behind a steady load.
 //!
 //! # Promises
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long
@@ -76,6 +76,7 @@
 //!
 //! A replica collects and prunes only once each member has sent it a digest directly. So replicas that meet only at a server never prune,
 //! and only that server can collect, if it has the lowest id.
+//! A node prunes only in a run in which every member has confirmed one of its changes. So a job that changes just before it stops never prunes.
 //!
 //! Apart from what the table lists, the size of a state depends on its data and on the number of nodes, and not on how often they have started.
 //! Because of pruning, use the states in notices only to read: never [merge](Crdt::merge) them with others.
