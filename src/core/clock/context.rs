@@ -138,6 +138,10 @@ impl CausalContext {
     }
 
     fn merge_run(&mut self, mut run: DotRange) {
+        // Ascending runs need no search.
+        if self.runs.last().is_some_and(|last| last.start() < run.start() && !last.reaches(&run)) {
+            return self.runs.push(run);
+        }
         // The runs in `from..upto` merge with the new one.
         let mut from = self.starting_upto(run.start());
         let mut upto = from;

@@ -43,7 +43,8 @@ impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for ListOp<T> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
         Ok(match u.int_in_range(0..=9)? {
-            0..=2 => Self::Push(u.arbitrary()?),
+            0 | 1 => Self::Push(u.arbitrary()?),
+            2 => Self::Splice { index: to, remove: from, values: u.arbitrary()? },
             3 | 4 => Self::Insert(to, u.arbitrary()?),
             5 => Self::Remove(from),
             6 | 7 => Self::Move { from, to },

@@ -4,9 +4,37 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Bits(u64);
 
+const EVEN_NUMBERS: u64 = 0x5555_5555_5555_5555;
+
 impl Bits {
     pub(super) const CAPACITY: u32 = u64::BITS;
     pub(super) const NONE: Self = Self(0);
+
+    /// `count` consecutive numbers from `first` on, as far as they fit.
+    #[inline]
+    pub(super) const fn consecutive(first: u32, count: u32) -> Self {
+        Self(!u64::MAX.unbounded_shl(count) << first)
+    }
+
+    /// `count` numbers from `first` on, in steps of two, as far as they fit.
+    #[inline]
+    pub(super) const fn alternating(first: u32, count: u32) -> Self {
+        Self(Self::consecutive(first, count.saturating_mul(2)).0 & (EVEN_NUMBERS << first))
+    }
+
+    /// Removes the least member, and the next ones while they ascend in steps of two. Returns the least, and how many were removed.
+    #[inline]
+    pub(super) fn pop_alternating(&mut self) -> Option<(u32, u32)> {
+        let first = self.into_iter().next()?;
+        let count = ((self.0 >> first) ^ EVEN_NUMBERS).trailing_zeros().div_ceil(2);
+        *self = self.without(Self::alternating(first, count));
+        Some((first, count))
+    }
+
+    #[inline]
+    pub(super) const fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
 
     #[inline]
     pub(super) const fn len(self) -> u32 {

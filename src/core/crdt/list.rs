@@ -10,6 +10,7 @@ mod follower;
 mod garbage;
 mod order;
 mod place;
+mod splice;
 mod strays;
 mod tree;
 
@@ -88,6 +89,18 @@ pub enum ListOp<T> {
         item: ItemId,
         /// The item that then precedes it.
         neighbour: ItemId,
+    },
+    /// Replaces adjacent items, as an editor does when it pastes over a selection. If they reach beyond the list, nothing changes.
+    ///
+    /// The list changes exactly as by a [`Remove`](Self::Remove) for each item and then an [`Insert`](Self::Insert) for each value, in
+    /// [one change](super::Crdt::apply_all). So replicas of every release join its delta.
+    Splice {
+        /// The index of the first removed item, and then of the first value.
+        index: usize,
+        /// How many items to remove.
+        remove: usize,
+        /// The values to insert.
+        values: Vec<T>,
     },
 }
 
@@ -221,9 +234,8 @@ impl<T> List<T> {
     }
 
     fn index(&mut self) {
-        let mut value_of = self.items.cursor();
-        let mut exists = |item| value_of(item).is_some();
-        self.tree.0 = (!self.places.is_empty()).then(|| Box::new(Tree::of(&self.places, &mut exists)));
+        let mut existing = self.items.alternating_cursor();
+        self.tree.0 = (!self.places.is_empty()).then(|| Box::new(Tree::by_runs(&self.places, &mut existing)));
     }
 
     /// The number of items.
@@ -398,6 +410,7 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             ListOp::Push(value) => self.push(value, change),
             ListOp::Insert(index, value) => self.insert(index, value, change),
             ListOp::Remove(index) => Ok(self.remove(self.id(index).ok_or(Refusal::OutOfRange)?, change)),
+            ListOp::Splice { index, remove, values } => self.splice(index, remove, values, change),
             ListOp::Move { from, to } => self.relocate(from, to, change),
             ListOp::RemoveItem(item) => Ok(self.remove(item, change)),
             ListOp::MoveItem { item, to } => match self.index_of(item) {

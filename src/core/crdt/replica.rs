@@ -3,7 +3,7 @@
 use super::dot_set::DotSet;
 use super::kernel::History;
 use super::{DotStore, Join, Refusal, Scope};
-use crate::clock::{Actor, Dot, DotRange, Epoch, HybridClock, Timestamp};
+use crate::clock::{Actor, CausalContext, Dot, DotRange, Epoch, HybridClock, Timestamp};
 use crate::id::NodeId;
 
 /// How far the timestamps of a replica may be ahead of its wall clock.
@@ -13,6 +13,8 @@ const MAX_AHEAD_MS: u64 = 60_000;
 ///
 /// Create a new one at every start, with a new random epoch. Then no event is ever confused with another, even if the process
 /// starts from an old backup or from a copy of another node's state. For the same reason, the handle cannot be cloned.
+///
+/// Use one handle for each state. The events that it gives to another state are gaps in this one, and each gap takes space for ever.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Replica {
@@ -140,6 +142,11 @@ impl<'a> Change<'a> {
         dot
     }
 
+    /// Creates so many events, from the [next one](Self::next_event) on.
+    pub(super) const fn advance(&mut self, events: u64) {
+        self.replica.seq = self.replica.seq.saturating_add(events);
+    }
+
     /// The dot of the next event.
     pub(super) const fn next_event(&self) -> Dot {
         self.replica.next()
@@ -164,6 +171,17 @@ impl<'a> Change<'a> {
     pub fn supersede(&mut self, dot: Dot) {
         self.rewrites |= dot.seq > self.before && dot.actor == self.actor();
         self.superseded.insert(DotRange::of(dot));
+    }
+
+    /// As [`supersede`](Self::supersede) for each dot.
+    #[inline]
+    pub(super) fn supersede_all(&mut self, dots: CausalContext) {
+        self.rewrites |= dots.last(self.actor()) > self.before;
+        if self.superseded.is_empty() {
+            self.superseded = dots.into();
+        } else {
+            self.superseded.union(&dots);
+        }
     }
 
     /// Adds `later` to `delta`. Both are results of one store in this change: of two additions to a set, for example.

@@ -7,11 +7,14 @@ use alloc::vec::Vec;
 
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, SerializeSeq, Serializer};
+use smallvec::SmallVec;
 
+use super::bits::Bits;
 use super::kernel::{History, Part};
 use super::store::{DotMap, Entries};
+use super::table::{dots_at, locate};
 use super::{Crdt, Delta, DotStore};
-use crate::clock::Dot;
+use crate::clock::{Dot, DotRange};
 use crate::serial::deserialize_checked;
 
 type Checked = Result<(), &'static str>;
@@ -35,10 +38,33 @@ impl History {
     fn check_store<S: DotStore>(&self, store: &S) -> Checked {
         let mut dots = Vec::new();
         store.dots(&mut dots);
-        // The dots of a list are three ascending runs, which this sort merges.
-        dots.sort();
-        require(is_ascending(dots.iter()), "two entries have the same dot")?;
-        require(dots.iter().all(|dot: &Dot| self.seen.contains(*dot)), "an entry belongs to no event")
+        self.check_dots(&dots)
+    }
+
+    /// Neighbouring dots, as most in a list, are sorted and checked as one block.
+    fn check_dots(&self, dots: &[Dot]) -> Checked {
+        let mut blocks: SmallVec<[(Dot, Bits); 4]> = SmallVec::new();
+        for neighbours in dots.chunk_by(|a, b| locate(*a).0 == locate(*b).0) {
+            let offsets =
+                neighbours.iter().fold(Bits::NONE, |offsets, dot| offsets.with(locate(*dot).1, true));
+            blocks.push((locate(neighbours[0]).0, offsets));
+        }
+        blocks.sort_by_key(|(start, _)| *start);
+
+        let mut distinct = 0;
+        for parts in blocks.chunk_by(|(a, _), (b, _)| a == b) {
+            let offsets = parts.iter().fold(Bits::NONE, |offsets, (_, part)| offsets.union(*part));
+            require(self.has_seen(parts[0].0, offsets), "an entry belongs to no event")?;
+            distinct += offsets.len() as usize;
+        }
+        require(distinct == dots.len(), "two entries have the same dot")
+    }
+
+    fn has_seen(&self, start: Dot, offsets: Bits) -> bool {
+        let block = DotRange { last: start.seq + u64::from(Bits::CAPACITY - 1), ..DotRange::of(start) };
+        // The number 0 is no event, and a context would ignore a range that begins there.
+        let has_whole_block = start.seq > 0 && self.seen.is_superset(&block.into());
+        has_whole_block || dots_at(start, offsets).all(|dot| self.seen.contains(dot))
     }
 }
 

@@ -211,6 +211,17 @@ impl<K: Ord, V> SortedMap<K, V> {
         found.map(|at| Position { leaf, at }).map_err(|at| Position { leaf, at })
     }
 
+    /// As [`find`](Self::find), without a search for the greatest key or a greater one.
+    #[inline]
+    pub(super) fn find_from_end(&self, key: &K) -> Result<Position, Position> {
+        let leaf = self.bounds.len();
+        match self.leaves.last().and_then(|last| last.keys.split_last()) {
+            Some((last, earlier)) if last == key => Ok(Position { leaf, at: earlier.len() }),
+            Some((last, earlier)) if last < key => Err(Position { leaf, at: earlier.len() + 1 }),
+            _ => self.find(key),
+        }
+    }
+
     #[inline]
     pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where

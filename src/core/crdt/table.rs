@@ -5,6 +5,7 @@
 //! Neighbouring events share a *block*, in which the dot of an entry takes one bit.
 
 use alloc::vec::Vec;
+use core::iter::from_fn;
 use core::mem::take;
 
 use smallvec::SmallVec;
@@ -12,7 +13,7 @@ use smallvec::SmallVec;
 use super::bits::Bits;
 use super::sorted::{Position, SortedMap};
 use super::{Change, Join};
-use crate::clock::Dot;
+use crate::clock::{CausalContext, Dot};
 
 pub(super) type Dots = SmallVec<[Dot; 1]>;
 
@@ -51,14 +52,28 @@ impl<V> Block<V> {
 
 /// The start of the block of a dot, and its offset there.
 #[inline]
-fn locate(dot: Dot) -> (Dot, u32) {
+pub(super) fn locate(dot: Dot) -> (Dot, u32) {
     let offset = u32::from(dot.seq.to_le_bytes()[0]) % Bits::CAPACITY;
     (Dot { seq: dot.seq - u64::from(offset), ..dot }, offset)
 }
 
 #[inline]
-fn dots_at(start: Dot, offsets: Bits) -> impl Iterator<Item = Dot> {
+pub(super) fn dots_at(start: Dot, offsets: Bits) -> impl Iterator<Item = Dot> {
     offsets.into_iter().map(move |offset| Dot { seq: start.seq + u64::from(offset), ..start })
+}
+
+/// Divides `count` dots from `first` on, in steps of two, among their blocks: the start, the first offset and the count in each.
+#[inline]
+fn by_block(first: Dot, mut count: u32) -> impl Iterator<Item = (Dot, u32, u32)> {
+    let mut next = Some(first.seq);
+    from_fn(move || {
+        let seq = next.filter(|_| count > 0)?;
+        let (start, offset) = locate(Dot { seq, ..first });
+        let here = count.min((Bits::CAPACITY - offset).div_ceil(2));
+        count -= here;
+        next = seq.checked_add(2 * u64::from(here));
+        Some((start, offset, here))
+    })
 }
 
 /// What a join changes in a table.
@@ -126,6 +141,35 @@ impl<V> Table<V> {
         }
     }
 
+    /// Returns a function of `first` and `count`: which of so many dots from `first` on, in steps of two, have an entry.
+    pub(super) fn alternating_cursor(&self) -> impl FnMut(Dot, u32) -> Bits {
+        let mut guess = Position::default();
+        move |first, count| {
+            let mut found = Bits::NONE;
+            let mut passed = 0;
+            for (start, offset, count) in by_block(first, count) {
+                if let Some(block) = self.blocks.get_near(&start, &mut guess) {
+                    let missing = Bits::alternating(offset, count).without(block.offsets);
+                    found = found.union(Bits::consecutive(passed, count));
+                    for gap in missing {
+                        found = found.with(passed + (gap - offset) / 2, false);
+                    }
+                }
+                passed += count;
+            }
+            found
+        }
+    }
+
+    /// The dots in ascending order, in groups that advance in steps of two: the first dot of each group, and its length.
+    pub(super) fn alternating_keys(&self) -> impl Iterator<Item = (Dot, u32)> {
+        self.blocks.iter().flat_map(|(start, block)| {
+            let mut rest = block.offsets;
+            let groups = from_fn(move || rest.pop_alternating());
+            groups.map(|(offset, count)| (Dot { seq: start.seq + u64::from(offset), ..*start }, count))
+        })
+    }
+
     /// The entries, in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Dot, &V)> {
         self.blocks.iter().flat_map(|(start, block)| dots_at(*start, block.offsets).zip(&block.values))
@@ -142,19 +186,39 @@ impl<V> Table<V> {
     }
 
     pub(super) fn dots(&self, dots: &mut Vec<Dot>) {
-        self.keys().for_each(|dot| dots.push(dot));
+        dots.reserve(self.blocks.iter().map(|(_, block)| block.values.len()).sum());
+        self.alternating_keys().for_each(|(first, count)| {
+            dots.extend((0..count).map(|step| Dot { seq: first.seq + 2 * u64::from(step), ..first }));
+        });
     }
 
     /// Adds an entry. Ignores it if there is one for the dot.
     pub(super) fn add(&mut self, dot: Dot, value: V) {
         let (start, offset) = locate(dot);
-        match self.blocks.find(&start) {
+        match self.blocks.find_from_end(&start) {
             Ok(found) => {
                 if let Some(block) = self.blocks.at_mut(found) {
                     block.add(offset, value);
                 }
             }
-            Err(missing) => self.blocks.insert(missing, start, Block::one(offset, value)),
+            Err(_) => self.blocks.add(start, Block::one(offset, value)),
+        }
+    }
+
+    /// Adds the next `count` of `values`, with the dots from `first` on in steps of two. Their actor must have no entry from there on.
+    pub(super) fn append(&mut self, first: Dot, count: u32, mut values: impl Iterator<Item = V>) {
+        for (start, offset, count) in by_block(first, count) {
+            let offsets = Bits::alternating(offset, count);
+            let values = values.by_ref().take(count as usize);
+            match self.blocks.find_from_end(&start) {
+                Ok(found) => {
+                    if let Some(block) = self.blocks.at_mut(found) {
+                        block.offsets = block.offsets.union(offsets);
+                        block.values.extend(values);
+                    }
+                }
+                Err(_) => self.blocks.add(start, Block { offsets, values: values.collect() }),
+            }
         }
     }
 
@@ -168,16 +232,18 @@ impl<V> Table<V> {
         Self { blocks: SortedMap::one(start, Block::one(offset, value)) }
     }
 
-    /// Supersedes those of the entries `dots` that exist.
+    /// Supersedes those of the entries `dots` that exist. Many dots should ascend.
     pub(super) fn remove(&mut self, dots: &[Dot], change: &mut Change<'_>) -> Self {
         let mut delta = Self::default();
+        let mut removed = CausalContext::default();
         for dot in dots {
             let Some(value) = self.take(*dot) else { continue };
-            change.supersede(*dot);
+            removed.insert(*dot);
             if change.returns_superseded {
                 delta.add(*dot, value);
             }
         }
+        change.supersede_all(removed);
         delta
     }
 

@@ -1,10 +1,11 @@
 //! Replays recorded editing sessions on quorate's list, and on the texts of automerge and loro: in one process and one thread.
 //!
 //! ```sh
-//! cargo run --profile bench --manifest-path benches/crdts/Cargo.toml --features lists --bin traces -- FOLDER
+//! cargo run --profile bench --manifest-path benches/crdts/Cargo.toml --features lists --bin traces -- FOLDER [--no-automerge]
 //! ```
 //!
 //! `FOLDER` has unpacked traces of <https://github.com/josephg/editing-traces>. Concurrent traces are skipped.
+//! `--no-automerge` omits the peer that takes nearly all of the time.
 //!
 //! The libraries take turns for some rounds, and the least value of each counts. Each edit is a change of its own. Both peers retain
 //! their whole history. quorate retains the positions of removed characters, and collects nothing here.
@@ -22,9 +23,12 @@ use quorate::crdt::{Crdt, List, ListOp, Replica};
 use quorate::id::NodeId;
 use serde_json::Value;
 
+const USAGE: &str = "usage: traces FOLDER [--no-automerge]";
 const ROUNDS: usize = 3;
 const LINES: [&str; 6] =
     ["replay, ms", "heap, MB", "save, ms", "saved, kB", "load and read, ms", "catching up one edit, B"];
+
+type Round = fn(&[Edit<'_>], &str) -> [f64; LINES.len()];
 
 /// Positions count characters.
 struct Edit<'a> {
@@ -50,10 +54,9 @@ impl Library for Quorate {
     }
 
     fn edit(&mut self, edit: &Edit<'_>) {
-        let removals = (0..edit.removed).map(|_| ListOp::Remove(edit.at));
-        let insertions =
-            (edit.at..).zip(edit.inserted.chars()).map(|(index, value)| ListOp::Insert(index, value));
-        black_box(&self.0.apply_all(&mut self.1, removals.chain(insertions)).unwrap());
+        let splice =
+            ListOp::Splice { index: edit.at, remove: edit.removed, values: edit.inserted.chars().collect() };
+        black_box(&self.0.apply(&mut self.1, splice).unwrap());
     }
 
     fn save(&mut self) -> Vec<u8> {
@@ -164,7 +167,7 @@ fn parse(trace: &Value) -> Option<(Vec<Edit<'_>>, &str)> {
     Some((edits, trace["endContent"].as_str()?))
 }
 
-fn compare(path: &Path) -> Result<(), Box<dyn Error>> {
+fn compare(path: &Path, libraries: &[(&str, Round)]) -> Result<(), Box<dyn Error>> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let trace: Value = serde_json::from_slice(&std::fs::read(path)?)?;
     if trace["kind"] == "concurrent" {
@@ -172,22 +175,32 @@ fn compare(path: &Path) -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let (edits, expected) = parse(&trace).ok_or("this is no editing trace")?;
-    let mut best = [[f64::MAX; LINES.len()]; 3];
+    let mut best = vec![[f64::MAX; LINES.len()]; libraries.len()];
     for _ in 0..ROUNDS {
-        for (best, run) in best.iter_mut().zip([round::<Quorate>, round::<Automerge>, round::<Loro>]) {
+        for (best, (_, run)) in best.iter_mut().zip(libraries) {
             best.iter_mut().zip(run(&edits, expected)).for_each(|(best, value)| *best = best.min(value));
         }
     }
-    println!("{name:<30} {:>12} {:>12} {:>12}", "quorate", "automerge", "loro");
+    print!("{name:<30}");
+    libraries.iter().for_each(|(library, _)| print!(" {library:>12}"));
+    println!(" {:>14}", "quorate / loro");
     for (at, line) in LINES.iter().enumerate() {
-        let [ours, automerge, loro] = best.map(|round| round[at]);
-        println!("{line:<30} {ours:>12.1} {automerge:>12.1} {loro:>12.1}");
+        print!("{line:<30}");
+        best.iter().for_each(|round| print!(" {:>12.1}", round[at]));
+        println!(" {:>14.2}", best[0][at] / best[libraries.len() - 1][at]);
     }
     Ok(())
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args().nth(1).ok_or("usage: traces FOLDER")?;
+    let folder = std::env::args().nth(1).ok_or(USAGE)?;
+    let mut libraries: Vec<(&str, Round)> =
+        vec![("quorate", round::<Quorate>), ("automerge", round::<Automerge>), ("loro", round::<Loro>)];
+    match std::env::args().nth(2).as_deref() {
+        None => {}
+        Some("--no-automerge") => libraries.retain(|(library, _)| *library != "automerge"),
+        Some(_) => return Err(USAGE.into()),
+    }
     let files = std::fs::read_dir(&folder).map_err(|error| format!("{folder}: {error}"))?;
     let mut paths = files.map(|file| file.map(|file| file.path())).collect::<Result<Vec<_>, _>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
@@ -196,7 +209,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err(format!("{folder} has no .json file: unpack the traces with gunzip").into());
     }
     for path in paths {
-        compare(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        compare(&path, &libraries).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     Ok(())
 }

@@ -53,6 +53,15 @@ const fn is_place(mark: Mark) -> bool {
     mark > 1 && mark % 3 == 1
 }
 
+/// Grows a full vector by an eighth. The index is the largest part of a text, so doubling would leave much of its memory unused.
+pub(super) fn push_sparingly<T>(vector: &mut Vec<T>, value: T) {
+    const MIN_GROWTH: usize = 4;
+    if vector.len() == vector.capacity() {
+        vector.reserve_exact(MIN_GROWTH.max(vector.len() / 8));
+    }
+    vector.push(value);
+}
+
 impl Order {
     /// A sequence of the hidden mark 1.
     pub(super) fn new() -> Self {
@@ -221,7 +230,7 @@ impl Order {
     pub(super) fn insert_before(&mut self, next: Mark) -> Mark {
         // Memory ends long before the numbers do.
         let mark = Mark::try_from(self.nodes.len()).unwrap_or(Mark::MAX);
-        self.nodes.push(Node::default());
+        push_sparingly(&mut self.nodes, Node::default());
         let (mut parent, mut side) = (next, LEFT);
         while let child @ 1.. = self.node(parent).children[side] {
             (parent, side) = (child, RIGHT);

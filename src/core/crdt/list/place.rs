@@ -74,6 +74,13 @@ pub(super) fn later(dot: Dot, insertions: u32) -> Dot {
     Dot { seq: dot.seq.saturating_add(STRIDE * u64::from(insertions)), ..dot }
 }
 
+/// How many insertions from `first` on begin before `end`. `None` for another actor, and for an earlier or a very distant dot.
+#[inline]
+fn insertions_between(first: Dot, end: Dot) -> Option<u32> {
+    let events = end.seq.checked_sub(first.seq).filter(|_| end.actor == first.actor)?;
+    events.div_ceil(STRIDE).try_into().ok()
+}
+
 /// Each method takes the dot of the place itself.
 impl Place {
     pub(super) fn new(dot: Dot, parent: Option<(Dot, Side)>, moved: Option<(Dot, u64)>) -> Self {
@@ -155,8 +162,9 @@ impl Places {
     /// `None` if a head is a continuation: equal places must be equal values.
     #[cfg(feature = "serde")]
     pub(in crate::crdt) fn checked(heads: Table<Place>, continuations: Table<()>) -> Option<Self> {
+        let mut continuation_at = continuations.cursor();
         let is_valid =
-            heads.iter().all(|(dot, place)| !place.is_continuation() && !continuations.contains(dot));
+            heads.iter().all(move |(dot, place)| !place.is_continuation() && continuation_at(dot).is_none());
         is_valid.then_some(Self { heads, continuations })
     }
 
@@ -176,6 +184,32 @@ impl Places {
             let continuation = continuations.next_if(|dot| heads.peek().is_none_or(|(head, _)| dot < head));
             continuation.map(|dot| (dot, CONTINUATION)).or_else(|| heads.next())
         })
+    }
+
+    /// As [`iter`](Self::iter), with adjacent continuations in groups: the first place of each group, and its length. Each of the
+    /// ascending `cuts` that is a place begins a group.
+    pub(super) fn groups(&self, cuts: &[Dot]) -> impl Iterator<Item = (Dot, &Place, u32)> {
+        let mut cuts = cuts.iter().copied().peekable();
+        let mut heads = self.heads.iter().peekable();
+        let mut continuations = self.continuations.alternating_keys();
+        let mut rest = continuations.next();
+        core::iter::from_fn(move || {
+            let head = heads.peek().map(|(head, _)| *head);
+            let Some((first, count)) = rest.filter(|(first, _)| head.is_none_or(|head| *first < head)) else {
+                return heads.next().map(|(dot, place)| (dot, place, 1));
+            };
+            while cuts.next_if(|cut| *cut <= first).is_some() {}
+            let ends = [head, cuts.peek().copied()].into_iter().flatten();
+            let len = ends.filter_map(|end| insertions_between(first, end)).fold(count, u32::min);
+            rest = if len < count { Some((later(first, len), count - len)) } else { continuations.next() };
+            Some((first, CONTINUATION, len))
+        })
+    }
+
+    /// Adds a new place of an actor, and so many continuations of it.
+    pub(super) fn append(&mut self, dot: Dot, place: Place, continuations: u32) {
+        self.add(dot, place);
+        self.continuations.append(later(dot, 1), continuations, core::iter::repeat(()));
     }
 
     pub(super) fn dots(&self, dots: &mut Vec<Dot>) {

@@ -12,11 +12,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::order::{LEFT, Mark, NONE, Order, RIGHT, Spot};
+use super::order::{LEFT, Mark, NONE, Order, RIGHT, Spot, push_sparingly};
 use super::place::{Place, Side, later};
 use super::strays::Stray;
 use crate::clock::Dot;
 use crate::crdt::bits::Bits;
+use crate::crdt::table::Dots;
 
 /// The mark that follows the children of the root.
 const ROOTS_END: Mark = 2;
@@ -64,9 +65,9 @@ impl Run {
     }
 
     #[inline]
-    fn has_room_for(&self, continuation: Dot) -> bool {
+    fn has_room_for(&self, continuation: Dot, count: u32) -> bool {
         let next = RunKey::of(self.place).distance_to(RunKey::of(continuation));
-        !self.is_move && self.len < Bits::CAPACITY && next == Some(self.len)
+        !self.is_move && self.len + count <= Bits::CAPACITY && next == Some(self.len)
     }
 }
 
@@ -212,6 +213,23 @@ impl Tree {
         }
     }
 
+    /// Hides the items at these indices, and returns them.
+    pub(super) fn hide(&mut self, indices: Range<usize>) -> Dots {
+        let mut items = Dots::with_capacity(indices.len());
+        while items.len() < indices.len()
+            && let Some(Spot { mark, offset: first }) = self.order.select(indices.start)
+        {
+            let mut shown = self.order.offsets(mark);
+            let from_first = shown.without(Bits::consecutive(0, first));
+            for offset in from_first.into_iter().take(indices.len() - items.len()) {
+                items.push(self.item(Spot { mark, offset }));
+                shown = shown.with(offset, false);
+            }
+            self.order.show(mark, shown);
+        }
+        items
+    }
+
     fn show_at(&mut self, Spot { mark, offset }: Spot, is_shown: bool) {
         self.order.show(mark, self.order.offsets(mark).with(offset, is_shown));
     }
@@ -307,6 +325,28 @@ impl Tree {
         self.adopt_orphans(dot);
     }
 
+    /// Adds the place of a new item, and as many of `wanted` continuations as fit into its run. Returns how many.
+    pub(super) fn add_continued(&mut self, dot: Dot, place: &Place, wanted: usize) -> u32 {
+        let stays_alone = wanted == 0 || self.is_awaited(dot..later(dot, Bits::CAPACITY));
+        self.add(dot, place, true);
+        if stays_alone {
+            return 0;
+        }
+        let Some(Spot { mark, offset }) = self.find(dot) else { return 0 };
+        let room = Bits::CAPACITY - self.run(mark).len;
+        let count = u32::try_from(wanted).map_or(room, |wanted| wanted.min(room));
+        self.runs[run_number(mark)].len += count;
+        self.order.show(mark, self.order.offsets(mark).union(Bits::consecutive(offset, 1 + count)));
+        count
+    }
+
+    /// Whether another place names one of these new dots. That takes damaged data, or two processes with one epoch.
+    fn is_awaited(&self, dots: Range<Dot>) -> bool {
+        self.orphans.range((dots.start, Dot::default())..(dots.end, Dot::default())).next().is_some()
+            || self.moves.range(dots.clone()).next().is_some()
+            || self.bridges.range(dots).next().is_some()
+    }
+
     fn show_if_winning(&mut self, spot: Spot, place: &Place, exists: bool) {
         let item = self.item(spot);
         let winner = self.moves.get(&item).copied();
@@ -325,7 +365,7 @@ impl Tree {
     fn extend_run(&mut self, dot: Dot, place: &Place) -> Option<Spot> {
         let (parent, _) = self.parent(dot, place).filter(|_| place.is_continuation())?;
         let Spot { mark, offset } = self.find(parent)?;
-        if !self.run(mark).has_room_for(dot) || self.order.beside(mark + 1, LEFT) != mark {
+        if !self.run(mark).has_room_for(dot, 1) || self.order.beside(mark + 1, LEFT) != mark {
             return None;
         }
         self.runs[run_number(mark)].len += 1;
@@ -350,7 +390,7 @@ impl Tree {
     fn insert_run(&mut self, run: Run, before: [Mark; 3]) -> Mark {
         let [_, mark, _] = before.map(|next| self.order.insert_before(next));
         self.marks.insert(RunKey::of(run.place), mark);
-        self.runs.push(run);
+        push_sparingly(&mut self.runs, run);
         mark
     }
 

@@ -87,12 +87,21 @@ impl Runs {
     ) -> Result<Table<V>, &'static str> {
         let spans = self.spans()?;
         require(spans.iter().all(|(_, alternates)| *alternates), DAMAGED)?;
-        let dots = || spans.iter().flat_map(|(span, _)| alternating(*span));
-        let count = dots().count();
+        let count = spans.iter().map(|(span, _)| count_alternating(span) as usize).sum();
         let mut values = values(count).into_iter();
         require(values.len() == count, "a list has another number of values than of dots")?;
-        Ok(dots().filter_map(|dot| Some((dot, values.next()?))).collect())
+        let mut table = Table::default();
+        for (span, _) in &spans {
+            table.append(span.start(), count_alternating(span), &mut values);
+        }
+        Ok(table)
     }
+}
+
+#[inline]
+#[allow(clippy::cast_possible_truncation, reason = "at most `MAX_ALTERNATING`")]
+const fn count_alternating(span: &DotRange) -> u32 {
+    ((span.last - span.first) / STRIDE) as u32 + 1
 }
 
 #[inline]

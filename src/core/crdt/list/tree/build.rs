@@ -9,12 +9,24 @@ use crate::crdt::bits::Bits;
 use crate::crdt::list::order::{NONE, Order};
 use crate::crdt::list::place::{Place, Places, Side, later};
 
+/// Receives the first item of a run and its length, and returns the offsets of the items that the list has.
+type Existing<'a> = &'a mut dyn FnMut(Dot, u32) -> Bits;
+
 impl Tree {
     /// The index of all places. `exists` is whether the list has an item.
     pub(in crate::crdt::list) fn of(places: &Places, exists: &mut dyn FnMut(Dot) -> bool) -> Self {
-        Self::with_bridges(places).without_cycles(places, exists).unwrap_or_else(|| {
+        Self::by_runs(places, &mut |first, len| {
+            (0..len).fold(Bits::NONE, |found, offset| found.with(offset, exists(later(first, offset))))
+        })
+    }
+
+    /// As [`of`](Self::of), with one question for each run.
+    pub(in crate::crdt::list) fn by_runs(places: &Places, existing: Existing<'_>) -> Self {
+        Self::with_bridges(places).without_cycles(places, existing).unwrap_or_else(|| {
             let mut tree = Self::with_bridges(places);
-            places.iter().for_each(|(dot, place)| tree.add(dot, place, exists(place.item(dot))));
+            places
+                .iter()
+                .for_each(|(dot, place)| tree.add(dot, place, existing(place.item(dot), 1).contains(0)));
             tree
         })
     }
@@ -34,7 +46,7 @@ impl Tree {
 
     /// Links the marks of each subtree before the mark that follows its siblings, and then builds the order at once.
     /// Returns `None` for damaged data, in which a place is its own ancestor.
-    fn without_cycles(mut self, places: &Places, exists: &mut dyn FnMut(Dot) -> bool) -> Option<Self> {
+    fn without_cycles(mut self, places: &Places, existing: Existing<'_>) -> Option<Self> {
         let heads = self.form_runs(places);
         let marked = || self.runs.iter().zip((FIRST..).step_by(3));
         self.marks = marked().map(|(run, mark)| (RunKey::of(run.place), mark)).collect();
@@ -55,7 +67,7 @@ impl Tree {
             links[mark as usize - 1].0 = previous;
             siblings.extend(ending_at(previous).map(|sibling| ((end, self.run(sibling).place), sibling)));
             if !head.is_bridge() {
-                links[mark as usize].1 = self.shown_offsets(run, exists);
+                links[mark as usize].1 = self.shown_offsets(run, existing);
             }
         }
         Some(Self { order: Order::linked(&links)?, siblings: siblings.into_iter().collect(), ..self })
@@ -63,25 +75,27 @@ impl Tree {
 
     /// Divides the places into runs, and notes the winning moves. Returns the first place of each run.
     fn form_runs<'a>(&mut self, places: &'a Places) -> Vec<&'a Place> {
-        let mut cuts = self.cuts(places).into_iter().peekable();
+        let all_cuts = self.cuts(places);
+        let mut cuts = all_cuts.iter().copied().peekable();
         let mut heads = Vec::new();
-        for (dot, place) in places.iter() {
+        for (dot, place, len) in places.groups(&all_cuts) {
             while cuts.next_if(|cut| *cut < dot).is_some() {}
             if let Some(run) = self.runs.last_mut()
                 && place.is_continuation()
-                && run.has_room_for(dot)
+                && run.has_room_for(dot, len)
                 && cuts.peek() != Some(&dot)
             {
-                run.len += 1;
+                run.len += len;
                 continue;
             }
-            self.runs.push(Run::new(dot, place));
+            self.runs.push(Run { len, ..Run::new(dot, place) });
             heads.push(place);
             if let Some(this) = place.as_move(dot) {
                 let winner = self.moves.entry(place.item(dot)).or_insert(this);
                 *winner = this.max(*winner);
             }
         }
+        self.runs.shrink_to_fit();
         heads
     }
 
@@ -95,11 +109,10 @@ impl Tree {
     }
 
     /// The places of a run whose items exist, and have not moved away.
-    fn shown_offsets(&self, run: &Run, exists: &mut dyn FnMut(Dot) -> bool) -> Bits {
-        (0..run.len).fold(Bits::NONE, |shown, offset| {
-            let item = later(run.item, offset);
-            let is_here = || self.moves.get(&item).is_none_or(|(_, winner)| *winner == run.place);
-            shown.with(offset, exists(item) && is_here())
-        })
+    fn shown_offsets(&self, run: &Run, existing: Existing<'_>) -> Bits {
+        let moves = self.moves.range(run.item..=later(run.item, run.len - 1));
+        let moved_away = moves.filter(|(_, (_, winner))| *winner != run.place);
+        let offsets = moved_away.filter_map(|(item, _)| RunKey::of(run.item).distance_to(RunKey::of(*item)));
+        offsets.fold(existing(run.item, run.len), |shown, offset| shown.with(offset, false))
     }
 }
