@@ -50,6 +50,23 @@ fn assert_refused<T: Serialize + DeserializeOwned + Debug>(value: &T, changes: &
 }
 
 #[test]
+fn each_dot_of_a_large_state_is_checked() {
+    let mut replica = Replica::new(NodeId(1), Epoch(0));
+    let mut set = Crdt::<AddWinsSet<u8>>::default();
+    let _ = set.apply_all(&mut replica, (0..200).map(SetOp::Add)).unwrap();
+    assert_survives(&set);
+    let gap = r#""last":99},{"actor":{"node":1,"epoch":0},"first":101,"last":200"#;
+    assert_refused(
+        &set,
+        &[
+            ("\"seq\":190", "\"seq\":70"), // one dot for two distant entries
+            ("\"seq\":190", "\"seq\":0"),  // the number of no event
+            ("\"last\":200", gap),         // one missing event among many
+        ],
+    );
+}
+
+#[test]
 fn invalid_states_are_refused() {
     let mut replica = Replica::new(NodeId(1), Epoch(0));
     let mut set = Crdt::<AddWinsSet<u8>>::default();

@@ -29,6 +29,8 @@ mod list_order;
 #[cfg(feature = "wire")]
 mod list_runs;
 #[cfg(feature = "wire")]
+mod list_splices;
+#[cfg(feature = "wire")]
 mod list_strays;
 #[cfg(feature = "wire")]
 mod list_upgrade;
@@ -46,6 +48,8 @@ mod reading;
 mod record_map;
 #[cfg(feature = "derive")]
 mod records;
+#[cfg(feature = "derive")]
+mod retention;
 #[cfg(feature = "wire")]
 mod short_digests;
 #[path = "../support/tier.rs"]

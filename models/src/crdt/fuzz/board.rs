@@ -76,6 +76,9 @@ fn arbitrary_edit(list: &List<u8>, value: u8, u: &mut Unstructured<'_>) -> Drawn
         5 => ListOp::MoveItem { item, to },
         6 if from != to => ListOp::MoveBefore { item, neighbour },
         7 if from != to => ListOp::MoveAfter { item, neighbour },
+        8 if from < to => {
+            ListOp::Splice { index: from, remove: to - from - 1, values: vec![value; usize::from(value % 4)] }
+        }
         _ => ListOp::RemoveItem(item),
     })
 }
@@ -117,6 +120,9 @@ impl Reference {
             }
             BoardOp::Steps(ListOp::InsertAfter(item, value)) => {
                 self.steps.insert(list.index_of(item)? + 1, value);
+            }
+            BoardOp::Steps(ListOp::Splice { index, remove, ref values }) => {
+                self.steps.splice(index..index + remove, values.iter().copied());
             }
             BoardOp::Steps(ListOp::Remove(at)) => _ = self.steps.remove(at),
             BoardOp::Steps(ListOp::RemoveItem(item)) => _ = self.steps.remove(list.index_of(item)?),

@@ -59,6 +59,10 @@ fn edit_at_random(network: &mut Boards, node: usize, value: usize, draw: &mut im
     let index = draw(list.len() + 1);
     let ops = if list.get(index).is_some_and(|item| *item > 0) && draw(list.len()) > 0 {
         vec![ListOp::Remove(index)]
+    } else if draw(4) == 0 {
+        let length = [1, TRAIL][draw(2)];
+        let paste = ListOp::Splice { index, remove: 0, values: vec![value; length + 1] };
+        vec![paste, ListOp::Splice { index, remove: length, values: Vec::new() }]
     } else {
         let length = [0, 0, 0, 1, 1, TRAIL][draw(6)];
         let trail = (0..length).flat_map(|_| [ListOp::Insert(index + 1, value), ListOp::Remove(index)]);

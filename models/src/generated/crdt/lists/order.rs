@@ -51,6 +51,7 @@ impl Fugue {
         if ids.is_empty() || draw(3) == 0 {
             self.insert(gap, author, number, number);
             let mut ops = vec![ListOp::Insert(gap, number)];
+            ops.push(ListOp::Splice { index: gap, remove: 0, values: vec![number] });
             ops.extend(left.map(|left| ListOp::InsertAfter(left, number)));
             ops.push(right.map_or(ListOp::Push(number), |right| ListOp::InsertBefore(right, number)));
             return ops;
@@ -60,7 +61,8 @@ impl Fugue {
         let value = self.values()[from];
         if draw(3) == 0 {
             self.removed.insert(value);
-            return vec![ListOp::Remove(from), ListOp::RemoveItem(item)];
+            let splice = ListOp::Splice { index: from, remove: 1, values: Vec::new() };
+            return vec![ListOp::Remove(from), ListOp::RemoveItem(item), splice];
         }
         let to = ids[..gap].iter().filter(|other| **other != item).count();
         if to != from {

@@ -20,9 +20,12 @@ pub(super) fn split_runs(dice: &mut Dice, _: &mut Run) {
         let removed = draw(40).min(model.len() - start);
         let typed = draw(100);
         model.splice(start..start + removed, start..start + typed);
-        let ops = vec![ListOp::Remove(start); removed]
-            .into_iter()
-            .chain((start..start + typed).map(|index| ListOp::Insert(index, index)));
+        let ops = if draw(2) == 0 {
+            vec![ListOp::Splice { index: start, remove: removed, values: (start..start + typed).collect() }]
+        } else {
+            let insertions = (start..start + typed).map(|index| ListOp::Insert(index, index));
+            vec![ListOp::Remove(start); removed].into_iter().chain(insertions).collect()
+        };
         deltas.push(states[at].apply_all(&mut authors[at], ops).unwrap());
         assert!(states[at].iter().rev().eq(model.iter().rev()), "the list shows the edits");
     }
