@@ -403,7 +403,7 @@ fn only_the_success_of_a_later_call_ends_an_ejection() {
         let failing = retry(&mut balancer);
         balancer.finish(failing, Outcome::Failed, Time::ZERO);
         balancer.finish(earlier, Outcome::Succeeded, Time::ZERO);
-        for outcome in [Outcome::Failed, Outcome::Cancelled, Outcome::Succeeded] {
+        for outcome in [Outcome::Failed, Outcome::Cancelled, Outcome::Rejected, Outcome::Succeeded] {
             assert!(!balancer.is_eligible(first), "{strategy:?}, before {outcome:?}");
             let token = retry(&mut balancer);
             balancer.finish(token, outcome, Time::ZERO);
@@ -423,5 +423,45 @@ fn a_retry_spares_an_ejected_endpoint_that_has_hung() {
         assert!(!balancer.is_eligible(first));
         let retry = balancer.pick_for(None, &[other], now, dice()).unwrap();
         assert_eq!(retry.endpoint(), expected, "after {seconds} s");
+    }
+}
+
+/// Makes a call that avoids `tried`, and returns its endpoint.
+fn call_avoiding(balancer: &mut Balancer, tried: &[EndpointId], outcome: Outcome) -> EndpointId {
+    let token = balancer.pick_for(Some(b"key"), tried, Time::ZERO, dice()).unwrap();
+    let endpoint = token.endpoint();
+    balancer.finish(token, outcome, Time::ZERO);
+    endpoint
+}
+
+#[test]
+fn checks_end_an_ejection_only_by_coming_up() {
+    let [first, other] = [0, 1].map(EndpointId);
+    let mut balancer = balancer(RoundRobin, &[1; 2], |config| config.health.eject_after = 1);
+    call_avoiding(&mut balancer, &[other], Outcome::Failed);
+    for passed in [true, true, false, true, true, false, false, false, true, true] {
+        assert!(balancer.status().any(|of| of.is_ejected));
+        balancer.checked(first, passed, Time::ZERO);
+    }
+    assert!(balancer.is_eligible(first));
+}
+
+#[test]
+fn a_failed_trial_is_repeated_once_the_others_are_dead() {
+    let [ejected, second, third] = [0, 1, 2].map(EndpointId);
+    for strategy in ALL {
+        let balancer = &mut balancer(strategy, &[1; 3], |_| {});
+        // Five failures eject it, and the sixth is its trial.
+        for _ in 0..6 {
+            assert_eq!(call_avoiding(balancer, &[second, third], Outcome::Failed), ejected);
+        }
+        for spared in [second, third] {
+            call_avoiding(balancer, &[spared], Outcome::Succeeded);
+            for _ in 0..5 {
+                assert_ne!(call_avoiding(balancer, &[second, third], Outcome::Cancelled), ejected);
+                call_avoiding(balancer, &[spared], Outcome::Failed);
+            }
+        }
+        assert_eq!(call_avoiding(balancer, &[second, third], Outcome::Succeeded), ejected);
     }
 }

@@ -13,6 +13,7 @@ use quorate::driver::routing::{BalanceService, SharedBalancer};
 use quorate::resilience::breaker::{self, State};
 use quorate::resilience::policy::{self, Refusal};
 use quorate::resilience::retry::{self, Class};
+use quorate::routing::EndpointId;
 use quorate::routing::balancer::Strategy::RoundRobin;
 use quorate::routing::balancer::{Config, Outcome};
 use quorate::time::Delay;
@@ -211,6 +212,32 @@ fn no_attempt_returns_to_a_server_during_its_pause() {
         assert!(time_to_succeed(rules, &[pausing]).await >= Some(PAUSE));
         for other in [Ok(500), Err(WouldBlock)] {
             assert!(time_to_succeed(rules, &[pausing, &[other]]).await >= Some(PAUSE), "{other:?}");
+        }
+    });
+}
+
+#[test]
+fn a_pause_is_awaited_beside_a_dead_server() {
+    block_on(async {
+        for status in [429, 503] {
+            let mut config = Config::default();
+            config.strategy = RoundRobin;
+            config.health.ejection_time = 2 * PAUSE;
+            let servers = SharedBalancer::new(config).unwrap();
+            let pausing = [Ok(200), Ok(status), Ok(200)];
+            let scripts = [&pausing[..], &pausing, &[Err(ConnectionRefused)]].map(Script::of);
+            servers.update(weighted(&[1; 3]).into_iter().zip(scripts)).unwrap();
+            for _ in 0..6 {
+                servers.pick_for(None, &[0, 1].map(EndpointId)).unwrap().finish(Outcome::Failed);
+            }
+
+            let rules = HttpRules::new(within(10 * PAUSE));
+            let mut client = PolicyLayer::new(guarded(), rules).layer(BalanceService::new(servers, rules));
+            let began = Instant::now();
+            for _ in 0..3 {
+                assert_eq!(client.call(Request::new(())).await.unwrap().status(), 200, "{status}");
+            }
+            assert!(began.elapsed() >= PAUSE, "{status}");
         }
     });
 }

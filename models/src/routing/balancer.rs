@@ -1,6 +1,6 @@
 //! The callers of a load balancer, and its properties.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate::id::RequestId;
@@ -23,6 +23,7 @@ const ISOLATED: &str = "a call affects only the health of its own endpoint";
 const ELIGIBLE: &str = "a pick goes to an eligible endpoint that is not avoided";
 const SPILLS: &str = "a retry that has tried its whole group goes to the next";
 const LAST_RESORT: &str = "a retry that has tried all healthy endpoints goes to an ejected one";
+const PREFERS_LIVE: &str = "a later retry prefers a working endpoint to one that has failed its trial";
 const READMITTED: &str = "exactly the success of a call that began during an ejection ends it early";
 const REFUSED: &str = "a pick is refused only without endpoints or at the limit";
 const SHARES: &str = "shares stay within one pick of the weights";
@@ -37,6 +38,7 @@ pub(super) const ALWAYS: &[&str] = &[
     ELIGIBLE,
     SPILLS,
     LAST_RESORT,
+    PREFERS_LIVE,
     READMITTED,
     REFUSED,
     SHARES,
@@ -60,6 +62,9 @@ pub(super) struct Setup {
     pub(super) picks: u64,
     pub(super) updates: u64,
     pub(super) checks: u64,
+    /// Whether endpoints reject calls, and a retry may have tried all endpoints but the first.
+    #[serde(default)]
+    pub(super) has_late_retries: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -68,6 +73,10 @@ pub(super) struct History {
     tokens: Vec<(Token, Arc<str>)>,
     /// The open calls that began during the present ejection of their endpoint.
     trials: Vec<Token>,
+    /// The endpoints that have failed such a call, and have not answered since.
+    failed_trials: BTreeSet<EndpointId>,
+    /// The endpoints that have failed any call, and have not answered since.
+    failed: BTreeSet<EndpointId>,
     ended: Option<Token>,
     current: BTreeMap<Arc<str>, EndpointId>,
     highest_id: Option<EndpointId>,
@@ -88,9 +97,13 @@ impl History {
             let pick = |avoid| Request::Pick { id: RequestId(0), key: key.clone(), avoid };
             requests.push(pick(Vec::new()));
             requests.extend(self.ended.as_ref().map(|token| pick(vec![token.endpoint()])));
+            requests.extend(
+                setup.has_late_retries.then(|| pick(self.current.values().skip(1).copied().collect())),
+            );
         }
         for token in self.tokens.iter().map(|(token, _)| token).chain(&self.ended) {
             let ends = [Outcome::Succeeded, Outcome::Failed, Outcome::Cancelled];
+            let ends = ends.into_iter().chain(setup.has_late_retries.then_some(Outcome::Rejected));
             requests.extend(ends.map(|outcome| Request::Finish { token: token.clone(), outcome }));
         }
         for &endpoint in self.current.values().filter(|_| self.checks < setup.checks) {
@@ -122,7 +135,7 @@ impl History {
         if eligible(before) != eligible(after) {
             self.shares = None;
         }
-        self.follow_ejections(request, [before, after], reading)?;
+        let was_trial = self.follow_ejections(request, [before, after], reading)?;
         match (request, notice) {
             (Request::Update(endpoints), _) => self.updated(endpoints, &status)?,
             (Request::Pick { avoid, .. }, Some(spec::Notice::Balancer(Notice::Picked { token, .. }))) => {
@@ -134,9 +147,12 @@ impl History {
                     REFUSED,
                 )?;
             }
-            (Request::Finish { token, .. }, refusal) => {
+            (Request::Finish { token, outcome }, refusal) => {
                 let held = self.tokens.iter().position(|(held, _)| held == token);
                 ensure(held.is_some() == refusal.is_none() && (held.is_some() || before == after), ONCE)?;
+                if held.is_some() && setup.has_late_retries {
+                    self.follow_failures(token.endpoint(), *outcome, was_trial);
+                }
                 self.ended = held.map(|at| self.tokens.remove(at).0).or(self.ended.take());
                 let was_ejected = |id| before.status().any(|of| of.id == id && of.is_ejected);
                 let mut others = status.iter().filter(|of| of.id != token.endpoint());
@@ -163,13 +179,14 @@ impl History {
         ensure(!warms_up || reaches_all(after, reading), TRAFFIC)
     }
 
-    /// Checks which calls end an ejection. This precedes the removal of a finished token.
+    /// Checks which calls end an ejection, and returns whether a trial has ended. This precedes the removal of a finished token.
     fn follow_ejections(
         &mut self,
         request: &Request,
         [before, after]: [&Balancer; 2],
         reading: Time,
-    ) -> Result<(), &'static str> {
+    ) -> Result<bool, &'static str> {
+        let mut was_trial = false;
         let is_ejected = |balancer: &Balancer, token: &Token| {
             balancer.status().any(|of| of.id == token.endpoint() && of.is_ejected)
         };
@@ -181,13 +198,23 @@ impl History {
             let mut polled = before.clone();
             polled.poll(reading);
             self.trials.retain(|trial| is_ejected(&polled, trial));
-            let has_recovered =
-                self.trials.contains(token) && matches!(outcome, Outcome::Succeeded | Outcome::Rejected);
+            was_trial = self.trials.contains(token);
+            let has_recovered = was_trial && *outcome == Outcome::Succeeded;
             ensure(!is_ejected(&polled, token) || is_ejected(after, token) != has_recovered, READMITTED)?;
             self.trials.retain(|trial| trial != token);
         }
         self.trials.retain(|trial| is_ejected(after, trial));
-        Ok(())
+        Ok(was_trial)
+    }
+
+    fn follow_failures(&mut self, id: EndpointId, outcome: Outcome, was_trial: bool) {
+        if outcome == Outcome::Failed {
+            self.failed.insert(id);
+            self.failed_trials.extend(was_trial.then_some(id));
+        } else if outcome != Outcome::Cancelled {
+            self.failed.remove(&id);
+            self.failed_trials.remove(&id);
+        }
     }
 
     fn updated(&mut self, endpoints: &[Endpoint], status: &[EndpointStatus]) -> Result<(), &'static str> {
@@ -215,6 +242,12 @@ impl History {
         let mut candidates: Vec<_> = status.iter().filter(|of| of.is_eligible && !of.is_draining).collect();
         let untried = status.iter().filter(|of| of.is_up && !avoid.contains(&of.id));
         let untried = untried.filter(|of| !(of.is_ejected && of.has_hung));
+        // If the last call of each eligible endpoint has failed too, the balancer may choose either kind.
+        let is_doubtful = |id| avoid.len() > 1 && self.failed_trials.contains(&id);
+        let is_spare = |of: &EndpointStatus| of.is_ejected && !of.is_eligible && is_doubtful(of.id);
+        let takes_spare = status.iter().any(|of| of.id == token.endpoint() && is_spare(of));
+        ensure(!takes_spare || candidates.iter().all(|of| self.failed.contains(&of.id)), PREFERS_LIVE)?;
+        let untried = untried.filter(|of| takes_spare || !is_spare(of));
         let is_last_resort = untried.clone().all(|of| of.is_ejected);
         let untried = untried.filter(|of| is_last_resort || !of.is_ejected);
         let mut next_priority = untried.clone().map(|of| of.endpoint.priority).min();

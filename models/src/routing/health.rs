@@ -17,12 +17,13 @@ const SOMEWHERE: &str = "there is an eligible endpoint";
 const THRESHOLDS: &str = "checks take effect exactly at their thresholds";
 const EJECTION: &str = "an endpoint is ejected exactly after its failures in a row";
 const RETURNS: &str = "an ejection ends in time";
+const COMES_UP: &str = "an endpoint that comes up is not ejected";
 const HEALTHY: &str = "the healthy endpoints of one ready group are eligible";
 const FAILBACK: &str = "calls fail back exactly after the delay";
 const FAILOVER: &str = "a group whose calls all fail is left for one that works";
 const NOTIFIED: &str = "each change of the eligible endpoints is notified";
 pub(super) const ALWAYS: &[&str] =
-    &[CEILING, SOMEWHERE, THRESHOLDS, EJECTION, RETURNS, HEALTHY, FAILOVER, FAILBACK, NOTIFIED];
+    &[CEILING, SOMEWHERE, THRESHOLDS, EJECTION, RETURNS, COMES_UP, HEALTHY, FAILOVER, FAILBACK, NOTIFIED];
 
 pub(super) fn sometimes() -> Property<RoutingSpec> {
     Property::sometimes("an endpoint is ejected while all others are down", |world| {
@@ -116,6 +117,8 @@ impl History {
         ensure(ejected * 100 <= self.members.len() * usize::from(config.max_ejected_percent), CEILING)?;
         for (id, member) in &self.members {
             ensure(after.is_up(*id) != member.is_down, THRESHOLDS)?;
+            let has_come_up = after.is_up(*id) && !before.is_up(*id);
+            ensure(!has_come_up || !after.is_ejected(*id), COMES_UP)?;
             ensure(after.is_ejected(*id) == member.ejected.is_some(), EJECTION)?;
         }
         let eligible: Vec<_> = after.eligible().collect();
@@ -160,6 +163,7 @@ impl History {
                 member.checks = if passed == member.is_down { member.checks + 1 } else { 0 };
                 if member.checks == if passed { config.rise } else { config.fall } {
                     (member.is_down, member.checks) = (!passed, 0);
+                    member.ejected = member.ejected.filter(|_| member.is_down);
                 }
             }
             Request::Called { endpoint, succeeded } => {

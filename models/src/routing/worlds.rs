@@ -35,6 +35,12 @@ pub fn balancer() -> Protocol {
             add_standbys(&mut setup);
             world(Subject::Balancer(setup), 0)
         })
+        .world("last-resort", "retries reach an ejected endpoint, which fails or rejects them", |level| {
+            let mut setup = calls(Strategy::RoundRobin, by_level(level, 3, 4, 5), TICK);
+            setup.updates = 1;
+            add_late_retries(&mut setup);
+            world(Subject::Balancer(setup), 0)
+        })
         .world("first-choice", "the default strategy draws by weight", |_| {
             let mut setup = calls(Strategy::PeakEwma, 2, TICK);
             // Four uniform draws among three endpoints would happen to match the weights 2, 1 and 1.
@@ -128,7 +134,20 @@ fn calls(strategy: Strategy, picks: u64, unit: Duration) -> balancer::Setup {
     (config.half_life, config.failure_latency, config.hang_after) = (unit, unit, Some(unit));
     config.health = groups([1, 1, 1], &[], unit).config;
     let all = [("a", 2), ("b", 1), ("c", 1)].map(|(name, weight)| Endpoint::new(name).weight(weight));
-    balancer::Setup { config, sets: vec![all.to_vec(), all[1..].to_vec()], picks, updates: 2, checks: 0 }
+    balancer::Setup {
+        config,
+        sets: vec![all.to_vec(), all[1..].to_vec()],
+        picks,
+        updates: 2,
+        checks: 0,
+        has_late_retries: false,
+    }
+}
+
+fn add_late_retries(setup: &mut balancer::Setup) {
+    setup.has_late_retries = true;
+    // The history has no clock, so it could not tell which cancelled calls count as failed.
+    setup.config.hang_after = None;
 }
 
 /// Only `a` remains a primary.
@@ -188,6 +207,9 @@ pub(super) fn sampled(machine: u64, dice: &mut Rng, unit: Duration) -> RoutingSp
             if dice.per_mille(700) {
                 (setup.updates, setup.checks) = (u64::MAX, u64::MAX);
                 setup.sets.push(Vec::new());
+            }
+            if dice.per_mille(300) {
+                add_late_retries(&mut setup);
             }
             Subject::Balancer(setup)
         }

@@ -29,7 +29,7 @@
 //!   ends. If it is added again, it has a new [`EndpointId`], which the old calls do not affect.
 //! - **An ejected endpoint is the last resort of a retry** that has tried all healthy ones, unless its last call hung: the retry
 //!   would spend its whole deadline there. A success ends the ejection, unless its call began before the ejection: a server that
-//!   shuts down still completes its old calls.
+//!   shuts down still completes its old calls. [`Balancer::pick_for`] has the exact order.
 //! - **A pick and its end do not allocate**, except when more calls are in flight than ever before, or the eligible endpoints
 //!   change.
 
@@ -105,7 +105,8 @@ pub enum Outcome {
     /// The caller gave up. The time so far may raise the estimate of the latency. See also [`Config::hang_after`].
     Cancelled,
     /// The endpoint rejected the request itself, as with HTTP 404. This counts as a success. But a broken endpoint may reject
-    /// everything at once, so after eight rejections without a success, its speed wins no calls from endpoints that serve them.
+    /// requests too, and at once. So a rejection ends no ejection, and after eight rejections without a success, the speed of the
+    /// endpoint wins no calls from endpoints that serve them.
     Rejected,
 }
 
@@ -209,6 +210,8 @@ struct Entry {
     ejected_from: u64,
     /// Whether a retry has picked it despite an ejection, and none of its calls has ended since.
     is_on_trial: bool,
+    /// Whether such a retry has failed, and the endpoint has not answered since.
+    has_failed_trial: bool,
     /// See [`EndpointStatus::has_hung`].
     has_hung: bool,
 }
@@ -309,6 +312,10 @@ impl Balancer {
     /// attempts, are picked last. If it names all eligible endpoints, the call goes to a healthy one of the best remaining
     /// priority: by its key, or else at random by weight. If it names all healthy endpoints, the call goes to an ejected one
     /// that is up and has not [hung](EndpointStatus::has_hung), chosen in the same way.
+    ///
+    /// An ejected endpoint that has failed such a retry, and has not answered since, must not use up the last attempt of other calls.
+    /// So if `avoid` names several attempts, it is picked only if all eligible endpoints are dead too: each has failed five calls
+    /// in a row, or all its calls.
     ///
     /// # Errors
     /// As [`pick`](Self::pick).
@@ -424,6 +431,7 @@ impl Balancer {
             failures: 0,
             ejected_from: 0,
             is_on_trial: false,
+            has_failed_trial: false,
             has_hung: false,
         });
         self.entries.len() - 1
@@ -456,26 +464,28 @@ impl Balancer {
             entry.has_hung = has_hung();
         } else if outcome != Outcome::Cancelled {
             entry.has_hung = false;
+            entry.has_failed_trial = false;
             entry.failures = 0;
             entry.has_answered = true;
         }
-        if outcome != Outcome::Cancelled
-            && self.judge(position, outcome != Outcome::Failed, call.token.serial)
-        {
+        if outcome != Outcome::Cancelled && self.judge(position, outcome, call.token.serial) {
             self.adopt_eligible();
         }
     }
 
     /// Passes the result of the call `serial` to the health. Returns whether the eligible endpoints have changed.
     #[inline]
-    fn judge(&mut self, position: usize, succeeded: bool, serial: u64) -> bool {
+    fn judge(&mut self, position: usize, outcome: Outcome, serial: u64) -> bool {
+        let has_failed = outcome == Outcome::Failed;
         let entry = &mut self.entries[position];
         if self.health.is_ejected_at(position) {
-            let has_recovered = succeeded && serial >= entry.ejected_from;
+            let is_trial = serial >= entry.ejected_from;
+            entry.has_failed_trial |= is_trial && has_failed;
+            let has_recovered = is_trial && outcome == Outcome::Succeeded;
             return has_recovered && self.health.end_ejection_at(position);
         }
-        let changed = self.health.called_at(position, succeeded);
-        if !succeeded && self.health.is_ejected_at(position) {
+        let changed = self.health.called_at(position, !has_failed);
+        if has_failed && self.health.is_ejected_at(position) {
             entry.ejected_from = self.next_serial;
         }
         changed

@@ -23,7 +23,7 @@
 //!
 //! # Rules
 //! - **Active checks.** An endpoint starts up. It goes down after [`fall`](Config::fall) failed checks in a row, and up after
-//!   [`rise`](Config::rise) passed ones.
+//!   [`rise`](Config::rise) passed ones. Coming up ends an ejection. Passed checks alone do not, because they may miss the fault.
 //! - **Outlier ejection.** An endpoint whose calls fail is ejected for a time, unless the ejected share would then exceed the
 //!   [ceiling](Config::max_ejected_percent). If an update shrinks the set, ejections end early to stay under the ceiling.
 //! - **Failover.** An endpoint is *healthy* if it is up and not ejected. A priority group is *ready* if enough of its endpoints
@@ -181,6 +181,9 @@ impl Health {
             return changed;
         }
         (member.is_down, member.contrary_checks) = (!passed, 0);
+        if passed && member.is_ejected {
+            return self.end_ejection_at(at) | changed;
+        }
         self.evaluate() | changed
     }
 

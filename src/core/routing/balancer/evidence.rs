@@ -26,7 +26,7 @@ pub fn is_isolated_failure(balancer: &Balancer, endpoint: EndpointId, is_unsent:
 /// Whether a pick that avoids `tried` would find another endpoint, which may be an ejected one.
 #[must_use]
 pub fn has_untried(balancer: &Balancer, tried: &[EndpointId]) -> bool {
-    balancer.entries.iter().any(|entry| balancer.takes_retries(entry) && !tried.contains(&entry.id))
+    balancer.entries.iter().any(|entry| balancer.takes_retry(entry, tried))
 }
 
 /// The outcome of a call whose policy has timed it out. The balancer must have been polled.
@@ -48,7 +48,7 @@ pub fn outcome_of_timeout(balancer: &Balancer, token: &Token) -> Outcome {
 }
 
 /// Whether the endpoint has no recent answer to set against its failures.
-const fn only_fails(entry: &Entry) -> bool {
+pub(super) const fn only_fails(entry: &Entry) -> bool {
     entry.failures >= if entry.has_answered { CONCLUSIVE_FAILURES } else { 1 }
 }
 

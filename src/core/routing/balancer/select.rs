@@ -4,6 +4,7 @@ use core::cmp::Ordering;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::evidence::only_fails;
 use super::{Balancer, Entry, SUSPICIOUS_REJECTIONS, Strategy};
 use crate::routing::EndpointId;
 use crate::routing::hashing::LoadBound;
@@ -74,8 +75,7 @@ impl Balancer {
     ) -> Option<usize> {
         let rank = |at: usize| {
             let entry @ Entry { id, endpoint, .. } = &self.entries[at];
-            (!avoid.contains(id) && self.takes_retries(entry))
-                .then(|| (self.health.is_ejected(*id), endpoint.priority))
+            self.takes_retry(entry, avoid).then(|| (self.health.is_ejected(*id), endpoint.priority))
         };
         let best = Some((0..self.entries.len()).filter_map(rank).min()?);
         match key.zip(self.ring.as_deref()) {
@@ -87,8 +87,17 @@ impl Balancer {
     }
 
     /// Whether a retry may go to this endpoint once it has tried the better ones.
-    pub(super) fn takes_retries(&self, entry: &Entry) -> bool {
-        self.health.is_up(entry.id) && !(entry.has_hung && self.health.is_ejected(entry.id))
+    pub(super) fn takes_retry(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
+        if tried.contains(&entry.id) || !self.health.is_up(entry.id) {
+            return false;
+        }
+        if !self.health.is_ejected(entry.id) {
+            return true;
+        }
+        // A server that has just stopped does not count as dead yet. So a first retry, or a first trial, does not wait for that.
+        let is_worth_a_trial = tried.len() == 1 || !entry.has_failed_trial;
+        let are_others_dead = || self.eligible.iter().all(|at| only_fails(&self.entries[*at]));
+        !entry.has_hung && (is_worth_a_trial || are_others_dead())
     }
 
     /// The positions that this pick chooses from, in order. Never empty.
