@@ -13,6 +13,7 @@
 //! | `cache.rs` | shared responses | `Cache` |
 //! | `relay.rs` | a body that is recorded while it streams | |
 //! | `upstream.rs` | breaker, retries, balancing, health | `SharedPolicy`, `SharedBalancer` |
+//! | `hangs.rs` | servers that receive no retry | |
 //! | `registry.rs` | servers that register themselves | `KeyspaceNode`, `Roster` |
 //! | `pool.rs` | connections to a server | |
 //!
@@ -36,6 +37,7 @@ mod client;
 mod config;
 mod demo;
 mod gateway;
+mod hangs;
 mod limits;
 mod message;
 mod metrics;

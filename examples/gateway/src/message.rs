@@ -1,8 +1,8 @@
 //! Bodies that stream within limits, and the responses of the gateway itself.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use quorate::driver::admission::http::retry_after;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::config::Requests;
 use crate::pool::Lease;
@@ -68,14 +68,22 @@ impl std::fmt::Display for Reject {
 
 impl std::error::Error for Reject {}
 
+/// The progress of the body of a request.
+#[derive(Default)]
+pub(crate) struct Upload {
+    pub awaits_client: AtomicBool,
+    /// When its last byte was passed on.
+    pub ended: OnceLock<Instant>,
+}
+
 /// A body that fails if it is too large or too slow. Trailers are dropped: they could carry identity headers.
 pub(crate) struct Stream {
     body: Incoming,
     bytes_left: u64,
     timeout: Duration,
     timer: Option<Pin<Box<Sleep>>>,
-    /// For a request: whether the body waits for the client.
-    pub awaits_client: Option<Arc<AtomicBool>>,
+    /// Only for a request.
+    pub upload: Option<Arc<Upload>>,
     /// For a response: its connection, which is in use until the body is dropped.
     lease: Option<Lease>,
 }
@@ -84,12 +92,12 @@ impl Stream {
     /// The timeout covers the whole body, so a client gains nothing by sending a byte now and then.
     pub(crate) fn request(body: Incoming, limits: &Requests) -> Self {
         let (bytes_left, timeout) = (limits.max_body_bytes, limits.body_timeout.0);
-        Self { body, bytes_left, timeout, timer: None, awaits_client: Some(Arc::default()), lease: None }
+        Self { body, bytes_left, timeout, timer: None, upload: Some(Arc::default()), lease: None }
     }
 
     /// The timeout covers each pause, so a response may be endless.
     pub(crate) fn response(body: Incoming, timeout: Duration, lease: Lease) -> Self {
-        Self { body, bytes_left: u64::MAX, timeout, timer: None, awaits_client: None, lease: Some(lease) }
+        Self { body, bytes_left: u64::MAX, timeout, timer: None, upload: None, lease: Some(lease) }
     }
 }
 
@@ -100,7 +108,7 @@ impl Body for Stream {
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Reject>>> {
         let this = self.get_mut();
         let polled = Pin::new(&mut this.body).poll_frame(cx);
-        this.awaits_client.as_ref().inspect(|flag| flag.store(polled.is_pending(), Relaxed));
+        this.upload.as_ref().inspect(|upload| upload.awaits_client.store(polled.is_pending(), Relaxed));
         let Poll::Ready(frame) = polled else {
             ready!(this.timer.get_or_insert_with(|| Box::pin(sleep(this.timeout))).as_mut().poll(cx));
             return Poll::Ready(Some(Err(Reject::new(StatusCode::REQUEST_TIMEOUT, "the body is too slow"))));
@@ -108,7 +116,7 @@ impl Body for Stream {
         if this.lease.is_some() {
             this.timer = None;
         }
-        Poll::Ready(match frame.map(|frame| frame.map(Frame::into_data)) {
+        let frame = match frame.map(|frame| frame.map(Frame::into_data)) {
             Some(Ok(Ok(data))) if data.len() as u64 > this.bytes_left => Some(Err(TOO_LARGE)),
             Some(Ok(Ok(data))) => {
                 this.bytes_left -= data.len() as u64;
@@ -116,7 +124,14 @@ impl Body for Stream {
             }
             Some(Err(_)) => Some(Err(Reject::malformed("the body is incomplete or malformed"))),
             Some(Ok(Err(_))) | None => None,
-        })
+        };
+        // hyper does not poll a body of known length after its last byte.
+        if let Some(upload) = &this.upload
+            && (frame.is_none() || this.body.is_end_stream())
+        {
+            upload.ended.get_or_init(Instant::now);
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

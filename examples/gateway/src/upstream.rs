@@ -8,9 +8,9 @@
 
 use std::error::Error;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http_body_util::Either;
 use hyper::header::{HOST, HeaderName};
@@ -26,12 +26,13 @@ use quorate::routing::balancer::{self, Outcome};
 use quorate::routing::{Endpoint, EndpointId};
 use quorate::time::Delay;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use toml::Spanned;
 
 use crate::config::{self, Invalid, Requests};
+use crate::hangs::Hangs;
 use crate::limits::lock;
-use crate::message::{Payload, Reject, Stream, whole};
+use crate::message::{Payload, Reject, Stream, Upload, whole};
 use crate::metrics::METRICS;
 use crate::pool::{CONNECT_TIMEOUT, Pool};
 use crate::{auth, normal, registry};
@@ -59,6 +60,7 @@ pub(crate) struct Upstream {
     pub breaker: SharedPolicy,
     name: String,
     retries: SharedPolicy,
+    hangs: Arc<Hangs>,
     health_path: Option<Uri>,
     checks: OnceLock<AbortHandle>,
     discovery: OnceLock<AbortHandle>,
@@ -70,10 +72,48 @@ struct Exchange<'a> {
     head: &'a Parts,
     /// The first attempt that has a connection takes it.
     body: Mutex<Option<Payload>>,
-    awaits_client: Option<Arc<AtomicBool>>,
+    upload: Option<Arc<Upload>>,
+    /// The latest 502, 503 or 504 of a server. The client receives it unless a retry gets another response.
+    last_response: Mutex<Option<Response<Stream>>>,
     tried: Mutex<Vec<EndpointId>>,
     timeout: Duration,
     limits: &'a Requests,
+}
+
+impl Exchange<'_> {
+    /// Since when an attempt that `began` waits for the server alone. `None` until the body has ended.
+    fn waits_since(&self, began: Instant) -> Option<Instant> {
+        self.upload.as_ref().map_or(Some(began), |upload| upload.ended.get().copied())
+    }
+
+    /// Awaits a response. The timeout starts when the body ends, so a slow client is not mistaken for a slow server.
+    async fn in_time<T>(&self, response: impl Future<Output = T>) -> Option<T> {
+        let began = Instant::now();
+        // A body that the server does not read never ends.
+        let latest_start = began + self.limits.body_timeout.0;
+        let mut response = pin!(response);
+        let mut deadline = began + self.timeout;
+        loop {
+            if let Ok(response) = timeout_at(deadline, &mut response).await {
+                return Some(response);
+            }
+            let now = Instant::now();
+            let start = self.waits_since(began).unwrap_or(now);
+            deadline = start.min(latest_start) + self.timeout;
+            if deadline <= now {
+                return None;
+            }
+        }
+    }
+
+    /// Retains a response that is worth a retry, and turns it into a failure. A 500 is not: the server has processed the request.
+    fn retain_if_retryable(&self, response: Response<Stream>) -> Attempted {
+        if !matches!(response.status().as_u16(), 502..=504) {
+            return Ok(response);
+        }
+        *lock(&self.last_response) = Some(response);
+        Err((Class::Failed, BUSY))
+    }
 }
 
 type Attempted = Result<Response<Stream>, (Class, Reject)>;
@@ -132,6 +172,7 @@ impl Upstream {
         let budget = Budget::new(Ratio::HALF, max_calls);
         Ok(Self {
             config: config.clone(),
+            hangs: Arc::new(Hangs::new(servers.clone())),
             servers,
             breaker: SharedPolicy::new(name, policy::Config { breaker: Some(breaker), ..base })?,
             name: name.to_owned(),
@@ -201,12 +242,15 @@ impl Upstream {
         (rules.timeout, rules.max_retries) = (NEVER, self.config.retries.into());
         rules.failed = Some(Backoff::full_jitter(Duration::from_millis(5), CONNECT_TIMEOUT));
         rules.not_sent = rules.failed;
-        // The timeout of the body ends first, so a slow client is not mistaken for a slow server.
-        let upload = if body.is_some() { limits.body_timeout.0 } else { Duration::ZERO };
-        let timeout = self.config.timeout.0 + upload;
-        let awaits_client = body.as_ref().and_then(|body| body.awaits_client.clone());
-        let body = Mutex::new(body.map(Either::Right));
-        let exchange = Exchange { head, body, awaits_client, tried: Mutex::default(), timeout, limits };
+        let exchange = Exchange {
+            head,
+            upload: body.as_ref().and_then(|body| body.upload.clone()),
+            body: Mutex::new(body.map(Either::Right)),
+            last_response: Mutex::default(),
+            tried: Mutex::default(),
+            timeout: self.config.timeout.0,
+            limits,
+        };
         let mut call = pin!(self.retries.call(rules, classify, |_| self.attempt(&exchange)));
         let early = tokio::time::timeout(SUSPECT_AFTER, &mut call).await;
         let called = if let Ok(called) = early {
@@ -216,13 +260,14 @@ impl Upstream {
             permit = None;
             call.await
         };
+        let called = called.or_else(|error| lock(&exchange.last_response).take().ok_or(error));
         let result = match called {
             Ok(response) => Ok(response),
             Err(CallError::Failed(failure)) => Err(failure),
             Err(CallError::Refused(_) | CallError::TimedOut) => return Err(BUSY),
         };
         if let Some(permit) = permit.or_else(|| self.breaker.try_acquire().ok()) {
-            permit.finish(result.as_ref().map_or_else(|(class, _)| *class, |_| Class::Succeeded).outcome());
+            permit.finish(classify(&result).outcome());
         }
         result.map_err(|(_, reject)| reject)
     }
@@ -230,11 +275,18 @@ impl Upstream {
     async fn attempt(&self, exchange: &Exchange<'_>) -> Attempted {
         let headers = &exchange.head.headers;
         let client = headers.get(&auth::USER).or_else(|| headers.get(&FORWARDED_FOR));
-        let server = self.servers.pick_for(client.map(|client| client.as_bytes()), &lock(&exchange.tried));
+        let avoided = self.hangs.avoided(&lock(&exchange.tried));
+        let server = self.servers.pick_for(client.map(|client| client.as_bytes()), &avoided);
         let server = server.map_err(|_| (Class::NotSent, BUSY))?;
         let patience = self.config.hang_after.map_or(SUSPECT_AFTER, |period| period.0);
-        let hangs_at = exchange.awaits_client.is_none().then(|| Instant::now() + patience);
-        let mut running = Running { server: None, hangs_at, probes: self.config.hang_after.is_none() };
+        let mut running = Running {
+            server: None,
+            exchange,
+            hangs: &self.hangs,
+            began: Instant::now(),
+            patience,
+            probes: self.config.hang_after.is_none(),
+        };
         let server = running.server.insert(server);
         let result = send(server, exchange).await;
         let outcome = match &result {
@@ -250,41 +302,53 @@ impl Upstream {
                 Outcome::Failed
             }
         };
-        running.finish(outcome);
-        result
+        let is_late = result.as_ref().is_err_and(|(_, reject)| reject.status == LATE.status);
+        running.finish(outcome, is_late);
+        exchange.retain_if_retryable(result?)
     }
 }
 
 /// An attempt, which is dropped if its client leaves. The balancer's own `hang_after` would also count slow uploads.
-struct Running {
+struct Running<'a> {
     server: Option<Picked<Pool>>,
-    hangs_at: Option<Instant>,
+    exchange: &'a Exchange<'a>,
+    hangs: &'a Arc<Hangs>,
+    began: Instant,
+    /// A client that leaves sooner after the end of its request shows nothing about the server.
+    patience: Duration,
     /// Whether a probe must confirm that the server hangs.
     probes: bool,
 }
 
-impl Running {
-    fn finish(&mut self, outcome: Outcome) {
-        if let Some(server) = self.server.take() {
-            server.finish(outcome);
+impl Running<'_> {
+    fn finish(&mut self, outcome: Outcome, is_late: bool) {
+        let Some(server) = self.server.take() else { return };
+        if is_late {
+            self.hangs.finish_hung(server);
+        } else {
+            self.hangs.finish(server, outcome);
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for Running<'_> {
     fn drop(&mut self) {
         let Some(server) = self.server.take() else { return };
-        if self.hangs_at.is_none_or(|limit| Instant::now() < limit) {
+        if self.exchange.waits_since(self.began).is_none_or(|since| since.elapsed() < self.patience) {
             return;
         }
         if !self.probes {
-            return server.finish(Outcome::Failed);
+            return self.hangs.finish_hung(server);
         }
         // A long poll looks like a hang. But its server still answers other requests, with whatever status.
         let Ok(suspicion) = Arc::clone(&server.suspicion).try_lock_owned() else { return };
+        let hangs = Arc::clone(self.hangs);
         tokio::spawn(async move {
             let answer = timeout(PROBE_TIMEOUT, probe(&server, Method::OPTIONS, Uri::from_static("*"))).await;
-            server.finish(if answer.is_ok() { Outcome::Cancelled } else { Outcome::Failed });
+            match answer {
+                Ok(_) => hangs.finish(server, Outcome::Cancelled),
+                Err(_) => hangs.finish_hung(server),
+            }
             drop(suspicion);
         });
     }
@@ -310,7 +374,7 @@ async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
     let mut lease = server.lease().await.ok_or((Class::NotSent, UNREACHABLE))?;
     let body = lock(&exchange.body).take().unwrap_or_else(|| whole(""));
     let sent = lease.sender().try_send_request(Request::from_parts(exchange.head.clone(), body));
-    let mut response = match timeout(exchange.timeout, sent).await.map_err(|_| (Class::Failed, LATE))? {
+    let mut response = match exchange.in_time(sent).await.ok_or((Class::Failed, LATE))? {
         Ok(response) => response,
         Err(mut error) => {
             // hyper returns a request of which it has written nothing.
@@ -320,7 +384,7 @@ async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
             }
             // A bad body says nothing about the server. Nor does a server that gives up on a slow client.
             let of_body = error.error().source().and_then(|cause| cause.downcast_ref::<Reject>());
-            let is_slow = exchange.awaits_client.as_ref().is_some_and(|flag| flag.load(Relaxed));
+            let is_slow = exchange.upload.as_ref().is_some_and(|upload| upload.awaits_client.load(Relaxed));
             let class = if of_body.is_some() || is_slow { Class::Permanent } else { Class::Failed };
             return Err((class, of_body.cloned().unwrap_or(BROKEN)));
         }
@@ -333,10 +397,8 @@ async fn send(server: &Pool, exchange: &Exchange<'_>) -> Attempted {
     Ok(response.map(|body| Stream::response(body, exchange.limits.stall_timeout.0, lease)))
 }
 
-/// Decides what is retried. A 500 is not: the server has processed the request.
 fn classify(result: &Attempted) -> Class {
     match result {
-        Ok(response) if matches!(response.status().as_u16(), 502..=504) => Class::Failed,
         Ok(_) => Class::Succeeded,
         Err((class, _)) => *class,
     }

@@ -11,6 +11,7 @@ use example_support::wait;
 
 use crate::fixture::*;
 
+const SMALL_POST: &str = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhi";
 const UPLOAD: &str = "POST /up HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
 
 fn before(backend: &Backend, more: &str) -> Gateway {
@@ -195,13 +196,18 @@ fn a_server_that_answers_500_is_ejected() {
 
 #[test]
 fn a_hung_server_is_ejected_by_clients_that_leave() {
+    eject_by_leaving("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    eject_by_leaving(SMALL_POST);
+}
+
+fn eject_by_leaving(request: &str) {
     let (hung, healthy) = (Backend::new(|_, socket| read_until(socket, "never")), Backend::echo());
     let servers = upstream(&[&hung.address, &healthy.address]);
     let gateway = Gateway::start(&[&servers, "hang_after = '1ms'\ntimeout = '1h'", &route("/", "")]);
     // Each client stays until the next poll.
     let mut client = None;
     wait("the ejection", || {
-        client.replace(gateway.open("GET / HTTP/1.1\r\nHost: a\r\n\r\n"));
+        client.replace(gateway.open(request));
         is_ejected(&gateway, &hung).then_some(())
     });
 }
@@ -306,4 +312,49 @@ fn a_fast_404_attracts_no_requests() {
     let gateway = Gateway::start(&[&by_speed, &route("/", "")]);
     let served = (0..200).filter(|_| gateway.get("/", "").status() == 200).count();
     assert!(served >= 60, "the sound server has answered {served} of 200 requests");
+}
+
+#[test]
+fn a_503_is_passed_on_if_its_retries_get_no_response() {
+    let has_answered = AtomicBool::new(false);
+    let backend = Backend::new(move |request, _| match request.target() {
+        "/search" => reply(503, "", "no index").filter(|_| !has_answered.swap(true, Relaxed)),
+        _ => reply(200, "", ""),
+    });
+    let gateway = before(&backend, "breaker = { failures = 1, open_for = '1h' }");
+    let answer = gateway.get("/search", "");
+    assert_eq!((answer.status(), answer.body.as_str()), (503, "no index"));
+    assert_eq!(backend.count("/search"), 3);
+    assert_eq!(gateway.get("/", "").status(), 200);
+}
+
+#[test]
+fn an_ejected_server_receives_retries_unless_it_hangs() {
+    for (hangs, timeout) in [(true, "timeout = '300ms'"), (false, "")] {
+        let sick = Backend::new(move |_, socket| if hangs { read_until(socket, "never") } else { None });
+        let other = Backend::new(|request, _| reply(request.target()[1..].parse().unwrap(), "", ""));
+        let gateway =
+            Gateway::start(&[&upstream(&[&sick.address, &other.address]), timeout, &route("/", "")]);
+        wait("the ejection", || {
+            gateway.get("/200", "");
+            is_ejected(&gateway, &sick).then_some(())
+        });
+        gateway.get("/503", "");
+        assert_eq!(sick.count("/503"), usize::from(!hangs));
+    }
+}
+
+#[test]
+fn the_timeout_starts_when_the_body_ends() {
+    let backend = Backend::new(|_, socket| read_until(socket, "never"));
+    let timeout = Duration::from_millis(50);
+    let gateway = before(&backend, &format!("timeout = '{timeout:?}'\n[requests]\nbody_timeout = '1h'"));
+    assert_eq!(gateway.raw(SMALL_POST).status(), 504);
+
+    let mut slow = gateway.open(&format!("{UPLOAD}1\r\nx\r\n"));
+    std::thread::sleep(4 * timeout);
+    let ended = Instant::now();
+    write(&mut slow, "0\r\n\r\n");
+    assert_eq!(response(&mut slow).status(), 504);
+    assert!(ended.elapsed() >= timeout);
 }
