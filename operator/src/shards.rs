@@ -34,8 +34,8 @@ pub struct ShardAdmin {
     /// For `recover`: the latest backup. The node reads it, and refuses if it is newer than the survivors.
     #[arg(long, global = true, value_name = "FILE", value_parser = |text: &str| std::path::absolute(text))]
     backup: Option<PathBuf>,
-    /// For `recover` and `restore`: goes on although a node that may have the keys does not answer, or the backup is newer than the
-    /// survivors. The writes that only those have are lost.
+    /// For `recover` and `restore`: goes on although a node that may have the keys does not answer, or another source is newer.
+    /// The writes that only those have are lost. For `restore` that applies to all lost groups, so read its `--plan` first.
     #[arg(long, global = true)]
     accept_loss: bool,
     #[command(subcommand)]

@@ -50,7 +50,8 @@ fn keys() -> [Key; 2] {
 pub(super) enum Plot {
     Backup,
     LostMap,
-    /// The operator first tries to restore a backup from before all moves. After a refusal, the survivor is started.
+    /// The operator first tries to restore a backup from before all moves. After a refusal, the survivor is started. If it has
+    /// later writes, the operator tries once more.
     LostGroup,
     /// The group has no survivor, and is restored from a backup from before all moves.
     OldBackup,
@@ -346,14 +347,14 @@ impl Site {
         }
         self.groups.remove(&AWAY);
         self.survived = self.copies.values().chain(self.groups.values()).filter_map(owned_count).max();
-        if let Some(nightly) = self.nightly.take().filter(|_| self.admits_restore()) {
+        if let Some(nightly) = self.nightly.take().filter(|nightly| self.admits_restore(nightly)) {
             self.copies.insert(HOME, nightly);
         }
         self.begin_rescue();
     }
 
-    /// Whether a restore would replace any key while the survivor is off. The live group answers.
-    fn admits_restore(&self) -> bool {
+    /// Whether a restore would replace any key while the survivor is off, or once it answers with later writes. The live group answers.
+    fn admits_restore(&self, backup: &Group<Pair>) -> bool {
         let mut layout = self.layout.clone();
         let _refused = layout.apply(&Change::SetDown { node: SURVIVOR, is_down: true });
         let mut claims = Claims::of_lost_groups(&layout, None);
@@ -363,7 +364,25 @@ impl Site {
                 _ => None,
             };
         claims.ask_sources(&layout, |node| node != SURVIVOR, read);
-        claims.concerns(&[KeyRange::all()]) && claims.check_answers().is_ok()
+        if !claims.concerns(&[KeyRange::all()]) {
+            return false;
+        }
+        let mut source = RecoverySource::default();
+        source.last = Some(Position::default());
+        let mut section = source.clone();
+        section.is_backup = true;
+        let place = claims.list(section);
+        let is_of_this_cluster = true;
+        claims.add_section(place, &[KeyRange::all()], backup, is_of_this_cluster);
+        if claims.check_restore().is_ok() {
+            return true;
+        }
+
+        let newer = self.copies.get(&AWAY).filter(|copy| owned_count(copy) > owned_count(backup));
+        let Some(survivor) = newer else { return false };
+        source.group = Some(AWAY);
+        let place = claims.list_member(AWAY, SURVIVOR, source);
+        claims.add_replica(place, AWAY, survivor).is_ok() && claims.check_restore().is_ok()
     }
 
     fn begin_rescue(&mut self) {

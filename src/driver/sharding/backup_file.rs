@@ -8,6 +8,7 @@ use std::path::Path;
 use super::{RecoveryError, ShardBackup, Sharded};
 use crate::driver::runtime::files::{self, Draft};
 use crate::driver::service::{BackupError, RecoverySource};
+use crate::id::ClusterId;
 use crate::internal::sharding::{BACKUP_MAGIC, BackupHeader, Block, Blocks, Claims, Loader};
 use crate::replicated::Config;
 use crate::replicated::backup::BackupFault;
@@ -35,22 +36,10 @@ pub(super) fn add_claims<S: Sharded>(
 ) -> Result<BTreeMap<usize, usize>, RecoveryError> {
     let mut file = files::open(path).map_err(|error| RecoveryError::from(error).at(path))?;
     let (mut reader, header) = Reader::open(&mut file).map_err(|error| error.at(path))?;
-    let is_own_file = admit(&header)?;
+    let name = path.display().to_string();
+    let origin = Origin { name: &name, own_cluster: admit(&header)?.then_some(header.cluster), unix_time };
     let mut places = BTreeMap::new();
-    while let Some(shards) = reader.next_section()? {
-        if !claims.concerns(&shards) {
-            continue;
-        }
-        let loader = reader.load(prototype.empty(), config)?;
-        let mut source = RecoverySource::default();
-        source.name = format!("{}, part {}", path.display(), reader.sections);
-        source.is_backup = true;
-        source.cluster = loader.cluster();
-        source.last = loader.last();
-        source.age = loader.unix_seconds().map(|taken| unix_time.saturating_sub(Duration::from_secs(taken)));
-        let is_of_this_cluster = is_own_file && source.cluster == Some(header.cluster);
-        let place = claims.list(source);
-        claims.add_section(place, &shards, &loader.finish()?, is_of_this_cluster);
+    while let Some((place, _)) = reader.next_claim(&origin, prototype, config, claims)? {
         places.insert(reader.sections, place);
     }
     Ok(places)
@@ -67,10 +56,26 @@ pub(super) fn check_application<S: Sharded>(header: &BackupHeader) -> Result<(),
     Ok(())
 }
 
+/// The part of a backup that one group has written.
+pub(super) struct Section<S> {
+    pub(super) shards: Vec<KeyRange>,
+    pub(super) state: Group<S>,
+    pub(super) cluster: Option<ClusterId>,
+}
+
+/// What the claims of a backup's sections have in common.
+pub(super) struct Origin<'a> {
+    pub(super) name: &'a str,
+    /// The id of this cluster, if it has written the backup.
+    pub(super) own_cluster: Option<ClusterId>,
+    /// The present time, for the age of the backup.
+    pub(super) unix_time: Duration,
+}
+
 pub(super) struct Reader<'a> {
     input: &'a mut dyn Read,
     blocks: Blocks,
-    /// The block that has ended the data of a section.
+    /// The block that has ended the data of a section, or the file.
     ahead: Option<Block>,
     /// The number of the current section, from 1.
     pub(super) sections: usize,
@@ -94,9 +99,58 @@ impl<'a> Reader<'a> {
         self.sections += 1;
         match self.next()? {
             Block::Section(shards) => Ok(Some(shards)),
-            Block::End => Ok(None),
+            Block::End => {
+                self.ahead = Some(Block::End);
+                Ok(None)
+            }
             _ => Err(self.blocks.damage().into()),
         }
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        matches!(self.ahead, Some(Block::End))
+    }
+
+    /// Loads the next section.
+    pub(super) fn load_next<S: Sharded>(
+        &mut self,
+        empty: S,
+        config: &Config,
+    ) -> Result<Option<Section<S>>, RecoveryError> {
+        let Some(shards) = self.next_section()? else { return Ok(None) };
+        let loader = self.load(empty, config)?;
+        Ok(Some(Section { shards, cluster: loader.cluster(), state: loader.finish()? }))
+    }
+
+    /// Loads the next section that concerns `claims`, adds it to them, and returns it with its place.
+    pub(super) fn next_claim<S: Sharded>(
+        &mut self,
+        origin: &Origin<'_>,
+        prototype: &S,
+        config: &Config,
+        claims: &mut Claims,
+    ) -> Result<Option<(usize, Section<S>)>, RecoveryError> {
+        while let Some(shards) = self.next_section()? {
+            if !claims.concerns(&shards) {
+                continue;
+            }
+            let loader = self.load(prototype.empty(), config)?;
+            let cluster = loader.cluster();
+            let mut source = RecoverySource::default();
+            source.name = format!("{}, part {}", origin.name, self.sections);
+            source.is_backup = true;
+            source.cluster = cluster;
+            source.last = loader.last();
+            source.age = loader
+                .unix_seconds()
+                .map(|taken| origin.unix_time.saturating_sub(Duration::from_secs(taken)));
+            let is_of_this_cluster = cluster.is_some() && cluster == origin.own_cluster;
+            let place = claims.list(source);
+            let state = loader.finish()?;
+            claims.add_section(place, &shards, &state, is_of_this_cluster);
+            return Ok(Some((place, Section { shards, state, cluster })));
+        }
+        Ok(None)
     }
 
     /// `None` at the end of the section.

@@ -1,16 +1,17 @@
 //! Lost groups: reads a copy of their shards, and makes the calls of its [`Rescue`].
 
+use core::iter::from_fn;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::io::{Read, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::backup_file::{Reader, add_claims, check_application, verify_backup};
+use super::backup_file::{Origin, Reader, Section, add_claims, check_application, verify_backup};
 use super::leader::{keep_pace, make_call};
 use super::pause::Pause;
 use super::shared::Shared;
-use super::survivors::{ask_members, ask_previous_owners, read_best};
+use super::survivors::{ask_previous_owners, read_best, read_rivals};
 use super::{Error, Node, Objection, RecoveryError, Rescued, Sharded};
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::{files, lock};
@@ -20,7 +21,10 @@ use crate::internal::sharding::{
     BackupHeader, Claims, MoveRun, Remedy, Rescue, RescueStep, add_rescued, admits_backup, awaits_restore,
     is_of_one_shard, is_own_backup, outdated_reader, record_predecessor,
 };
-use crate::sharding::{Layout, ShardMove};
+use crate::sharding::{Group, Layout, ShardMove};
+
+/// How an error names a backup without a path.
+const STREAM_NAME: &str = "the backup";
 
 /// Disaster recovery. These calls block, and hold in memory the state of a group, and of those that unfinished moves link to it.
 /// Other moves pause meanwhile.
@@ -43,8 +47,11 @@ impl<S: Sharded> Node<S> {
     /// Fills the shards of all lost groups from a [backup](Self::backup). All other keys remain as they are. In a cluster whose
     /// founders were started as [`restoring`](super::Setup::restoring), this restores every key.
     ///
-    /// Survivors that answer are deleted, even if they are newer: see the [plan](Self::plan_restore) first. A silent one makes the call
-    /// refuse. A shard that was just arriving in a lost group comes from its previous owner instead, if that group is not lost.
+    /// A restore deletes the survivors of those groups. So it [refuses](RecoveryError::NewerSource) if one is silent, or newer than the
+    /// backup: [recover](Self::recover_group_unless_older) that group first. Any later log entry makes a survivor newer, even that of
+    /// an election. The [plan](Self::plan_restore) lists all survivors.
+    ///
+    /// A shard that was just arriving in a lost group comes from its previous owner instead, if that group is not lost.
     ///
     /// Shards may have moved since the backup. `restore` fills those that the map now assigns to a lost group, wherever they were then.
     /// The map itself does not go back, so each shard still has one owner; `layout().shards()` lists them.
@@ -57,13 +64,14 @@ impl<S: Sharded> Node<S> {
     /// - It was founded for a restore, and gave up all keys instead.
     ///
     /// # Errors
-    /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the call with the same file.
+    /// [`RecoveryError`]. Nothing changes before the whole file is verified. After a later failure, repeat the same call with the same file.
     /// A shard with an unreadable value fails the call only after the other shards are restored.
     pub fn restore(&self, backup: impl AsRef<Path>) -> Result<Rescued, RecoveryError> {
         self.restore_file(backup.as_ref(), Doubts::Refuse)
     }
 
-    /// As [`restore`](Self::restore), although a survivor or a previous owner is silent. **Writes that only they have are lost.**
+    /// As [`restore`](Self::restore), although a survivor is newer or silent, or a previous owner is silent. **Writes that only they
+    /// have are lost, in all lost groups**, so read the [plan](Self::plan_restore) first.
     /// It also accepts [outdated](Objection::Outdated) nodes, beside which a failure can lose an arriving shard.
     ///
     /// # Errors
@@ -74,40 +82,102 @@ impl<S: Sharded> Node<S> {
 
     fn restore_file(&self, path: &Path, doubts: Doubts) -> Result<Rescued, RecoveryError> {
         let restored = files::open(path).map_err(RecoveryError::from).and_then(|mut file| {
+            let name = path.display().to_string();
             // A pipe or a device can be read only once.
-            if file.length()?.is_some() {
-                verify_backup(&mut file)?;
-                file.rewind()?;
+            if file.length()?.is_none() {
+                return self.restore_stream(&mut file, &name, doubts);
             }
-            self.restore_stream(&mut file, doubts)
+            verify_backup(&mut file)?;
+            file.rewind()?;
+            let (mut reader, header) = Reader::open(&mut file)?;
+            let restore = self.admit_restore(&mut reader, header, &name, doubts, &mut drop)?;
+            file.rewind()?;
+            let (mut reader, _) = Reader::open(&mut file)?;
+            self.fill(&restore, Vec::new(), &mut reader)
         });
         restored.map_err(|error| error.at(path))
     }
 
     /// As [`restore`](Self::restore), from any reader. The data of each group is verified before it is used.
     ///
+    /// A reader or a pipe can be read only once. So if there are survivors to compare, all groups of the backup that have lost keys
+    /// are in memory together.
+    ///
     /// # Errors
     /// [`RecoveryError`].
     pub fn restore_from(&self, mut backup: impl Read) -> Result<Rescued, RecoveryError> {
-        self.restore_stream(&mut backup, Doubts::Refuse)
+        self.restore_stream(&mut backup, STREAM_NAME, Doubts::Refuse)
     }
 
-    fn restore_stream(&self, backup: &mut dyn Read, doubts: Doubts) -> Result<Rescued, RecoveryError> {
-        let shared = self.shared();
+    /// As [`restore_accepting_loss`](Self::restore_accepting_loss), from any reader.
+    ///
+    /// # Errors
+    /// [`RecoveryError`].
+    pub fn restore_from_accepting_loss(&self, mut backup: impl Read) -> Result<Rescued, RecoveryError> {
+        self.restore_stream(&mut backup, STREAM_NAME, Doubts::Accept)
+    }
+
+    fn restore_stream(
+        &self,
+        backup: &mut dyn Read,
+        name: &str,
+        doubts: Doubts,
+    ) -> Result<Rescued, RecoveryError> {
         let (mut reader, header) = Reader::open(backup)?;
+        let mut held = Vec::new();
+        let restore =
+            self.admit_restore(&mut reader, header, name, doubts, &mut |section| held.push(section))?;
+        if held.is_empty() && reader.has_ended() {
+            // The backup has none of the lost keys. A rescue of nothing still reports which groups are lost.
+            held.push(Section { shards: Vec::new(), state: Group::new(self.empty_state()), cluster: None });
+        }
+        self.fill(&restore, held, &mut reader)
+    }
+
+    /// Decides whether a restore may begin, and changes nothing. If there are survivors to compare, it reads the backup to its end,
+    /// and passes each section with lost keys to `hold`.
+    fn admit_restore(
+        &self,
+        reader: &mut Reader<'_>,
+        header: BackupHeader,
+        name: &str,
+        doubts: Doubts,
+        hold: &mut dyn FnMut(Section<S>),
+    ) -> Result<Restore, RecoveryError> {
+        let shared = self.shared();
         let (pause, layout) = pause_for_restore(shared)?;
         check_application::<S>(&header)?;
-        check_backup(shared, &layout, &header)?;
+        let own_cluster = check_backup(shared, &layout, &header)?.then_some(header.cluster);
         let mut claims = Claims::of_lost_groups(&layout, None);
         ask_previous_owners(shared, &layout, &mut claims);
         if doubts == Doubts::Refuse {
-            ask_members(shared, &layout, &mut claims);
-            claims.check_answers().map_err(RecoveryError::NewerSource)?;
+            let prototype = self.empty_state();
+            if read_rivals(shared, &layout, &prototype, &mut claims) {
+                let origin = Origin { name, own_cluster, unix_time: self.unix_time() };
+                while let Some((_, section)) =
+                    reader.next_claim(&origin, &prototype, shared.host.config(), &mut claims)?
+                {
+                    hold(section);
+                }
+            }
+            claims.check_restore().map_err(RecoveryError::NewerSource)?;
         }
-        if let Some(change) = record_predecessor(&layout, &header) {
+        Ok(Restore { pause, layout, header, claims, doubts })
+    }
+
+    /// Restores the `held` sections, and those that remain in `reader`.
+    fn fill(
+        &self,
+        restore: &Restore,
+        held: Vec<Section<S>>,
+        reader: &mut Reader<'_>,
+    ) -> Result<Rescued, RecoveryError> {
+        let Restore { pause, layout, header, claims, doubts } = restore;
+        let shared = self.shared();
+        if let Some(change) = record_predecessor(layout, header) {
             event!(
                 info,
-                "{change:?} adds no node: it records the restore from a backup of {}",
+                "the map records the restore from {} as a node that has left: {change:?}",
                 header.cluster
             );
             // The map refuses it only if an earlier attempt has made the record.
@@ -118,12 +188,13 @@ impl<S: Sharded> Node<S> {
 
         let mut total = Rescued::default();
         let mut obstacle = None;
-        while let Some(shards) = reader.next_section()? {
-            let loader = reader.load(self.empty_state(), shared.host.config())?;
-            let is_own = is_own && loader.cluster() == Some(header.cluster);
-            let rescue = Rescue::from_backup(shards, loader.finish()?, is_own, self.unix_time());
+        let unread = from_fn(|| reader.load_next(self.empty_state(), shared.host.config()).transpose());
+        for section in held.into_iter().map(Ok).chain(unread) {
+            let Section { shards, state, cluster } = section?;
+            let is_own = is_own && cluster == Some(header.cluster);
+            let rescue = Rescue::from_backup(shards, state, is_own, self.unix_time());
             let rescue = rescue.map_err(RecoveryError::Obstructed)?;
-            match block_on(carry_out(&pause, rescue, Some(&claims), doubts)) {
+            match block_on(carry_out(pause, rescue, Some(claims), *doubts)) {
                 Err(RecoveryError::Obstructed(found)) if is_of_one_shard(found) => obstacle = Some(found),
                 rescued => add_rescued(&mut total, rescued?),
             }
@@ -167,7 +238,7 @@ impl<S: Sharded> Node<S> {
     /// A shard that was just arriving comes from its previous owner, which retains it until a new group has it. That also works for
     /// a group without survivors, at any node.
     ///
-    /// If the previous owner is lost too, this call reads its survivors. A restore does not. Unfinished moves can also lead from `group` to
+    /// If the previous owner is lost too, this call reads its survivors. A restore only compares them. Unfinished moves can also lead from `group` to
     /// further lost groups. This call reads their survivors too, and may rescue the shards of those moves, or refuse for their sake.
     ///
     /// # Errors
@@ -273,6 +344,15 @@ impl<S: Sharded> Node<S> {
     fn unix_time(&self) -> Duration {
         self.shared().executor.runtime().wall_time()
     }
+}
+
+/// A restore that may begin. Its claims hold only while its pause lasts.
+struct Restore {
+    pause: Pause,
+    layout: Arc<Layout>,
+    header: BackupHeader,
+    claims: Claims,
+    doubts: Doubts,
 }
 
 /// What a recovery does if it may lose writes that some source has.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Error;
-use crate::driver::service::{BackupError, NewerSource, RecoverySource};
+use crate::driver::service::{BackupError, NewerSource, RecoverySource, SourceVerdict};
 use crate::id::{ClusterId, GroupId, NodeId};
 use crate::internal::sharding::BackupFailure;
 use crate::replicated::backup::BackupFault;
@@ -45,8 +45,8 @@ pub enum RecoveryError {
         /// The id of this cluster.
         own: ClusterId,
     },
-    /// The backup is newer than the survivors. Or a node that may have the lost keys has neither answered nor been removed. Nothing was
-    /// changed.
+    /// A recovery has found a newer backup, or a restore a newer survivor. Or a node that may have the lost keys has neither answered
+    /// nor been removed. Nothing was changed.
     NewerSource(NewerSource),
     /// This node has the best replica of the group, but has not delivered it. Nothing was changed.
     SurvivorSilent(GroupId, NodeId),
@@ -100,7 +100,15 @@ impl fmt::Display for RecoveryError {
                 Some(node) => write!(f, "this node has no replica of {group}: recover it at {node}"),
                 None => write!(f, "no member of {group} runs: restore a backup, or give the group up"),
             },
-            Self::NewerSource(newer) => newer.fmt(f),
+            Self::NewerSource(newer) => match (newer.source.verdict, newer.source.group) {
+                (SourceVerdict::Newer, Some(group)) => write!(
+                    f,
+                    "a survivor is newer than the backup, so nothing was changed. {}. Run `recover {}` at that node first, or \
+                     accept the loss, which then applies to all groups in the plan",
+                    newer.source, group.0
+                ),
+                _ => newer.fmt(f),
+            },
             Self::SurvivorSilent(group, node) => {
                 write!(f, "{node} has the newest replica of {group}, but has not delivered it: recover the group there")
             }

@@ -91,14 +91,28 @@ pub(super) fn read_best<S: Sharded>(
     Ok(Some((place, state)))
 }
 
-/// Lets `claims` learn which members of its lost groups answer. It fetches no replica.
-pub(super) fn ask_members(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
-    for group in claims.groups() {
-        for node in members_left(layout, group) {
-            let found = ask(shared, &Snapshots::new(shared), node, group).map_err(str::to_owned);
-            claims.list_member(group, node, describe(shared, node, group, found));
+/// Adds the survivors that a restore would delete to `claims`, one group at a time. Returns whether any of them has entries.
+pub(super) fn read_rivals<S: Sharded>(
+    shared: &Arc<Shared>,
+    layout: &Layout,
+    prototype: &S,
+    claims: &mut Claims,
+) -> bool {
+    let mut has_rival = false;
+    for group in claims.groups_with_keys() {
+        match read_best(shared, layout, group, prototype, claims) {
+            Ok(best) => has_rival |= best.is_some(),
+            // A recovery would fail in the same way. As a source that may be newer, its refusal names the way out.
+            Err(error) => {
+                let mut source = RecoverySource::default();
+                source.name = format!("the best survivor of {group}");
+                source.remark = Some(error.to_string());
+                source.verdict = SourceVerdict::Uncertain;
+                claims.list(source);
+            }
         }
     }
+    has_rival
 }
 
 /// Lets `claims` learn which previous owners answer, and still have their shards.

@@ -67,6 +67,22 @@ fn a_plan_names_a_source_with_more_writes() {
 }
 
 #[test]
+fn a_refused_restore_leaves_a_group_to_recover() {
+    after_each_step(100, &[UNCOMMITTED_IMPORT, CHAIN_OF_LOST_GROUPS], |history, dice, case| {
+        let loss = Loss::new(history, dice);
+        let plan = |only, remedy| {
+            let mut claims = claims_of(&history.shards, &loss.layout, only);
+            loss.add_survivors(&mut claims);
+            loss.backup.add_to(&mut claims);
+            claims.plan(remedy)
+        };
+        let Err(refusal) = plan(None, Remedy::Restore).check() else { return };
+        let recovery = plan(refusal.source.group, Remedy::Recover);
+        assert_eq!(recovery.check(), Ok(()), "{case}: {refusal}: {recovery}");
+    });
+}
+
+#[test]
 fn a_rescue_ends_with_the_newest_copy_of_each_key() {
     let rare = [CHAIN_OF_LOST_GROUPS, ORDER_IN_A_CHAIN, RETURNED_SHARD, DROPPED_SHARD];
     after_each_step(200, &rare, |history, dice, case| {

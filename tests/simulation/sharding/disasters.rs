@@ -90,7 +90,7 @@ fn a_lost_group_is_given_up_or_restored() {
             "{elsewhere:?}"
         );
         assert_eq!(node.with(|node| node.give_up_group(abandoned)).unwrap().keys, 0);
-        assert_eq!(node.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
+        assert_eq!(node.with(|node| node.restore_from_accepting_loss(&backup[..])).unwrap().lost, []);
         node.rest();
         for name in Load::names() {
             let length = match layout.shard(&key(name)).unwrap().group {
@@ -147,7 +147,7 @@ fn a_restored_cluster_accepts_only_its_first_backup_again() {
         let node = fixture.any();
         let refused = node.with(|node| node.restore_from(&foreign[..]));
         assert!(matches!(refused, Err(RecoveryError::ForeignBackup { .. })), "{refused:?}");
-        assert_eq!(node.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
+        assert_eq!(node.with(|node| node.restore_from_accepting_loss(&backup[..])).unwrap().lost, []);
         assert_eq!(node.length(0), Ok(1));
     });
 }

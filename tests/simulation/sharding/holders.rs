@@ -19,6 +19,8 @@ struct Outage {
     survivor: NodeId,
     /// A node without a replica of the group. It has the backup.
     outsider: Member,
+    /// The same state as in that file.
+    backup: Vec<u8>,
 }
 
 fn outage(is_in_maintenance: bool) -> Outage {
@@ -34,6 +36,7 @@ fn outage(is_in_maintenance: bool) -> Outage {
     let outsider = fixture.node((1..=5).find(|id| !members.contains(&NodeId(*id))).unwrap());
     outsider.append(0).unwrap();
     outsider.with(|node| node.backup(BACKUP)).unwrap();
+    let backup = outsider.back_up();
     outsider.append(0).unwrap();
     if is_in_maintenance {
         outsider.run(|node| node.set_maintenance(survivor, true)).unwrap();
@@ -44,7 +47,7 @@ fn outage(is_in_maintenance: bool) -> Outage {
     if !is_in_maintenance {
         eventually("the survivor is down", || outsider.layout().node(survivor).unwrap().is_down);
     }
-    Outage { fixture, group, survivor, outsider }
+    Outage { fixture, group, survivor, outsider, backup }
 }
 
 fn remove(at: &Member, dead: NodeId) {
@@ -64,7 +67,7 @@ pub fn assert_waits_for(node: NodeId, result: Result<Rescued, RecoveryError>) {
 #[test]
 fn a_survivor_that_is_only_off_is_spared() {
     fn spare(is_in_maintenance: bool) {
-        let Outage { fixture, group, survivor, outsider } = outage(is_in_maintenance);
+        let Outage { fixture, group, survivor, outsider, .. } = outage(is_in_maintenance);
         assert_waits_for(survivor, outsider.with(|node| node.restore(BACKUP)));
         assert_waits_for(survivor, outsider.with(|node| node.recover_group(group)));
         assert_waits_for(survivor, outsider.with(|node| node.recover_group_unless_older(group, BACKUP)));
@@ -76,6 +79,46 @@ fn a_survivor_that_is_only_off_is_spared() {
     }
     long_scenario(|_| spare(false));
     long_scenario(|_| spare(true));
+}
+
+#[test]
+fn a_restore_spares_a_newer_survivor_that_answers() {
+    long_scenario(|_| {
+        let Outage { fixture, group, survivor, outsider, backup } = outage(false);
+        fixture.start(survivor.0);
+        sleep(2 * SECOND);
+        let survivor = fixture.node(survivor.0);
+        let of_file = outsider.with(|node| node.restore(BACKUP));
+        let of_stream = survivor.with(|node| node.restore_from(&backup[..]));
+        for refusal in [of_file, of_stream].map(Result::unwrap_err) {
+            assert!(matches!(refusal, RecoveryError::NewerSource(_)), "{refusal:?}");
+            assert!(refusal.to_string().contains(&format!("`recover {}`", group.0)), "{refusal}");
+        }
+        assert_eq!(survivor.with(|node| node.recover_group(group)).unwrap().keys, 1);
+        assert_eq!(outsider.length(0), Ok(2));
+    });
+}
+
+#[test]
+fn a_stream_replaces_an_older_survivor() {
+    long_scenario(|_| {
+        let fixture = Fixture::new(5, |setup| setup.goals.max_moves = 0);
+        let node = fixture.node(1);
+        let mut dead = node.layout().group(node.owner(0)).unwrap().members.clone();
+        let away = dead.pop().unwrap().0;
+        node.append(0).unwrap();
+        sleep(SECOND);
+        fixture.kill(away);
+        node.append(0).unwrap();
+        let backup = node.back_up();
+        dead.iter().for_each(|id| fixture.kill(id.0));
+        fixture.start(away);
+        lose(&fixture, &dead);
+
+        let survivor = fixture.node(away);
+        assert_eq!(survivor.with(|node| node.restore_from(&backup[..])).unwrap().lost, []);
+        assert_eq!(survivor.length(0), Ok(2));
+    });
 }
 
 #[test]

@@ -10,7 +10,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::Claims;
+use super::{Claims, Remedy};
 use crate::id::{GroupId, NodeId};
 use crate::replicated::backup::{NewerSource, RecoverySource, SourceVerdict};
 use crate::sharding::{Export, Layout, MoveId, StepReply};
@@ -74,6 +74,18 @@ impl Claims {
         silent.map_or(Ok(()), |source| Err(NewerSource { source: Box::new(source.clone()) }))
     }
 
+    /// Checks that a restore deletes no newer copy. The best survivors and the sections of the backup must have been added.
+    pub fn check_restore(&self) -> Result<(), NewerSource> {
+        // An operator who accepts one loss accepts all, and so must first learn of a silent holder.
+        self.check_answers()?;
+        self.plan(Remedy::Restore).check()
+    }
+
+    /// The lost groups that may have any of the keys.
+    pub fn groups_with_keys(&self) -> Vec<GroupId> {
+        self.groups.iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(group, _)| *group).collect()
+    }
+
     /// Ends the claim of each silent previous owner, so that it hides no other source.
     pub fn accept_loss(&mut self) {
         let silent: Vec<_> = self.silent_sources().map(|(place, _)| place).collect();
@@ -114,7 +126,7 @@ impl Claims {
 
     /// Notes all holders as silent. A lost group without any of the keys has none.
     pub(super) fn add_holders(&mut self, layout: &Layout) {
-        for (&group, _) in self.groups.iter().filter(|(_, ranges)| !ranges.is_empty()) {
+        for group in self.groups_with_keys() {
             for node in members_left(layout, group) {
                 self.silent.insert(Holder::Member(group, node), silent_member(group, node));
             }
