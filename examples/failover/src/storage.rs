@@ -48,7 +48,10 @@ fn answer(directory: &Path, request: &str) -> Result<u64> {
     writeln!(file, "{} {value}", fence.highest())?;
     file.sync_all()?;
     fs::rename(directory.join("next"), directory.join("value"))?;
-    File::open(directory)?.sync_all()?;
+    // On Windows, `File::open` refuses a directory.
+    if cfg!(unix) {
+        File::open(directory)?.sync_all()?;
+    }
     new.inspect(|value| println!("stores {value} for token {token}"));
     Ok(value)
 }

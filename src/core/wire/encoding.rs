@@ -122,7 +122,11 @@ pub fn check<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), EncodeErr
 ///     file.write_all(&bytes)?;
 ///     file.sync_all()?;
 ///     fs::rename(dir.join("next"), dir.join("image"))?;
-///     Ok(fs::File::open(dir)?.sync_all()?)
+///     // On Windows, `File::open` refuses a directory.
+///     if cfg!(unix) {
+///         fs::File::open(dir)?.sync_all()?;
+///     }
+///     Ok(())
 /// }
 ///
 /// fn open(dir: &Path) -> Result<Disk, Box<dyn Error>> {
