@@ -44,7 +44,7 @@ impl File {
     }
 
     pub(in crate::driver) fn unlock(&mut self) -> io::Result<()> {
-        dispatch!(self, file => file.unlock(), {
+        dispatch!(self, file => locks::unlock(file), {
             file.unlock();
             Ok(())
         })
@@ -94,11 +94,48 @@ impl Seek for File {
 }
 
 fn try_lock(file: &fs::File, access: Access) -> io::Result<bool> {
-    let locked = if access == Access::Read { file.try_lock_shared() } else { file.try_lock() };
-    match locked {
+    match locks::try_lock(file, access) {
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// The locks of the standard library are unsupported on Android. On Linux they are this `flock`, so older releases respect it.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+pub(in crate::driver) mod locks {
+    use rustix::fs::{FlockOperation, flock};
+    use rustix::io::Errno;
+
+    use super::{Access, TryLockError, fs, io};
+
+    pub(in crate::driver) fn try_lock(file: &fs::File, access: Access) -> Result<(), TryLockError> {
+        let operation = if access == Access::Read {
+            FlockOperation::NonBlockingLockShared
+        } else {
+            FlockOperation::NonBlockingLockExclusive
+        };
+        flock(file, operation).map_err(|error| match error {
+            Errno::WOULDBLOCK => TryLockError::WouldBlock,
+            other => TryLockError::Error(other.into()),
+        })
+    }
+
+    pub(super) fn unlock(file: &fs::File) -> io::Result<()> {
+        Ok(flock(file, FlockOperation::Unlock)?)
+    }
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+pub(in crate::driver) mod locks {
+    use super::{Access, TryLockError, fs, io};
+
+    pub(in crate::driver) fn try_lock(file: &fs::File, access: Access) -> Result<(), TryLockError> {
+        if access == Access::Read { file.try_lock_shared() } else { file.try_lock() }
+    }
+
+    pub(super) fn unlock(file: &fs::File) -> io::Result<()> {
+        file.unlock()
     }
 }
 

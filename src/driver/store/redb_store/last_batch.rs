@@ -17,6 +17,7 @@ use std::path::PathBuf;
 
 pub(super) use crate::driver::runtime::directory::LAST_BATCH as FILE;
 use crate::driver::runtime::directory::{Access, DirectoryHandle, FileStatus};
+use crate::driver::runtime::files::locks;
 use crate::driver::store::StoreError;
 use crate::wire;
 
@@ -38,7 +39,7 @@ impl LastBatch {
     /// until the file is closed.
     pub(super) fn lock(directory: &DirectoryHandle) -> io::Result<File> {
         let file = directory.open_real_file(FILE, Access::Create)?;
-        file.try_lock()?;
+        locks::try_lock(&file, Access::Create)?;
         Ok(file)
     }
 
