@@ -78,6 +78,7 @@ fn the_root_of_a_new_volume_is_a_valid_directory() {
     for create in [Redb::create as Create, Wal::create] {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("lost+found")).unwrap();
+        fs::write(directory.path().join(".DS_Store"), "the settings of the Finder").unwrap();
         assert!(matches!(Wal::open(directory.path(), IDENTITY), Err(StoreError::Missing { .. })));
         create(directory.path(), IDENTITY, &put("first")).unwrap();
         for again in [Redb::create as Create, Wal::create] {

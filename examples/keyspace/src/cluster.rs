@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::{env, fs, thread};
+use std::{env, thread};
 
 use quorate_operator::Error;
 
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     fn is_new(&self) -> Result<bool, Error> {
-        let is_empty = !fs::read_dir(&self.dir).is_ok_and(|mut entries| entries.next().is_some());
+        let is_empty = !example_support::has_contents(&self.dir);
         if !is_empty && !(1..=self.nodes).any(|node| self.directory(node).exists()) {
             let (directory, nodes) = (self.dir.display(), self.nodes);
             return Err(format!(

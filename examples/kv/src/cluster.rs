@@ -106,7 +106,7 @@ impl Layout {
     fn new(args: &ClusterArgs) -> Result<Self, String> {
         let nodes = args.nodes.unwrap_or(NODES);
         let base = args.port.unwrap_or(PORT);
-        if fs::read_dir(&args.dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        if example_support::has_contents(&args.dir) {
             let dir = args.dir.display();
             return Err(format!(
                 "{dir} is not empty and has no cluster file (perhaps its creation was interrupted): name an empty or \

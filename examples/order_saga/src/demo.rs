@@ -45,7 +45,7 @@ fn directory(args: &DemoArgs) -> Result<PathBuf, String> {
         let name = format!("order-saga-{}-{}", std::process::id(), now.subsec_nanos());
         return Ok(std::env::temp_dir().join(name));
     };
-    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    if example_support::has_contents(dir) {
         return Err(format!("--dir: {} is not empty: name an empty or a new directory", dir.display()));
     }
     Ok(Path::new(dir).to_owned())

@@ -31,6 +31,8 @@ pub(in crate::driver) const UNFINISHED_DATABASE: &str = "quorate.redb.new";
 pub(in crate::driver) const LAST_BATCH: &str = "last-batch";
 /// The root of a new volume has this directory.
 pub(in crate::driver) const LOST_AND_FOUND: &str = "lost+found";
+/// The Finder of macOS leaves this file in a directory that it still shows as empty.
+pub(in crate::driver) const FINDER_SETTINGS: &str = ".DS_Store";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::driver) enum Access {

@@ -293,7 +293,7 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<
     /// `directory` can read the store.
     ///
     /// # Errors
-    /// [`StoreError::Exists`] if the directory holds anything but `lost+found`; it is then unchanged.
+    /// [`StoreError::Exists`] if the directory holds anything but `lost+found` and `.DS_Store`; it is then unchanged.
     /// [`StoreError::Apply`] and [`StoreError::Encode`] if a record is invalid. [`StoreError::Locked`] if another
     /// creation is running. [`StoreError::Io`] if the disk failed.
     pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {

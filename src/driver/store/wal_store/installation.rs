@@ -23,7 +23,9 @@ use super::reading::repeated;
 use super::volume::{Access, Volume};
 use super::writing::{Checkpoint, NEXT_SEGMENT};
 use super::{Format, Sizes, Wal, failed};
-use crate::driver::runtime::directory::{DATABASE, LAST_BATCH, LOST_AND_FOUND, UNFINISHED_DATABASE};
+use crate::driver::runtime::directory::{
+    DATABASE, FINDER_SETTINGS, LAST_BATCH, LOST_AND_FOUND, UNFINISHED_DATABASE,
+};
 use crate::driver::store::StoreError;
 use crate::durable::{Identity, Record};
 
@@ -126,7 +128,7 @@ fn refuse_existing(volume: &dyn Volume) -> Result<(), StoreError> {
     // An older release may have begun to create a database here. The first opening deletes both of its files.
     let is_database_interrupted = names.contains_key(UNFINISHED_DATABASE);
     let is_allowed = |name: &str| match name {
-        LOST_AND_FOUND | UNFINISHED_DATABASE | head::UNFINISHED => true,
+        LOST_AND_FOUND | FINDER_SETTINGS | UNFINISHED_DATABASE | head::UNFINISHED => true,
         LAST_BATCH => is_database_interrupted,
         _ => is_interrupted && is_data(name),
     };
