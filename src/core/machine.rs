@@ -30,6 +30,9 @@ pub use inner::InnerContext;
 /// - **Pure**: the same state, input, time and choices give the same state and effects, on every platform.
 /// - **Only effects are final**: the state in memory is ahead of the disk. Do not reply to clients from getters: their
 ///   state may be lost in a crash until an effect reports it.
+///
+/// A machine needs only its types and `step`. The items after `stepped` have defaults: they fit a machine to a transport,
+/// to a store, and to peers of other releases.
 pub trait Machine: Sized {
     /// The configuration of a node, passed in when it is created or recovered.
     type Config;
@@ -46,6 +49,23 @@ pub trait Machine: Sized {
     type Entry;
     /// The notices to the embedding application: notifications, and answers to requests.
     type Notice;
+
+    /// Processes one input: updates the state in place and emits the effects through `cx`.
+    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>);
+
+    /// The pure form of [`step`](Self::step): returns the next state and the effects, and leaves `self` unchanged.
+    ///
+    /// `choices` are the results of [`Context::choose`], in order. Once they are used up, every choice is 0.
+    #[must_use]
+    fn stepped(&self, input: InputOf<Self>, now: Time, choices: &[u32]) -> (Self, Vec<EffectOf<Self>>)
+    where
+        Self: Clone,
+    {
+        let mut next = self.clone();
+        let mut cx = Recorder::new(now, choices);
+        next.step(input, &mut cx);
+        (next, cx.effects)
+    }
 
     /// The optional messages that this release can decode. A driver announces them to each peer.
     const CAPABILITIES: Capabilities = Capabilities::NONE;
@@ -110,27 +130,12 @@ pub trait Machine: Sized {
 
     /// Whether a message from another node may be stepped. A driver calls this directly before the step, and drops the
     /// message otherwise. `origin` is the [origin](Self::origin) that came with the message.
+    ///
+    /// This is the only method beside `step` that may change the state, for example to note a refused sender. It emits nothing.
     #[must_use]
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
         let _ = (from, origin, message);
         true
-    }
-
-    /// Processes one input: updates the state in place and emits the effects through `cx`.
-    fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>);
-
-    /// The pure form of [`step`](Self::step): returns the next state and the effects, and leaves `self` unchanged.
-    ///
-    /// `choices` are the results of [`Context::choose`], in order. Once they are used up, every choice is 0.
-    #[must_use]
-    fn stepped(&self, input: InputOf<Self>, now: Time, choices: &[u32]) -> (Self, Vec<EffectOf<Self>>)
-    where
-        Self: Clone,
-    {
-        let mut next = self.clone();
-        let mut cx = Recorder::new(now, choices);
-        next.step(input, &mut cx);
-        (next, cx.effects)
     }
 }
 
