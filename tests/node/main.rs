@@ -17,6 +17,7 @@ mod service;
 mod slow_followers;
 #[path = "../support/tier.rs"]
 mod tier;
+mod unreadable;
 #[cfg(feature = "std")]
 mod with_driver;
 #[cfg(feature = "std")]

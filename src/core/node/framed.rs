@@ -17,9 +17,9 @@ use crate::durable::{DurableState, Recover, RecoverError};
 use crate::id::{LogId, NodeId};
 use crate::machine::{Capabilities, Machine, Origin, RecordOf};
 use crate::time::Time;
-use crate::wire::EncodeError;
 use crate::wire::frame::packet::{Fragment, greeting};
 use crate::wire::frame::{self, Address};
+use crate::wire::{EncodeError, decode_in_any_order};
 
 /// What a [`WireNode`] asks its event loop to do.
 #[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
@@ -51,6 +51,10 @@ pub enum WireAction<Mc: Machine> {
     Notify(Mc::Notice),
     /// Report this to an operator: a message was dropped, and so will be its repetitions. Usually it is too long, because it was
     /// stored under higher limits, or your own machine ignores [the limit](crate::machine::Context::max_message_bytes).
+    ///
+    /// With [`EncodeError::Unreadable`], this node cannot decode its own message, so a peer with the same types drops it.
+    /// Postcard has no names or types: it cannot read `serde_json::Value`, serde's `tag` or `untagged`, or a field that
+    /// `skip_serializing_if` omits. The packets are still sent, because a peer with other types may read them.
     Unsendable {
         /// The receiver.
         to: NodeId,
@@ -158,7 +162,7 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         }
     }
 
-    /// Queues the packets of a message.
+    /// Queues the packets of a message, and decodes it as a peer would.
     fn send(
         &mut self,
         to: NodeId,
@@ -176,17 +180,30 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             && Mc::CAPABILITIES != Capabilities::NONE
             && frame::encode(address, &message, max_body, &mut Vec::new()).is_ok();
         let adapted = Mc::for_peer(message, capabilities.unwrap_or_default());
+        let body_start = packet.len().saturating_add(frame::HEADER_LEN);
+        let mut is_readable = true;
         match adapted.map(|message| frame::encode(address, &message, max_body, &mut packet)) {
-            Some(Ok(())) => {}
+            Some(Ok(())) => {
+                // A sample would not do: with `skip_serializing_if`, only some values of a type are unreadable.
+                let body = packet.get(body_start..).unwrap_or_default();
+                is_readable = decode_in_any_order::<Mc::Message>(body).is_ok();
+            }
             Some(Err(error)) if !may_fit_later => return Err(error),
             // The peer may have more capabilities than this node knows. An empty keep-alive asks for them.
             None | Some(Err(_)) => packet.extend(frame::keep_alive(address)),
         }
         self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
+        self.queue(to, packet, is_urgent, now);
+        if is_readable { Ok(()) } else { Err(EncodeError::Unreadable) }
+    }
+
+    /// Queues a packet, in fragments if it is too long.
+    fn queue(&mut self, to: NodeId, packet: Vec<u8>, is_urgent: bool, now: Time) {
         if packet.len() <= self.options.max_packet_bytes {
             self.outgoing.push_back((to, packet, is_urgent));
-            return Ok(());
+            return;
         }
+        let address = self.address_of(to);
         // The options were validated, so the count fits.
         let pieces = packet.chunks(self.options.piece_bytes());
         let count = u8::try_from(pieces.len()).unwrap_or(u8::MAX);
@@ -196,7 +213,6 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             let fragment = Fragment { packet: number, index, count, piece };
             self.outgoing.push_back((to, fragment.encode(address), is_urgent));
         }
-        Ok(())
     }
 }
 
