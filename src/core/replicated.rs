@@ -177,7 +177,7 @@
 // | `quota.rs` | growth is refused before a disk is full |
 // | `repair.rs` | a snapshot replaces damage; a leader with a bad disk hands over |
 // | `backup.rs`, `detached.rs`, `table.rs` | backups and recovery; the state outside of a replica |
-// | `health.rs`, `watch.rs` | whether a node is ready, or what it waits for |
+// | `health.rs`, `watch.rs`, `readiness.rs` | whether a node is ready, or what it waits for |
 // | `addresses.rs` | the addresses of the members |
 // | `stopping.rs` | a leader hands over before it stops |
 // | `sharing.rs`, `parcel.rs` | the groups of one host share time, memory and messages |
@@ -209,6 +209,7 @@ mod message;
 pub(crate) mod parcel;
 mod parts;
 mod quota;
+pub mod readiness;
 mod repair;
 pub(crate) mod replica;
 pub(crate) mod request;

@@ -11,6 +11,7 @@ mod links;
 mod memory;
 mod packets;
 mod polling;
+mod readiness;
 mod removals;
 mod replicas;
 mod service;

@@ -32,7 +32,12 @@ impl StateMachine for Lines {
     }
 }
 
-/// The request in a client's datagram: `?` reads the number of lines, and any other text is appended.
+/// Whether a client's datagram asks for the readiness of the node.
+pub(crate) fn is_probe(datagram: &[u8]) -> bool {
+    datagram.trim_ascii_end() == b"ready?"
+}
+
+/// The request in any other datagram of a client: `?` reads the number of lines, and any other text is appended.
 pub(crate) fn request(id: RequestId, datagram: &[u8]) -> Request<String, ()> {
     match String::from_utf8_lossy(datagram).trim_end() {
         "?" => Request::Read { id, query: () },

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use quorate::driver::{LoopAction, poll_with_store};
 use quorate::id::RequestId;
 use quorate::node::{PacketError, WireNode};
-use quorate::replicated::{Notice, Replica};
+use quorate::replicated::Notice;
+use quorate::replicated::readiness::WatchedReplica;
 use quorate::time::Time;
 use quorate::wire::frame::FrameError;
 
@@ -21,7 +22,7 @@ const QUEUE: usize = 256;
 
 /// Runs `node` until its store fails or its replica halts. `peers` has the address of each node, by its id.
 pub(crate) fn serve(
-    mut node: WireNode<Replica<Lines>>,
+    mut node: WireNode<WatchedReplica<Lines>>,
     mut store: Disk,
     socket: &UdpSocket,
     peers: &[SocketAddr],
@@ -52,6 +53,10 @@ pub(crate) fn serve(
             match node.receive(None, &datagram, now()) {
                 Ok(_) => {}
                 // A datagram without a frame comes from a client.
+                Err(PacketError::Frame(FrameError::Magic)) if lines::is_probe(&datagram) => {
+                    let reply = format!("{}\n", node.machine().condition());
+                    let _ = socket.send_to(reply.as_bytes(), from);
+                }
                 Err(PacketError::Frame(FrameError::Magic)) => {
                     let id = ids.next().ok_or("no id is left")?;
                     clients.insert(id, from);

@@ -35,15 +35,20 @@ impl Cluster {
         Process(self.command("run", id).spawn().unwrap())
     }
 
-    /// The number of lines in the reply, if there is one. A new socket receives no late reply to an earlier request.
-    fn ask(&self, id: usize, text: &str) -> Option<usize> {
+    /// The reply, if there is one. A new socket receives no late reply to an earlier request.
+    fn reply(&self, id: usize, text: &str) -> Option<String> {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.connect(&self.addresses[id]).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket.send(text.as_bytes()).ok()?;
         let mut reply = [0; 256];
         let length = socket.recv(&mut reply).ok()?;
-        String::from_utf8_lossy(&reply[..length]).trim_end().parse().ok()
+        Some(String::from_utf8_lossy(&reply[..length]).trim_end().to_owned())
+    }
+
+    /// The number of lines in the reply.
+    fn ask(&self, id: usize, text: &str) -> Option<usize> {
+        self.reply(id, text)?.parse().ok()
     }
 
     fn append(&self, id: usize, count: usize) {
@@ -74,6 +79,10 @@ fn a_follower_catches_up_and_all_nodes_restart() {
     assert!(count >= 200, "{count}");
 
     drop([first, second, third]);
-    let _restarted = [0, 1, 2].map(|id| cluster.run(id));
+    let _alone = cluster.run(0);
+    let condition = wait("a probe", || cluster.reply(0, "ready?"));
+    assert!(condition.starts_with("no leader"), "{condition}");
+    let _others = [1, 2].map(|id| cluster.run(id));
+    wait("readiness", || cluster.reply(0, "ready?").filter(|condition| condition == "ready"));
     assert!((0..3).all(|id| cluster.count(id) >= count));
 }

@@ -1,0 +1,100 @@
+//! The readiness of replicas in an event loop of the application.
+
+use quorate::id::{NodeId, RequestId};
+use quorate::raft::{self, Index};
+use quorate::replicated::readiness::{Condition, WatchedReplica};
+use quorate::replicated::{Config, Member, Request};
+
+use crate::fixture::MTU;
+use crate::links::{CLUSTER, MILLISECOND, Path, SECOND, Sites};
+use crate::service::Values;
+
+type Watched = Sites<WatchedReplica<Values>>;
+
+fn cluster(voters: usize) -> Watched {
+    let config = Config::new(raft::Config::new(CLUSTER, (0..voters as u64).map(NodeId)));
+    let seed = 1;
+    Sites::new(voters, MTU, seed, move |me| Member { me, config: config.clone().into() })
+}
+
+/// Three ready nodes, their leader, and a follower.
+fn ready_cluster() -> (Watched, usize, usize) {
+    let mut sites = cluster(3);
+    sites.run(3 * SECOND);
+    assert!((0..3).all(|at| sites.machine(at).is_ready()));
+    let leader = (0..3).find(|at| sites.machine(*at).replica().raft().is_leader()).unwrap();
+    (sites, leader, (leader + 1) % 3)
+}
+
+fn write(sites: &mut Watched, at: usize) {
+    let command = (0, "x".repeat(500));
+    sites.request(at, Request::Write { id: RequestId(0), command, number: None });
+    sites.run(10 * MILLISECOND);
+}
+
+fn applied(sites: &Watched, at: usize) -> Index {
+    sites.machine(at).replica().applied()
+}
+
+#[test]
+fn a_single_voter_becomes_ready_without_a_request() {
+    let mut sites = cluster(1);
+    assert!(!sites.machine(0).is_ready());
+    sites.run(SECOND);
+    assert!(sites.machine(0).is_ready());
+}
+
+#[test]
+fn a_first_start_names_the_missing_voter() {
+    let mut sites = cluster(3);
+    sites.crash(2);
+    sites.run(3 * SECOND);
+    let condition = sites.machine(0).condition();
+    assert!(
+        matches!(condition, Condition::Registering { missing, .. } if *missing == [NodeId(2)]),
+        "{condition}"
+    );
+}
+
+#[test]
+fn all_replicas_stay_ready_under_load() {
+    let (mut sites, leader, follower) = ready_cluster();
+    for _ in 0..200 {
+        write(&mut sites, follower);
+        assert!((0..3).all(|at| sites.machine(at).is_ready()));
+    }
+    assert!(applied(&sites, leader) >= Index(200));
+}
+
+#[test]
+fn an_isolated_replica_is_not_ready_until_it_returns() {
+    let (mut sites, leader, follower) = ready_cluster();
+    for isolated in [follower, leader] {
+        sites.set_paths_of(isolated, Path { loss_per_mille: 1000, ..Path::NEAR });
+        sites.run(3 * SECOND);
+        assert_eq!(*sites.machine(isolated).condition(), Condition::NoLeader);
+        sites.set_paths(Path::NEAR);
+        sites.run(3 * SECOND);
+        assert!(sites.machine(isolated).is_ready());
+    }
+}
+
+#[test]
+fn a_restarted_replica_is_ready_only_with_what_it_missed() {
+    let (mut sites, leader, follower) = ready_cluster();
+    sites.crash(follower);
+    (0..200).for_each(|_| write(&mut sites, leader));
+    let missed = applied(&sites, leader);
+    sites.start(follower);
+    let mut knew_the_goal = false;
+    for _ in 0..3000 {
+        sites.run(MILLISECOND);
+        if applied(&sites, follower) < missed {
+            let condition = sites.machine(follower).condition();
+            assert_ne!(*condition, Condition::Ready);
+            knew_the_goal |= matches!(condition, Condition::CatchingUp(it) if it.total >= Some(missed.0));
+        }
+    }
+    assert!(knew_the_goal);
+    assert!(sites.machine(follower).is_ready());
+}
