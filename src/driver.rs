@@ -20,6 +20,39 @@
 //! returns a [`Handle`] for requests, and the [`Notices`] from the machine to the application, in order. The event loop, the network
 //! and the stores know no protocol.
 //!
+//! # The node of each adapter
+//! | module | the list of nodes goes to | running node | `health()` returns |
+//! |---|---|---|---|
+//! | `service` | `Setup::new` | [`Service`](service::Service) | [`Health`](service::Health): leader, members, readiness |
+//! | `service`, many groups | `Setup::new` | [`Host`](service::Host) | [`NodeHealth`]: whether it runs, and which peers it reaches |
+//! | `coordination`, `events` | `service::Setup::new` | [`KeyspaceNode`](coordination::KeyspaceNode), [`EventNode`](events::EventNode) | `Health` |
+//! | `sharding` | `Setup::new` | [`Node`](sharding::Node) | a `Health` for each group |
+//! | `sagas` | `Setup::replicated` | [`Sagas`](sagas::Sagas) | `NodeHealth` |
+//! | `transactions` | `Setup::among`; for a replicated coordinator, `Setup::replicated` | [`Transactions`](transactions::Transactions), [`ResourceServer`](transactions::ResourceServer) | `NodeHealth` |
+//! | `crdt` | `Setup::new` | [`SyncedCrdt`](crdt::SyncedCrdt) | `NodeHealth` |
+//! | `leaderless` | `Setup::new` | [`Leaderless`](leaderless::Leaderless) | `NodeHealth` |
+//! | `rpc` | `Setup::among` | [`Rpc`](rpc::Rpc) | `NodeHealth` |
+//!
+//! # Creating a store
+//! - A start on a missing or empty directory fails with [`StoreError::Missing`], and writes nothing. A leaderless member wraps that error in
+//!   [`StartError::NeedsRebuild`]. Check the mount before you rebuild it.
+//! - A second `create` fails with [`StoreError::Exists`], and changes nothing. So does a first one beside any file except `lost+found` and `.DS_Store`.
+//! - After a crash during `create`, either `start` succeeds or `create` can be repeated.
+//! - A generator of ids reports these errors as text, in `IdError::Io`.
+//! - `start` also runs a store that `open` has created. For a service, a keyspace or events, `open` draws the id of the cluster: pass
+//!   `health().cluster` to `Setup::single`. For these three, `open` refuses a store from `create`, because that node may have peers.
+//! - A served resource starts with `serve`, and a `Host` with `start_host`. Neither creates a store.
+//!
+//! # Dropping a result
+//! | result | of | starts | a drop |
+//! |---|---|---|---|
+//! | [`Reply`](service::Reply) | services, sagas, transactions, CRDTs; `write` and `read` of shards | at the call | does not cancel it. A clean stop waits for a write, and `join` reports its loss |
+//! | `Pending` | the keyspace and its locks | at `.await` or `.wait()` | ends the retries. A write may have taken effect |
+//! | | registers; `write_here` and `read_here` of shards | at the call | does not cancel the submitted attempt |
+//! | [`EventReply`](events::EventReply) | events, topics and queues | at the call | leaves the retries of a write to the node |
+//! | [`Deferred`](events::Deferred) | work that calls your code, such as a command of an aggregate | at `.await` or `.wait()` | cancels the rest. A write may have taken effect |
+//! | [`Call`](rpc::Call) | `rpc` | at the call | cancels the call, which may have run |
+//!
 //! # Tasks
 //! [`Options::runtime`] chooses whether tasks are threads or run on tokio. All else is the same code. On either runtime, the
 //! application may block or `await`.

@@ -51,6 +51,7 @@
 //! | serialisation and network frames | [`wire`] (feature `wire`) |
 //! | a ready-made event loop on threads or tokio, with TCP and an embedded store | [`driver`] (feature `std` or `tokio`) |
 //! | a replicated service with `write(command).await` and `read(query).await` | [`driver::service`] |
+//! | the same for a state on disk, in SQLite or another embedded database | [`driver::service::DiskStateMachine`] |
 //! | a cluster in memory, for tests of your application | [`testing`] (feature `testing`) |
 //! | your application on the driver, under kills and partitions, from one seed | [`testing::simulation`] (features `testing` and `std`) |
 //! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
@@ -240,7 +241,7 @@ use quorate_core::{__require, internal};
 /// Compiles and runs the code of the manual. The package in `examples/tutorial` runs that of the tutorial.
 #[cfg(doctest)]
 mod manual {
-    #[cfg(all(feature = "raft", feature = "testing"))]
+    #[cfg(feature = "commit")]
     #[doc = include_str!("../README.md")]
     mod readme {}
 

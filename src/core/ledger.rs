@@ -18,8 +18,9 @@
 //!
 //! # How a machine learns that a record is durable
 //! No input reports a finished write. A node sends a message to itself instead, which the ledger releases behind all
-//! earlier records. A Raft leader acknowledges its own entries this way, so the code for followers counts them too, and
-//! a late completion is as harmless as any late message.
+//! earlier records. [`docs/learn/decisions.md`] has the reason.
+//!
+//! [`docs/learn/decisions.md`]: ../../quorate/manual/decisions/index.html
 //!
 //! # Example
 //! Outputs are carried out again after each batch, because its completion has released some.

@@ -17,11 +17,12 @@
 //! [`Change`], [`Message`] and [`Timer`] are internal: an event loop passes and stores them unread.
 //!
 //! # Which effects wait for a commit
-//! All messages and notices of the machine wait, even immediate ones. An immediate effect is safe before a record *of
-//! the same leader* is durable. But a deposed leader that does not know it yet would deny what its successor did. So
+//! All messages and notices of the machine wait, even immediate ones. A deposed leader must not answer: see [`docs/learn/decisions.md`]. So
 //! the outputs of a step wait until its records are committed; only the current leader can commit them. A step without
 //! records appends nothing, and waits for a [linearizable read](crate::raft::Request::Read) instead. Raft's own effects
 //! are not delayed.
+//!
+//! [`docs/learn/decisions.md`]: ../../quorate/manual/decisions/index.html
 //!
 //! # What is durable
 //! The records of one step form one command, or several if they exceed Raft's `max_command_bytes`. As on a disk, a crash

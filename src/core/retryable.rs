@@ -5,6 +5,14 @@
 /// An error describes one call, with the retries that its adapter has made. It knows nothing of your earlier calls. So once an attempt
 /// may have run, your loop must not report a later refusal as "nothing has changed". [`docs/guides/adapters.md`] has such a loop.
 ///
+/// # Special cases
+/// Locks, registrations and jobs make several writes for one call. So all their errors, except `Invalid`, count as "may have run".
+///
+/// A transaction that aborts with the error of a resource is transient, because that error may be a deadlock. For a refusal that no retry can change,
+/// return `Vote::No`, or `VoteNo` from the function of a `Postgres`.
+///
+/// The errors of starts, backups, recoveries, the outbox's relay and local channels are not `Retryable`.
+///
 /// [`docs/guides/adapters.md`]: ../../quorate/manual/adapters/index.html
 pub trait Retryable {
     /// Whether the request may have taken effect, in part or in full, or may still do so.

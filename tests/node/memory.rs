@@ -6,7 +6,7 @@ use crate::fixture::MTU;
 use crate::links::{Path, SECOND};
 use crate::service::{Load, Service};
 
-/// The settings of `docs/embed/event-loop.md`.
+/// The settings that the documentation of `WireOptions` names.
 fn small() -> Service {
     Service::started(3, MTU, 7, |config| {
         config.compact_after_bytes = 8 << 10;

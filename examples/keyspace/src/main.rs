@@ -3,6 +3,15 @@
 //! `listener` accepts connections, `grpc` and `gateway` decode requests, and `api` dispatches them. `kv`, `lease`, `watch`,
 //! `locks` and `members` translate between etcd's messages and [`quorate::coordination::keyspace`], which makes all decisions.
 //! `monitoring` has the probes and the metrics, `tls` the certificate for clients, and `limits` the options that bound resources.
+//!
+//! # Differences from etcd
+//! - Unknown fields and enum names get `Unimplemented`, because ignoring one could change the meaning of a request. So does a field of the request
+//!   in the query of a POST.
+//! - Requests with the header `Origin` are refused. Otherwise any web page could change keys on loopback.
+//! - Repeated calls of `Lock` or `Campaign` with one lease write their key again. A cancelled call leaves the key if
+//!   another call still waits, or if the key has reached the front.
+//! - Only keys with a lease directly below `NAME/` contend for a lock or an election: `shop/eu` is independent of `shop`.
+//! - An election renews no lease, and a restore raises the revision.
 
 mod api;
 mod cluster;

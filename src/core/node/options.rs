@@ -21,6 +21,16 @@ use crate::wire::frame::packet::{FRAGMENT_OVERHEAD, PACKET_OVERHEAD};
 /// | a call, its answer, or the input of a remote saga step | a message, less 128: 8,064 |
 /// | a register | 6,944 for key and value, and 992 for the key, with messages of 8 KiB |
 /// | the list of members | a message, less `max_chunk_bytes` and 192: 1,728 bytes with messages of 8 KiB, or 50 members with IPv4 addresses. See [`ChangeError::TooLong`](crate::raft::ChangeError::TooLong) |
+///
+/// Short messages narrow Raft's window, `max_inflight_bytes`, to 50 kB for each round trip. At 80 ms, a follower then keeps up with
+/// about 600 kB a second. For more, raise that limit, and the queues and socket buffers with it.
+///
+/// # A small device
+///
+/// By default, a replica retains up to 64 MiB of its log in memory. With a state of a few bytes and small commands, four settings hold its
+/// heap at 16 kB: `compact_after_bytes` and Raft's `max_cached_bytes` of 8 KiB, and Raft's `max_cached_entries` and `trailing_entries` of 32.
+/// The price is frequent snapshots, which a follower needs after a short absence. On a lossy link, add the fragments of the messages that
+/// were lost in the last 20 s, or lower `max_incomplete`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WireOptions {

@@ -30,6 +30,45 @@
 //! let end = schedule.on_failure(&mut attempts, Error::NotApplied(Cause::Full), Time::ZERO.after(timeout));
 //! assert_eq!(end, Err(Error::Unknown(Cause::Full)));
 //! ```
+//!
+//! # A write in a session
+//! ```
+//! use quorate::replicated::client::{
+//!     Attempts, RetrySchedule, RetryTiming, SessionClient, SessionWrite, WriteStep,
+//! };
+//! use quorate::replicated::{Cause, Error, SessionId};
+//! use quorate::time::Time;
+//! use std::time::Duration;
+//!
+//! fn main() -> Result<(), Error> {
+//!     let now = Time::ZERO;
+//!     let mut client = SessionClient::new(Duration::from_secs(15)); // one for the process
+//!     let mut write = SessionWrite::new(now); // these three for each command
+//!     let mut attempts = Attempts::numbered().at_any_node();
+//!     let mut schedule = RetrySchedule::new(RetryTiming::new(Duration::from_secs(10)), now);
+//!
+//!     assert_eq!(client.next(&mut write)?, WriteStep::OpenSession); // send Request::OpenSession
+//!     client.on_opened(Ok(SessionId(7)), now);
+//!     let first = client.next(&mut write)?; // send Request::Write with this number
+//!
+//!     let result = match schedule.on_failure(&mut attempts, Error::Unknown(Cause::TimedOut), now) {
+//!         Ok(pause) => {
+//!             assert_eq!(pause, Duration::from_millis(2)); // wait, then try any node
+//!             assert_eq!(client.next(&mut write), Ok(first)); // the same number, so it runs once
+//!             Ok(())
+//!         }
+//!         Err(error) => Err(error), // give up
+//!     };
+//!     client.finish(write, result);
+//!     assert_eq!(client.take_ended(), None); // otherwise send that request
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **Finish every write, whatever its result.** Then call `take_ended`, which names a session that is no longer needed. An unfinished write
+//! keeps the replicas from forgetting later responses. If you have changed `sessions.max_responses`, pass it to `with_max_responses`.
+//!
+//! Without a session, use `Attempts::idempotent()` or `Attempts::at_most_once()`. The latter repeats a command only while no attempt may have run.
 
 mod attempts;
 mod numbers;

@@ -51,14 +51,12 @@
 //! [`Config::probe_threshold`] corresponds to [`Config::threshold`]; at `1/probes` any failure reopens. An
 //! ignored or cancelled probe frees its place for another one.
 //!
-//! *A transition ends every outstanding token*, because it begins a new generation. The outcome of a call from
-//! the closed state says nothing about a service that has received no calls since.
+//! *A transition ends every outstanding token*, because it begins a new generation. [`docs/learn/decisions.md`] has the reasons for tokens.
 //!
 //! *Outstanding tokens are stored, not only counted.* With a bare count, a second end of one token would pass
-//! as the end of another, and would add a false outcome to the window. The cost is 24 bytes for each call in
-//! flight, and a limit ([`Refusal::Full`]). Because of the limit, every lost token would block a place for
-//! ever, so tokens have leases in every state. Leases also open the breaker when calls hang instead of failing,
-//! without waiting for the callers' own timeouts.
+//! as the end of another. Their number has a limit ([`Refusal::Full`]), so they have leases in every state.
+//!
+//! [`docs/learn/decisions.md`]: ../../../quorate/manual/decisions/index.html
 //!
 //! *An expired lease needs no new generation.* Serials are unique within a generation, so the breaker
 //! recognises the late end of an expired token while the other probes of the round still count.

@@ -19,6 +19,19 @@ use crate::driver::runtime::metrics::Metrics;
 ///     nodes.iter().filter_map(|node| node.join().err()).collect()
 /// }
 /// ```
+///
+/// # Live and ready
+/// | the node | live | ready |
+/// |---|---|---|
+/// | serves | yes | yes |
+/// | lacks its leader or its quorum, or catches up | yes | no |
+/// | receives its leader's heartbeats, but cannot connect to it | yes | no, after four times the longest election timeout |
+/// | is in a clean stop | yes | no |
+/// | has a disk that hangs | for a minute | no, after a few seconds |
+/// | has stopped, or has failed | no | no |
+///
+/// A CRDT, a node for calls, a `Host`, a served resource and a coordinator without replicas need no quorum. They are ready without their peers.
+/// A leader judges its quorum by heartbeats, and a leaderless member by its connections. So both stay ready beside peers whose disks hang. Probe every node.
 pub trait RunningNode: Send + Sync {
     /// Begins a clean stop: the node refuses new requests, and finishes the accepted ones within a timeout.
     fn shutdown(&self);

@@ -33,7 +33,7 @@ pub enum LoopAction<Mc: Machine> {
 /// monotonic time.
 ///
 /// If a load finds a damaged entry, this [reports](Machine::damage_request) it to the machine. A replica then replaces the entry with a
-/// new snapshot.
+/// new snapshot. To find damage before a load does, call [`Store::scrub`] now and then, and report the entries that it names.
 ///
 /// # Errors
 /// A write has failed, or a load without which the machine cannot continue. Drop the node and the store then.

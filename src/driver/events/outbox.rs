@@ -14,6 +14,9 @@ use crate::internal::events::{Round, Rounds};
 /// failure holds back the later rows of its key. The call reads past such keys, sends the rows of others, and then returns the
 /// first failure. It reads at most 16 times, because the destination may be down for all keys.
 ///
+/// So with a limit of 500, the refused rows of 8,000 keys hold back all later rows, until their destination accepts them. A full group
+/// can cause that: start its consumers, or raise `limit`. In PostgreSQL, each round passes over all rows of a refused key again.
+///
 /// ```no_run
 /// # use quorate::driver::events::{EventNode, RelayError, relay};
 /// # use quorate::events::{EventError, ExpectedVersion, outbox::Outbox};

@@ -13,7 +13,8 @@
 //!   [`Unverified`](PeerIdentity::Unverified) and without TLS, any host that can connect can act as a member. Likewise,
 //!   [`connect`](Link::connect) must verify that it has reached the [node](Destination::node) that was asked for, or others can read
 //!   its messages.
-//! - **Order, loss and duplicates.** On one connection, bytes arrive in order, once, and without gaps. A connection may end at any
+//! - **Order, loss and duplicates.** On one connection, bytes arrive in order, once, and without gaps, because a frame may span
+//!   several pieces. A connection may end at any
 //!   byte, and lose the rest: the protocols repeat their messages. Connections need no order among each other.
 //! - **A connection ends with either process.** Never reconnect below a `Duplex`. A node learns its peer's
 //!   [capabilities](crate::machine::Capabilities) and the [origin](crate::machine::Origin) of its messages once for each connection,

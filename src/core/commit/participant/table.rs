@@ -1,7 +1,6 @@
 //! The transaction table of a participant, and the limit on finished transactions.
 //!
-//! **Finished transactions leave a durable tombstone.** A delayed prepare can arrive after its transaction finished.
-//! Without a tombstone the participant would vote a second time, and could contradict what it has already sent.
+//! **Finished transactions leave a durable tombstone.** It answers a delayed prepare: see `docs/learn/decisions.md`.
 //!
 //! **A low watermark replaces the oldest tombstones.** A coordinator numbers its transactions upwards. An unknown
 //! transaction at or below the low watermark is never voted for. A tombstone with heuristic damage stays until an
