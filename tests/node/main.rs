@@ -11,12 +11,14 @@ mod links;
 mod memory;
 mod packets;
 mod polling;
+mod readiness;
 mod removals;
 mod replicas;
 mod service;
 mod slow_followers;
 #[path = "../support/tier.rs"]
 mod tier;
+mod unreadable;
 #[cfg(feature = "std")]
 mod with_driver;
 #[cfg(feature = "std")]
