@@ -3,8 +3,8 @@
 //! With a codec, they are retained as bytes. As a value, a delta has the whole struct of each record in which it sets one field.
 
 use alloc::borrow::Cow;
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Changes, Digest, Message, Purpose};
@@ -44,7 +44,7 @@ struct Retained<S> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 enum Content<S> {
-    Value(Box<Delta<S>>),
+    Value(Arc<Delta<S>>),
     Bytes(Encoded<S>),
 }
 
@@ -116,7 +116,7 @@ impl<S: DotStore> Retained<S> {
         let events = delta.events().clone();
         let entries = events.len().max(delta.history.overtaken.as_context().len());
         let Some(mut entry) = entry else {
-            return Self { events, bytes: 0, entries, content: Content::Value(Box::new(delta.clone())) };
+            return Self { events, bytes: 0, entries, content: Content::Value(Arc::new(delta.clone())) };
         };
         entry.bytes.shrink_to_fit();
         let unpacking = if entry.is_packed { events.len().saturating_mul(UNPACKED_EVENT_BYTES) } else { 0 };
