@@ -154,7 +154,7 @@ fn a_trace_of_a_fixed_bug_stops_where_the_behaviour_differs() {
     let (_, rules) = load_rules(&protocols, FIGURE_8).expect("a valid header");
     let replayed = rules.replay_file(FIGURE_8).expect("a valid trace");
     let refused = replayed.refused.expect("a correct leader does not commit that entry");
-    assert_eq!((refused.line, replayed.violations.len(), replayed.steps.len()), (17, 0, 15), "{refused}");
+    assert_eq!((refused.line, replayed.violations.len(), replayed.steps.len()), (16, 0, 14), "{refused}");
     // In these rules, unlike in the trace, votes wait until they are durable.
     let (_, rules) = load_rules(&protocols, TWO_WINNERS).expect("a valid header");
     let replayed = rules.replay_file(TWO_WINNERS).expect("a valid trace");

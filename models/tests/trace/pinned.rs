@@ -7,7 +7,6 @@ fn raft_figure_8_leader_completeness() {
 {"fire":{"node":0,"timer":"Election"},"says":"n0: timer election  [n0: follower -> candidate with 1 of 2, t3 -> t4]"}
 {"flush":{"node":0},"says":"n0: durable: t4 with a vote for n0"}
 {"deliver":{"from":0,"to":2,"message":{"RequestVote":{"term":4,"last":{"term":2,"index":2},"transfer":false}}},"says":"n0 -> n2: RequestVote t4 last (t2,i2)  [n2: t3 -> t4]"}
-{"drop":{"from":2,"to":0,"message":{"RequestVoteReply":{"term":4,"granted":false,"store":0}}},"says":"n2 -> n0: RequestVoteReply t4 refused (lost)"}
 {"deliver":{"from":0,"to":1,"message":{"RequestVote":{"term":4,"last":{"term":2,"index":2},"transfer":false}}},"says":"n0 -> n1: RequestVote t4 last (t2,i2)  [n1: t3 -> t4]"}
 {"flush":{"node":1},"says":"n1: durable: t4 with a vote for n0"}
 {"deliver":{"from":1,"to":0,"message":{"RequestVoteReply":{"term":4,"granted":true,"store":0}}},"says":"n1 -> n0: RequestVoteReply t4 granted  [n0: candidate with 1 of 2 -> leader, log [1 2] -> log [1 2 4]]"}
@@ -30,5 +29,5 @@ fn raft_figure_8_leader_completeness() {
 "#;
     let outcome = quorate_check::trace::check_regression(&quorate_models::raft::protocol(), trace);
     assert!(outcome.is_ok(), "{}", outcome.unwrap_err());
-    assert_eq!(outcome, Ok(15), "the number of replayed actions");
+    assert_eq!(outcome, Ok(14), "the number of replayed actions");
 }

@@ -29,6 +29,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn initial_worlds(&self) -> Vec<AnyWorld>;
     fn initial_world(&self, origin: usize) -> Option<AnyWorld>;
     fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
+    /// The same without the limit on messages in flight, for an action of a trace file.
+    fn apply_recorded(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
     /// Adds the worlds of [`Rules::successors`].
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
     /// The same successors, each with the actions that lead to it.
@@ -188,6 +190,10 @@ impl<S: Spec> AnyRules for Rules<S> {
 
     fn initial_world(&self, origin: usize) -> Option<AnyWorld> {
         self.initial_world(origin).map(AnyWorld::new)
+    }
+
+    fn apply_recorded(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused> {
+        self.apply_unbounded(world.typed(), &action.typed::<S>()).map(|applied| AnyWorld::new(applied.world))
     }
 
     fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused> {

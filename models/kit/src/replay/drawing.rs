@@ -25,7 +25,7 @@ pub(super) fn drawing(
     let mut scene = DrawingBuilder::new(rules, &world);
     for (at, action) in recorded.trace.actions.iter().enumerate() {
         let next = rules
-            .apply_keeping_names(&world, action)
+            .apply_recorded(&world, action)
             .map_err(|refused| rules.refusal(&world, recorded, at, refused))?;
         let at_ns = recorded.times.get(at).copied().flatten().map(|time| time.0);
         let text = rules.describe(&world, action, &next);

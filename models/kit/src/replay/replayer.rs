@@ -79,6 +79,9 @@ pub struct Minimised {
 pub trait Replayer: Send + Sync {
     /// Replays a trace file, and evaluates every property after each action.
     ///
+    /// The limit on messages in flight does not apply. Otherwise one more message in a later version of the machine would end a
+    /// regression test before its bug.
+    ///
     /// # Errors
     /// The file is invalid. An action that is not possible is no error, but reported in [`Replayed::refused`].
     fn replay_file(&self, text: &str) -> Result<Replayed, TraceError>;
@@ -125,7 +128,7 @@ impl dyn AnyRules {
                 not_replayed = actions.len() - at;
                 break;
             }
-            match self.apply_keeping_names(&world, action) {
+            match self.apply_recorded(&world, action) {
                 Ok(next) => {
                     steps.push(self.describe(&world, action, &next));
                     violations.record(self, &next, at + 1);

@@ -87,7 +87,7 @@ impl<S: Spec> Rules<S> {
     }
 
     /// Like [`apply_keeping_names`](Self::apply_keeping_names), without the limit on messages in flight.
-    pub(super) fn apply_unbounded(
+    pub(crate) fn apply_unbounded(
         &self,
         world: &World<S>,
         action: &ActionOf<S>,
