@@ -62,6 +62,7 @@ use crate::coverage::Coverage;
 use crate::engine::{Check, Progress, RunOptions};
 use crate::erased::AnyRules;
 use crate::gaps::{add_gaps, judged_alone};
+use crate::numbering;
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
 use crate::skipped;
@@ -239,7 +240,8 @@ pub fn run<S: Spec>(rules: Rules<S>, options: &RunOptions, progress: &Progress) 
 /// message has a shortest trace in words, the machines at its end, and the path of a drawing in the temporary directory.
 #[track_caller]
 pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Builtin, skipped::BY_SEARCH);
+    assert_search(spec.clone(), limits, Explorer::Builtin, skipped::BY_SEARCH);
+    numbering::announce(&spec, limits);
 }
 
 /// As [`assert_holds`], with [`stateright`] as the engine.
@@ -248,7 +250,8 @@ pub fn assert_holds<S: Spec>(spec: S, limits: Limits) {
 /// As [`assert_holds`].
 #[track_caller]
 pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
-    assert_search(spec, limits, Explorer::Stateright, skipped::BY_SEARCH);
+    assert_search(spec.clone(), limits, Explorer::Stateright, skipped::BY_SEARCH);
+    numbering::announce(&spec, limits);
 }
 
 /// `unjudged` has the kinds of claims that the caller does not judge either.

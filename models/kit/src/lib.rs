@@ -65,6 +65,7 @@ pub mod history;
 pub mod liveness;
 pub mod network;
 pub mod node;
+mod numbering;
 mod panics;
 mod per_thread;
 pub mod planted;

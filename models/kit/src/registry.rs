@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::check::Protocol;
+use crate::numbering;
 use crate::skipped;
 use crate::spec::Spec;
 use crate::world;
@@ -38,6 +39,7 @@ impl Registry {
     /// The world is named `world`. If the spec has a `LeadsTo`, a second one named `liveness` judges that under the same limits.
     #[must_use]
     pub fn of_world<S: Spec>(protocol: &'static str, spec: S, limits: world::Limits) -> Self {
+        numbering::announce(&spec, limits);
         let test_path = expression_of_world(protocol, std::any::type_name::<S>(), &limits);
         let has_liveness = !spec.extensions().liveness.leads_to().is_empty();
         let setup = move |_| (spec.clone(), limits);

@@ -2,15 +2,9 @@
 
 use crate::explore::{Explorer, assert_search};
 use crate::liveness::assert_claims_hold;
+use crate::numbering::{UNCOUNTED, lacks_count};
 use crate::spec::Spec;
-use crate::walk::walk_from;
-use crate::world::{Limits, Rules, Spent, World, draws_from};
-
-/// The length of the walk that looks for numbered requests.
-const PROBE_ACTIONS: usize = 256;
-
-const UNCOUNTED: &str = "VACUOUS: `Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set \
-                         `Limits::requests`";
+use crate::world::{Limits, Rules};
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all that the spec declares holds: each safety property,
 /// each `sometimes`, and each [`LeadsTo`](crate::liveness::LeadsTo).
@@ -38,27 +32,6 @@ pub fn assert_all_hold_with_stateright<S: Spec>(spec: S, limits: Limits) {
 #[track_caller]
 fn assert_all<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     assert_search(spec.clone(), limits, explorer, &[]);
-    let rules = Rules::new(spec, limits);
-    if limits.requests.is_none() {
-        assert_requests_are_unnumbered(&rules.with_empty_caches());
-    }
-    assert_claims_hold(rules);
-}
-
-/// A walk counts requests without a limit, and a search does not. Both must offer the same ones.
-fn assert_requests_are_unnumbered<S: Spec>(rules: &Rules<S>) {
-    let offered = |world: &World<S>| {
-        let mut requests = Vec::new();
-        world.ids().for_each(|id| rules.spec().requests(world, id, &mut requests));
-        requests
-    };
-    let Some(start) = rules.initial_world(0) else { return };
-    let mut draw = draws_from(&"requests");
-    let choices = (0..PROBE_ACTIONS).map(|_| u16::try_from(draw(1 << u16::BITS)).unwrap_or(0));
-    walk_from(rules, 0, start, choices, |_, _, world| {
-        let spent = Spent { requests: 0, ..*world.spent() };
-        let mut uncounted = world.clone();
-        uncounted.counted = Some(Box::new(spent));
-        assert!(offered(world) == offered(&uncounted), "{UNCOUNTED}");
-    });
+    assert!(!lacks_count(&spec, limits), "VACUOUS: {UNCOUNTED}");
+    assert_claims_hold(Rules::new(spec, limits));
 }

@@ -77,11 +77,7 @@ fn a_false_claim_fails_or_is_named_as_not_judged() {
     if env::var_os(IS_CHILD).is_some() {
         return run_cells();
     }
-    let folder = tempfile::tempdir().unwrap();
-    let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
-    child.env(IS_CHILD, "yes").env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
-    let output = String::from_utf8(child.output().unwrap().stderr).unwrap();
+    let output = output_of_child();
     let mut cells = output.split('\0').skip(1);
     for (name, skipped, _) in ENTRY_POINTS {
         for flaw in FLAWS {
@@ -99,6 +95,28 @@ fn a_false_claim_fails_or_is_named_as_not_judged() {
             assert!(is_right, "{name}, {flaw:?}: {cell}");
         }
     }
+}
+
+#[test]
+fn numbered_requests_without_a_limit_are_named_as_not_judged() {
+    if env::var_os(IS_CHILD).is_some() {
+        let limits = Limits::faults(2, 0, 0);
+        quorate_check::assert_holds(Flaw::IsDiskless, limits);
+        quorate_check::assert_holds_with_stateright(Flaw::IsDiskless, limits);
+        let _ = Registry::of_world("courier", Flaw::IsDiskless, limits);
+        return;
+    }
+    let output = output_of_child();
+    assert_eq!(output.matches("NOT JUDGED: later requests").count(), 3, "{output}");
+}
+
+/// Runs the calling test in another process, and returns its standard error.
+fn output_of_child() -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let mut child = Command::new(env::current_exe().unwrap());
+    child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    child.env(IS_CHILD, "yes").env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
+    String::from_utf8(child.output().unwrap().stderr).unwrap()
 }
 
 /// Whether `line` names the false claim, or its whole kind, as not judged.

@@ -1,0 +1,42 @@
+//! Finds specs that number their requests by a count which a search does not keep.
+
+use crate::skipped;
+use crate::spec::Spec;
+use crate::walk::walk_from;
+use crate::world::{Limits, Rules, Spent, World, draws_from};
+
+/// The length of the walk that looks for numbered requests.
+const PROBE_ACTIONS: usize = 256;
+
+pub(crate) const UNCOUNTED: &str = "`Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set `Limits::requests`";
+
+/// Whether a walk, which counts requests without a limit, is offered other ones than a search.
+pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
+    if limits.requests.is_some() {
+        return false;
+    }
+    let offered = |world: &World<S>| {
+        let mut requests = Vec::new();
+        world.ids().for_each(|id| spec.requests(world, id, &mut requests));
+        requests
+    };
+    let rules = Rules::new(spec.clone(), limits);
+    let Some(start) = rules.initial_world(0) else { return false };
+    let mut draw = draws_from(&"requests");
+    let choices = (0..PROBE_ACTIONS).map(|_| u16::try_from(draw(1 << u16::BITS)).unwrap_or(0));
+    let mut differs = false;
+    walk_from(&rules, 0, start, choices, |_, _, world| {
+        let spent = Spent { requests: 0, ..*world.spent() };
+        let mut uncounted = world.clone();
+        uncounted.counted = Some(Box::new(spent));
+        differs |= offered(world) != offered(&uncounted);
+    });
+    differs
+}
+
+/// Prints a missing count as a reservation, for the calls whose verdict does not depend on it.
+pub(crate) fn announce<S: Spec>(spec: &S, limits: Limits) {
+    if lacks_count(spec, limits) {
+        skipped::announce(&format!("NOT JUDGED: later requests. {UNCOUNTED}"));
+    }
+}
