@@ -465,3 +465,16 @@ fn a_failed_trial_is_repeated_once_the_others_are_dead() {
         assert_eq!(call_avoiding(balancer, &[second, third], Outcome::Succeeded), ejected);
     }
 }
+
+#[test]
+fn a_failed_trial_attracts_no_last_retry_after_its_ejection() {
+    let [dead, second, third] = [0, 1, 2].map(EndpointId);
+    let balancer = &mut balancer(RoundRobin, &[1; 3], |_| {});
+    for _ in 0..6 {
+        call_avoiding(balancer, &[second, third], Outcome::Failed);
+    }
+    balancer.poll(Time::ZERO.after(Duration::from_secs(3600)));
+    assert!(balancer.is_eligible(dead));
+    let picks = (0..9).map(|_| call_avoiding(balancer, &[second, third], Outcome::Cancelled));
+    assert_eq!(picks.filter(|picked| *picked == dead).count(), 3, "only its ordinary share");
+}

@@ -243,21 +243,22 @@ impl History {
         let untried = status.iter().filter(|of| of.is_up && !avoid.contains(&of.id));
         let untried = untried.filter(|of| !(of.is_ejected && of.has_hung));
         // If the last call of each eligible endpoint has failed too, the balancer may choose either kind.
-        let is_doubtful = |id| avoid.len() > 1 && self.failed_trials.contains(&id);
-        let is_spare = |of: &EndpointStatus| of.is_ejected && !of.is_eligible && is_doubtful(of.id);
-        let takes_spare = status.iter().any(|of| of.id == token.endpoint() && is_spare(of));
-        ensure(!takes_spare || candidates.iter().all(|of| self.failed.contains(&of.id)), PREFERS_LIVE)?;
-        let untried = untried.filter(|of| takes_spare || !is_spare(of));
+        let is_spare = |id| avoid.len() > 1 && !avoid.contains(&id) && self.failed_trials.contains(&id);
+        let takes_spare =
+            is_spare(token.endpoint()) && candidates.iter().all(|of| self.failed.contains(&of.id));
+        let is_wanted = |id| !avoid.contains(&id) && (takes_spare || !is_spare(id));
+        let untried = untried.filter(|of| is_wanted(of.id));
         let is_last_resort = untried.clone().all(|of| of.is_ejected);
         let untried = untried.filter(|of| is_last_resort || !of.is_ejected);
         let mut next_priority = untried.clone().map(|of| of.endpoint.priority).min();
-        if candidates.iter().any(|of| !avoid.contains(&of.id)) {
-            candidates.retain(|of| !avoid.contains(&of.id));
+        if candidates.iter().any(|of| is_wanted(of.id)) {
+            candidates.retain(|of| is_wanted(of.id));
             next_priority = None;
         } else if next_priority.is_some() {
             candidates = untried.filter(|of| Some(of.endpoint.priority) == next_priority).collect();
         }
         let property = match next_priority {
+            _ if is_spare(token.endpoint()) => PREFERS_LIVE,
             Some(_) if is_last_resort => LAST_RESORT,
             Some(_) => SPILLS,
             None => ELIGIBLE,

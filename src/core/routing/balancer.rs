@@ -313,9 +313,9 @@ impl Balancer {
     /// priority: by its key, or else at random by weight. If it names all healthy endpoints, the call goes to an ejected one
     /// that is up and has not [hung](EndpointStatus::has_hung), chosen in the same way.
     ///
-    /// An ejected endpoint that has failed such a retry, and has not answered since, must not use up the last attempt of other calls.
-    /// So if `avoid` names several attempts, it is picked only if all eligible endpoints are dead too: each has failed five calls
-    /// in a row, or all its calls.
+    /// An endpoint that has failed such a retry, and has not answered since, must not use up the last attempt of other calls.
+    /// So if `avoid` names several attempts, it counts as avoided too, even after its ejection. The exception is that all eligible
+    /// endpoints are dead: each has failed five calls in a row, or all its calls.
     ///
     /// # Errors
     /// As [`pick`](Self::pick).

@@ -52,7 +52,11 @@ impl Balancer {
     /// Puts the eligible endpoints into `scratch` that are not avoided and, if there are such, warm enough for this pick.
     fn narrow(&mut self, key: Option<&[u8]>, avoid: &[EndpointId], choose: &mut impl FnMut(u32) -> u32) {
         let (now, entries) = (self.health.now(), &self.entries);
-        self.scratch.extend(self.eligible.iter().filter(|at| !avoid.contains(&entries[**at].id)));
+        for &at in &self.eligible {
+            if !avoid.contains(&entries[at].id) && !self.is_passed_over(&entries[at], avoid) {
+                self.scratch.push(at);
+            }
+        }
         if now < self.all_warm_at {
             // A key always draws the same step, so it moves to a warming endpoint once.
             let step = key.map_or_else(|| choose(WARMTH_STEPS).into(), xxh3_64) % u64::from(WARMTH_STEPS);
@@ -91,13 +95,15 @@ impl Balancer {
         if tried.contains(&entry.id) || !self.health.is_up(entry.id) {
             return false;
         }
-        if !self.health.is_ejected(entry.id) {
-            return true;
-        }
+        !(self.is_passed_over(entry, tried) || (entry.has_hung && self.health.is_ejected(entry.id)))
+    }
+
+    /// Whether a failed trial keeps this retry from the endpoint. The end of its ejection does not show that it works again.
+    fn is_passed_over(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
         // A server that has just stopped does not count as dead yet. So a first retry, or a first trial, does not wait for that.
-        let is_worth_a_trial = tried.len() == 1 || !entry.has_failed_trial;
+        let is_worth_a_trial = tried.len() <= 1 || !entry.has_failed_trial;
         let are_others_dead = || self.eligible.iter().all(|at| only_fails(&self.entries[*at]));
-        !entry.has_hung && (is_worth_a_trial || are_others_dead())
+        !is_worth_a_trial && !are_others_dead()
     }
 
     /// The positions that this pick chooses from, in order. Never empty.
