@@ -113,6 +113,20 @@ fn checks_that_fail_hang_or_panic_take_an_endpoint_down() {
 }
 
 #[test]
+fn a_slow_check_does_not_lengthen_the_interval() {
+    block_on(async {
+        let balancer = shared(&["fails", "slow"]);
+        let second = Duration::from_secs(1);
+        let checks = balancer.run_checks(second, second, |target: Arc<Named>| async move {
+            tokio::time::sleep(second / 2).await;
+            target.0 == "slow"
+        });
+        assert!(tokio::time::timeout(3 * second, checks).await.is_err());
+        assert!(balancer.status().iter().map(|it| it.is_up).eq([false, true]));
+    });
+}
+
+#[test]
 fn a_shared_pick_does_not_allocate() {
     let balancer = shared(&["a", "b"]);
     let call = || balancer.pick().unwrap().finish(Outcome::Succeeded);

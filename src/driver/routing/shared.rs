@@ -94,8 +94,8 @@ impl<T> SharedBalancer<T> {
         })
     }
 
-    /// Checks all endpoints concurrently, waits for `interval`, and repeats until the future is dropped. A check fails if it
-    /// returns false, panics, or takes longer than `timeout`.
+    /// Checks all endpoints concurrently, once in each `interval`, until the future is dropped. A round that takes longer delays
+    /// the next one. A check fails if it returns false, panics, or takes longer than `timeout`.
     ///
     /// # Panics
     /// Outside a tokio runtime with timers.
@@ -113,6 +113,7 @@ impl<T> SharedBalancer<T> {
         use crate::driver::runtime::{catch_unwind, catching, on_tokio};
 
         loop {
+            let began = Moment::now();
             let targets = lock(&self.0.state).targets.clone();
             let begin = |(endpoint, target)| {
                 // A check can panic before it returns its future, and while that future runs.
@@ -125,7 +126,7 @@ impl<T> SharedBalancer<T> {
             };
             let checks = targets.into_iter().map(begin).collect();
             on_tokio::each(checks, |(endpoint, passed)| self.checked(endpoint, passed)).await;
-            on_tokio::sleep(interval).await;
+            on_tokio::sleep(interval.saturating_sub(began.elapsed())).await;
         }
     }
 
