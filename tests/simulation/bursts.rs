@@ -12,7 +12,7 @@ pub const COMMAND_BYTES: usize = 6000;
 pub const OVERLOADED: &str = "burst: a write fails or is slow";
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The steady load is 40 % of the link.
+/// The steady load is 40 % of the link, unless that is over half of the capacity.
 const STEADY_INTERVAL: Duration = Duration::from_millis(125);
 /// The time from the end of a burst until each write succeeds promptly. Clients of the keyspace retry for most of it.
 const RECOVERY: Duration = Duration::from_secs(30);
@@ -29,8 +29,10 @@ where
     sim.set_links(Duration::from_millis(20), Some(SLOWEST));
     let (writes, length) = sim.pick(&[(60, SECOND), (200, SECOND), (400, 10 * SECOND)]);
     sim.note(format_args!("a burst of {writes} writes in {length:?}"));
+    // Some seeds draw limits under which the nodes cannot fill the link.
+    let interval = (2 * time_of_a_write(sim, nodes, write).await).clamp(STEADY_INTERVAL, 2 * STEADY_INTERVAL);
     let recovered = length + RECOVERY;
-    let steady = (0..).map(|at| STEADY_INTERVAL * at).take_while(|time| *time < recovered + JUDGED);
+    let steady = (0..).map(|at| interval * at).take_while(|time| *time < recovered + JUDGED);
     let mut arrivals: Vec<_> = steady.chain((0..writes).map(|at| length * at / writes)).collect();
     arrivals.sort();
 
@@ -64,4 +66,24 @@ where
     };
     sim.concurrently(all.len(), async |at| all[at].call(async |node| callers(node, at).await).await.unwrap())
         .await;
+}
+
+/// The inverse of the capacity, as callers find it who wait for their replies.
+async fn time_of_a_write<H: Daemon, F, T, E>(sim: Sim, nodes: &SimNodes<H>, write: fn(&H) -> F) -> Duration
+where
+    F: Future<Output = Result<T, E>>,
+    T: Debug,
+    E: Debug,
+{
+    const CALLERS: u32 = 9;
+    const ROUNDS: u32 = 6;
+
+    let start = sim.now();
+    let caller = async |_| {
+        for _ in 0..ROUNDS {
+            nodes.retry(async |node| write(node).await).await;
+        }
+    };
+    sim.concurrently(CALLERS as usize, caller).await;
+    (sim.now() - start) / (CALLERS * ROUNDS)
 }
