@@ -1,7 +1,6 @@
 //! Registration: a node whose disk was emptied or replaced is kept out of elections and replication.
 //!
-//! Such a node has forgotten its votes and acknowledgements. Under its old id it could help to elect a leader that
-//! lacks an acknowledged entry. Therefore:
+//! `docs/learn/decisions.md` has the reason. The rules are:
 //! - Each store (disk) has a random id, drawn in the node's first step.
 //! - A voter records one store id for each node, and refuses every other.
 //! - A node takes part only once every other voter has recorded its id and it has recorded theirs, all of it durably.
