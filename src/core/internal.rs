@@ -92,7 +92,7 @@ pub mod wire {
 #[cfg(feature = "saga")]
 pub mod saga {
     pub use crate::saga::workflow::calls::{AfterCall, CallTable};
-    pub use crate::saga::workflow::failures::shortened;
+    pub use crate::saga::workflow::failures::{NOT_YET, shortened};
     pub use crate::saga::workflow::lanes::LaneId;
 
     pub fn retrying_sagas(engine: &crate::saga::workflow::Engine) -> impl Iterator<Item = (LaneId, usize)> {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::definition::{Catalog, decode};
 use super::{Error, Status, Value};
+use crate::internal::saga::NOT_YET;
 use crate::saga::workflow::{StepState, Workflow};
 use crate::saga::{Action, Cause, SagaId, StepId, StepSet};
 
@@ -123,7 +124,7 @@ impl Report {
     }
 
     /// The reason of the last refusal or failure of the step `name` or of its compensation, cut to 256 bytes. The success of
-    /// the step clears it, and so does its answer "not yet". An empty reason counts as none.
+    /// the step clears it, and so does its answer "not yet".
     ///
     /// A step that has never succeeded retains its own error before that of its compensation:
     /// `sold out; its compensation: connection reset`.
@@ -183,9 +184,9 @@ impl Report {
     }
 }
 
-/// The answer "not yet" leaves an empty text, which is no error.
+/// The answer "not yet" is stored as an error, but is none.
 fn error_of(state: &StepState) -> Option<&str> {
-    state.error.as_deref().filter(|error| !error.is_empty())
+    state.error.as_deref().filter(|error| *error != NOT_YET)
 }
 
 impl fmt::Display for Report {

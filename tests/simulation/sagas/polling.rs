@@ -75,6 +75,36 @@ fn a_pause_survives_a_crash_and_ends_with_the_deadline() {
 }
 
 #[test]
+fn an_empty_reason_is_still_an_error() {
+    once(|_| {
+        let saga = Saga::new("s").blocking_pivot("a", |_| Err::<(), _>(Failure::refused("")));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        let report = ok(sagas.run(&saga, "a", &()));
+        assert_eq!(report.error("a"), Some(""));
+        assert_eq!(report.steps()[0].last_error.as_deref(), Some(""));
+    });
+}
+
+#[test]
+fn a_pause_of_a_compensation_clears_only_its_own_error() {
+    once(|sim| {
+        let undo = |step: Step<Duration>, _| match step.call_number() {
+            2 => Err("a reset".into()),
+            _ => poll(step),
+        };
+        let polls = Saga::new("polls").deadline(SECOND).blocking_step("a", poll, undo);
+        let fails = Saga::new("fails").blocking_step("a", |_| Err("sold out".into()), undo);
+        let fails = fails.policy(|policy| policy.backoff = 4 * SECOND).deadline(SECOND);
+        let sagas = Setup::new().with(&polls).with(&fails).open(DIRECTORY).unwrap();
+        for (saga, key, error) in [(&polls, "polls", None), (&fails, "fails", Some("sold out"))] {
+            ok(sagas.start(saga, key, &HOUR));
+            assert_eq!(calls_after(sim, 10 * SECOND, &sagas, key), 3);
+            assert_eq!(ok(sagas.get(key)).error("a"), error);
+        }
+    });
+}
+
+#[test]
 fn each_node_wakes_a_step_and_nothing_else() {
     once(|sim| {
         let saga = Saga::new("s").blocking_step_without_undo("poll", poll);

@@ -12,6 +12,8 @@ use crate::saga::{Action, SagaId, StepId, StepSet};
 
 /// Stands between the error of a step and that of its compensation.
 const SEPARATOR: &str = "; its compensation: ";
+/// The stored error of a step that has answered "not yet", because no event can remove an error. Reports omit it.
+pub const NOT_YET: &str = "(not yet)";
 
 impl Engine {
     /// Ends a call of an earlier run.
@@ -73,7 +75,7 @@ impl Workflow {
         if cause.is_empty() {
             return reason.into();
         }
-        if reason.is_empty() || reason == cause {
+        if reason.is_empty() || reason == NOT_YET || reason == cause {
             return cause.into();
         }
         let room = MAX_NAME_BYTES - SEPARATOR.len();

@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::failures::NOT_YET;
 use super::{Command, Engine, Entry, Event, MAX_NAME_BYTES, Refusal, WallTime, Work};
 use crate::id::RequestId;
 use crate::machine::Context;
@@ -51,7 +52,7 @@ impl Engine {
             // Ends the call with an unknown outcome.
             Event::Interrupted(step),
             // Without a running call, this only replaces the error.
-            Event::Failed(step, saga.error_after(step, ""), ends_at),
+            Event::Failed(step, saga.error_after(step, NOT_YET), ends_at),
             // Resets the attempts and the restarts.
             Event::Progress(Progress::Unstuck(step)),
             Event::WaitsUntil(step, ends_at),

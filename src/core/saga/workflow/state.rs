@@ -64,7 +64,7 @@ pub struct StepState {
     #[cfg_attr(feature = "serde", serde(default, with = "super::serial"))]
     pub result: Option<Arc<[u8]>>,
     /// The reason of its last refusal or failure, unless it succeeded afterwards. If it has no result, the last error of its
-    /// compensation follows its own. The answer "not yet" has an empty reason.
+    /// compensation follows its own. The answer "not yet" has the reason `(not yet)`.
     pub error: Option<Arc<str>>,
     /// The end of its sleep, of its wait for a signal, of its backoff, or of its pause.
     pub wakes_at: Option<WallTime>,
