@@ -75,6 +75,20 @@ fn a_pause_survives_a_crash_and_ends_with_the_deadline() {
 }
 
 #[test]
+fn a_cancel_during_a_poll_waits_for_no_pause() {
+    once(|sim| {
+        let cancel_and_poll = |step: Step<Duration>| {
+            step.sagas()?.cancel(step.key()).wait()?;
+            poll(step)
+        };
+        let saga = Saga::new("s").blocking_step("poll", cancel_and_poll, |_, _| Ok(()));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.run(&saga, "a", &HOUR)).status(), Status::Compensated);
+        assert!(sim.now() < SECOND, "{:?}", sim.now());
+    });
+}
+
+#[test]
 fn an_empty_reason_is_still_an_error() {
     once(|_| {
         let saga = Saga::new("s").blocking_pivot("a", |_| Err::<(), _>(Failure::refused("")));

@@ -7,7 +7,7 @@ use quorate::driver::sharding::{RecoveryError, SalvageSources, Setup};
 use quorate::id::{ClusterId, NodeId};
 use quorate::sharding::MAP;
 use quorate::testing::simulation::{Fault, Sim, SimNode};
-use quorate_core::internal::sharding::{BACKUP_MAGIC, Block, Blocks};
+use quorate_core::internal::sharding::{BACKUP_MAGIC, BackupCall, Block, Blocks, Call};
 
 use super::disasters::lose;
 use super::fixture::{Fixture, Member, launch, long_scenario, patient, setup_of, sleep};
@@ -191,6 +191,26 @@ fn a_recovery_changes_nothing_without_its_best_survivor() {
             }
         }
         assert_eq!(stale.length(0), Ok(2));
+    });
+}
+
+#[test]
+fn a_restore_spares_a_survivor_that_it_cannot_fetch() {
+    long_scenario(|_| {
+        let network = LossyNetwork::default();
+        let fixture = lossy_cluster(&network, 4, 2);
+        let group = fixture.node(1).owner(0);
+        let members = fixture.node(1).layout().group(group).unwrap().members.clone();
+        let outsider = fixture.node((1..=4).find(|id| members.iter().all(|it| it.0 != *id)).unwrap());
+        let backup = outsider.back_up();
+        outsider.append(0).unwrap();
+        lose(&fixture, &members[1..]);
+
+        let is_fetch = |call: &Call| matches!(call, Call::Backup(_, BackupCall::Fetch(..)));
+        network.fail(is_fetch, 0..usize::MAX, Mishap::Absent);
+        let refusal = outsider.with(|node| node.restore_from(&backup[..])).unwrap_err();
+        assert!(matches!(refusal, RecoveryError::NewerSource(_)), "{refusal:?}");
+        assert!(refusal.to_string().contains("has not delivered"), "{refusal}");
     });
 }
 
