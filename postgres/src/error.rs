@@ -38,7 +38,8 @@ pub enum Error {
     /// `RESET ALL` has the same result, because it removes the setting that marks the transaction.
     ///
     /// The abort of such a branch is [not retryable](BranchEnded). But its caller learns only the first cause of an abort: a timeout, a lost
-    /// connection or the error of a parallel prepare can hide this one.
+    /// connection, a panic or the error of a parallel prepare can hide this one. So does an error of the function after its `ROLLBACK`,
+    /// although each statement between the two has committed.
     TransactionEnded,
     /// The prepared transaction of this name is missing, and this server lacks its commit: a failover has lost it, an operator has
     /// ended it, or the server has [replaced](crate::Options::accepted_server) another. See [a lost branch](crate#a-lost-branch).
