@@ -132,6 +132,7 @@ impl<I: Value> Step<I> {
     ///
     /// # Errors
     /// [`Error::Stopped`], if the node has no handle left. During a stop, each request fails with that error too.
+    /// Passing it on costs an attempt, so a step with few attempts should answer [`Failure::not_yet`] instead.
     pub fn sagas(&self) -> Result<Sagas, Error> {
         let node = self.invocation.node.upgrade().ok_or(Error::Stopped)?;
         Ok(Sagas(node, None))
