@@ -29,6 +29,18 @@ pub use crate::replicated::watch::Watch;
 #[cfg(feature = "std")]
 pub use functions::*;
 
+/// Whether two replicas agree in all that their logs decide: the application's state, the sessions, the version and the rules.
+#[cfg(feature = "check")]
+pub fn have_equal_states<S>(
+    one: &crate::replicated::Replica<S>,
+    other: &crate::replicated::Replica<S>,
+) -> bool
+where
+    S: Application<Response: PartialEq> + PartialEq,
+{
+    one.applier.state == other.applier.state
+}
+
 #[cfg(feature = "std")]
 mod functions {
     use alloc::sync::Arc;
