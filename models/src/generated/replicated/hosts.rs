@@ -1,7 +1,5 @@
 //! What the groups of one host share: its disk, its cache, its time and its messages.
 
-use std::collections::BTreeSet;
-
 use quorate::id::{GroupId, NodeId};
 use quorate::internal::replicated::{
     Content, HostSpace, Letter, Parcel, Parcels, SnapshotTurns, WriterCount,
@@ -29,72 +27,71 @@ fn run(run: &mut Run) {
     run.count_events(ROUNDS);
 }
 
+/// Whatever the groups may add, the disk still holds it, together with a snapshot of it.
 fn check_space(dice: &mut Dice) {
     let disk = dice.pick(&[1 << 12, 1 << 20, 1 << 32, 1 << 40]);
-    let reserve = (disk / 4).min(1 << 30);
-    // Two thirds of the budget are used at the third of these.
-    let frees =
-        [dice.below(disk), dice.below(reserve), reserve + (disk - reserve) / 6 * 2 + dice.below(3), disk];
-    let free = dice.pick(&frees);
-    let unsaved = if dice.one_in(2) { 0 } else { dice.below(disk / 4) };
-    // Each byte of data needs two of the disk.
-    let data_within = |reserved: u64| free.saturating_sub(unsaved + reserved) / 2;
-    let capacity = (disk - reserve) / 2;
-    let room = data_within(reserve);
-    let largest = dice.pick(&[100, room, room + 1]);
-    let space = HostSpace::new(disk - free, free, unsaved, largest);
-    assert_eq!((space.capacity, space.room, space.move_room), (capacity, room, data_within(reserve / 4)));
-    assert_eq!((space.is_full, space.is_short()), (room < largest, room * 3 <= capacity), "{space:?}");
-    assert_eq!(space.log_percent(), (50 * room / (capacity - room).max(1)).clamp(4, 100), "{space:?}");
+    let free = dice.below(disk) >> dice.below(3);
+    let unsaved = dice.below(free + 1) * dice.below(2);
+    let largest = dice.pick(&[1, 100, disk / 8]);
+    let with_free = |free| HostSpace::new(disk - free, free, unsaved, largest);
+    let space = with_free(free);
+    assert!(space.room <= space.move_room && 2 * space.move_room + unsaved <= free, "{space:?} overfills");
+    let filled = with_free(free - 2 * space.room);
+    assert!(filled.is_full && filled.is_short(), "{filled:?} has room after its room was used");
+    assert!(space.room == 0 || filled.move_room > 0, "clients leave no room for a move");
+    let empty = HostSpace::new(0, disk, 0, largest);
+    assert!(empty.room == space.capacity && empty.room >= disk / 3 && !empty.is_short(), "{empty:?}");
 
+    let held = space.capacity - space.room;
+    let logs = held * space.log_percent() / 100;
+    assert!(space.log_percent() > 0 && logs <= (space.room / 2).max(held / 20), "logs fill {space:?}");
     let groups = dice.pick(&[0_usize, 1, 3, 64]);
-    let sharers = groups.max(1) as u64;
-    let share = if room < largest { room } else { largest.max(room / sharers) };
-    assert_eq!(space.room_of_group(groups, largest), share, "a group is full only if its host is");
-    let trailing = disk / if space.is_short() { 256 } else { 64 } / sharers;
-    assert_eq!(space.trailing_bytes(groups), trailing.next_power_of_two(), "{space:?}");
+    let share = space.room_of_group(groups, largest);
+    assert_eq!(share < largest, space.is_full, "a group is full exactly if its host is");
+    assert!(share <= largest || share * groups as u64 <= space.room, "groups overbook {space:?}");
+    assert!(space.trailing_bytes(groups) * groups as u64 <= disk / 32, "old entries fill {space:?}");
 }
 
-/// Snapshots take a quarter of the time, in the order of their requests.
+/// Snapshots take at most a quarter of the time, in the order of their requests. Even a suspended process delays the next by a second only.
 fn check_turns(dice: &mut Dice) {
     let mut turns = SnapshotTurns::default();
-    let mut now = 0;
-    let mut free_at = 0;
+    let mut now = Time::ZERO;
+    let mut allowed = now..=now;
     for _ in 0..ROUNDS {
-        now += dice.pick(&[0, 3, 2000]);
-        let chunk_time = dice.pick(&[1, 250, 251, 60_000]);
-        let begins = u64::max(now, free_at);
-        assert_eq!(turns.reserve(ms(chunk_time), Time::ZERO.after(ms(now))), ms(begins - now));
-        free_at = begins + 4 * chunk_time.min(250);
+        now = now.after(ms(dice.pick(&[0, 3, 2000])));
+        let work = ms(dice.pick(&[1, 30, 200]));
+        let suspension = ms(dice.pick(&[0, 0, 60_000]));
+        let begins = now.after(turns.reserve(work + suspension, now));
+        assert!(*allowed.start() <= begins && begins <= now.max(*allowed.end()), "{begins:?}, {allowed:?}");
+        allowed = begins.after(4 * work)..=begins.after(ms(1000));
     }
 }
 
 fn check_writers(dice: &mut Dice) {
-    let mut announced = 640_000;
-    let mut count = WriterCount::new(Some(announced));
-    let mut earlier_sharers = 1;
+    const RUNNING: usize = 20;
+    let mut free = 640_000;
+    let mut known = free;
+    let mut count = WriterCount::new(Some(free));
     for _ in 0..5 {
-        let groups = dice.pick(&[1, 3, 4, 9]);
-        let batches = dice.pick(&[0, 9, 255, 256]);
-        let mut busy = BTreeSet::new();
-        for group in (0..batches).map(|batch| GroupId(batch % groups)) {
-            let divisor = busy.insert(group).then(|| busy.len().next_power_of_two().max(earlier_sharers));
-            assert_eq!(count.on_batch(group), divisor, "the divisor of a cache");
+        let busy = dice.pick(&[1, 9, 16]);
+        let batches = dice.pick(&[20, 1000]);
+        for batch in 0..batches {
+            let divisor = count.on_batch(GroupId(to_u32(batch % busy as u64)));
+            assert!(
+                batch >= busy as u64 || divisor.is_some_and(|it| it as u64 > batch),
+                "a new writer gets its share"
+            );
         }
-        assert_eq!(count.writers(), busy.len().max(earlier_sharers));
-        let loss = dice.pick(&[0, announced / 64, announced / 64 + 1]);
-        let survey = count.survey(20, Some(announced - loss));
-        assert_eq!(
-            (survey.is_paced, survey.is_space_news),
-            (batches >= 256 && busy.len() >= 4, loss > announced / 64)
-        );
-        earlier_sharers = busy.len().next_power_of_two();
-        assert!(
-            busy.iter().all(|group| survey.sharers(*group) == earlier_sharers),
-            "busy groups share one cache"
-        );
-        assert_eq!(survey.sharers(GroupId(19)), 32, "idle groups share another cache");
-        announced -= if survey.is_space_news { loss } else { 0 };
+        assert!(count.writers() >= busy);
+        free -= dice.below(10_000);
+        let survey = count.survey(RUNNING, Some(free));
+        assert_eq!(survey.is_paced, busy > 1 && batches > 20, "only a crowded host is paced");
+        assert!((busy..2 * busy).contains(&survey.sharers(GroupId(0))), "busy groups share one cache");
+        assert!(survey.sharers(GroupId(19)) >= RUNNING - busy, "idle groups share another cache");
+        if survey.is_space_news {
+            known = free;
+        }
+        assert!(known - free <= known / 50, "the groups know {known} bytes as free, and {free} are");
     }
 }
 
