@@ -1,15 +1,10 @@
 //! The rate limiters, the adaptive limit and the shedder.
 
-use std::cell::Cell;
 use std::time::Duration;
 
-use quorate::id::RequestId;
-use quorate::machine::{Input, Recorder};
 use quorate::resilience::Outcome;
-use quorate::resilience::adaptive::{AdaptiveLimit, Signal};
-use quorate::resilience::policy::{Candidate, Config, Policy, Request, Shedder};
-use quorate::resilience::rate_limit::{KeyedRateLimiter, Quota, RateLimiter, Refusal};
-use quorate::resilience::retry::Attempt;
+use quorate::resilience::adaptive::Signal;
+use quorate::resilience::rate_limit::{KeyedRateLimiter, RateLimiter, Refusal};
 
 use super::draws::{self, at};
 use super::reference::load::{LimitModel, ShedderModel};
@@ -18,6 +13,8 @@ use super::{Dice, Generator, Run, repeat};
 
 const TICK: Duration = Duration::from_millis(1);
 const STEPS: u32 = 200;
+/// Enough calls for an adaptive limit to cross its whole range twice.
+const PERIOD_CALLS: u32 = 2000;
 
 const CROWDED: &str = "a keyed limiter refuses a new key";
 const LOWERED: &str = "an adaptive limit falls to its minimum";
@@ -41,15 +38,15 @@ pub(super) const CLOCKS: Generator = Generator {
 };
 
 pub(super) const ADAPTIVE: Generator = Generator {
-    claim: "an adaptive limit agrees with its reference",
+    claim: "an adaptive limit follows the capacity of its service",
     must_reach: &[LOWERED],
-    run: |run| repeat(run, 40, 960, compare_adaptive),
+    run: |run| repeat(run, 4, 6 * PERIOD_CALLS, follow_capacity),
 };
 
 pub(super) const SHEDDERS: Generator = Generator {
-    claim: "a shedder agrees with its reference",
+    claim: "a shedder refuses only calls that are short of time, and hides no outage",
     must_reach: &[],
-    run: |run| repeat(run, 4, 480, compare_shedder),
+    run: |run| repeat(run, 4, 480, shed_late_calls),
 };
 
 fn compare_reservations(dice: &mut Dice, _: &mut Run) {
@@ -160,77 +157,109 @@ fn step_back(dice: &mut Dice, _: &mut Run) {
     assert!(intervals >= bucket.burst, "no key is forgotten before it is idle");
 }
 
-fn compare_adaptive(dice: &mut Dice, run: &mut Run) {
+/// Callers that begin as many calls at once as an adaptive limit allows.
+struct Callers {
+    adaptive: LimitModel,
+    limit: u32,
+    now: Duration,
+}
+
+impl Callers {
+    /// The `latency` depends on the calls in flight. Returns the limit at the end of the period.
+    fn run_period(&mut self, demand: u32, signal: Signal, latency: impl Fn(u32) -> Duration) -> u32 {
+        let mut calls = 0;
+        while calls < PERIOD_CALLS {
+            let before = self.limit;
+            let running = before.min(demand);
+            let began = self.now;
+            self.now += latency(running);
+            for _ in 0..running {
+                self.limit = self.adaptive.record(signal, running, began, self.now);
+            }
+            assert!(
+                self.limit >= (before * 3 / 4).max(1),
+                "one round trip takes at most a quarter of {before}"
+            );
+            calls += running;
+        }
+        self.limit
+    }
+}
+
+/// Healthy periods alternate with troubled ones. The service has another speed in each healthy one.
+///
+/// Only the first trouble is a queue. The limit can take a change of speed for a mix of latencies, and then settles higher.
+fn follow_capacity(dice: &mut Dice, run: &mut Run) {
     let max_calls = dice.roll(4..=40);
     let config = draws::adaptive(dice, max_calls);
-    let mut limit = AdaptiveLimit::new(config, max_calls).unwrap();
-    let mut model = LimitModel::new(config, max_calls);
-    let mut now = TICK * 1000;
-    let miss = dice.pick(&[20, 40, 300]);
-    // Each period has its own load, and its own mix of fast and slow calls.
-    for _ in 0..40 {
-        let load = dice.roll(1..=model.limit);
-        let slow = dice.roll(miss / 2..=miss * 3 / 2);
-        let slow_tenths = dice.pick(&[0, 0, 6, 7, 7, 10]);
-        let gap = TICK * dice.pick(&[1, 20, 200]);
-        for _ in 0..24 {
-            now += gap;
-            let took = TICK * if dice.roll(1..=10) <= slow_tenths { slow } else { dice.roll(8..=12) };
-            let signal = match dice.roll(0..=29) {
-                0 => Signal::Overloaded,
-                1..4 => Signal::Unsuccessful,
-                _ => Signal::Succeeded,
-            };
-            let running = dice.roll(1..=load);
-            let began = if dice.one_in(50) { now + took } else { now - took };
-            limit.record(signal, running, at(began), at(now));
-            model.record(signal, running, began, now);
-            assert_eq!(limit.limit(), model.limit);
-        }
-        if model.limit == config.min && config.initial > config.min {
+    let mut callers =
+        Callers { adaptive: LimitModel::new(config, max_calls), limit: config.initial, now: Duration::ZERO };
+    for period in 0..3 {
+        let usual = TICK * dice.pick(&[1, 10, 100]);
+        let healthy = callers.run_period(max_calls, Signal::Succeeded, |_| usual);
+        assert_eq!(healthy, max_calls, "a service without a queue gets all calls: {config:?}");
+        if period == 0 {
+            let workers = dice.roll(2 * config.min..=max_calls);
+            let limit = callers
+                .run_period(max_calls, Signal::Succeeded, |running| usual * running.max(workers) / workers);
+            let tolerated = max_calls.min(workers * config.tolerance_percent / 100);
+            assert!(
+                (tolerated / 2..=tolerated + 4).contains(&limit),
+                "{limit} calls for {workers} workers: {config:?}"
+            );
+        } else {
+            let (signal, took) =
+                dice.pick(&[(Signal::Overloaded, usual), (Signal::Unsuccessful, 10 * usual)]);
+            assert_eq!(callers.run_period(max_calls, signal, |_| took), config.min, "after {signal:?}");
             run.reach(LOWERED);
+            let quiet = callers.run_period(1, Signal::Succeeded, |_| usual);
+            assert!(quiet <= config.min + 2, "single calls prove no capacity of {quiet}");
         }
     }
 }
 
-fn compare_shedder(dice: &mut Dice, _: &mut Run) {
-    let mut candidate = any_candidate();
-    let mut shedder = Shedder::default();
-    let mut model = ShedderModel::default();
-    for step in 0..480 {
-        let full = dice.pick(&[8, 32, 64]);
-        let given = dice.roll(1..=full);
-        let outcome = draws::outcome(dice, step);
-        let usual = 2 + step / 120 * 7 % 15;
-        let took =
-            if outcome == Outcome::Failed { dice.roll(0..=given) } else { dice.roll(usual..=2 * usual) };
-        let [full, given, took] = [full, given, took].map(|ticks| TICK * ticks);
-        candidate.left = given;
-        candidate.has_rivals = dice.one_in(2);
-        assert_eq!(
-            shedder.sheds(&candidate, full),
-            model.sheds(given, full, candidate.has_rivals),
-            "step {step}"
-        );
-        assert_eq!(
-            shedder.judge(outcome, took, given, full),
-            model.judge(outcome, took, given, full),
-            "step {step}"
-        );
-    }
-}
+/// In each period, any results come first. Then the service is steady, and at last it hangs.
+fn shed_late_calls(dice: &mut Dice, _: &mut Run) {
+    use Outcome::{Failed, Ignored, Succeeded};
 
-/// Only a policy can create a candidate. Here the second call waits for a cell.
-fn any_candidate() -> Candidate {
-    let mut policy =
-        Policy::new(Config { quota: Some(Quota::new(1, TICK, 1).unwrap()), ..Config::default() }).unwrap();
-    let found = Cell::new(None);
-    for now in [Duration::ZERO, Duration::ZERO, TICK] {
-        let acquire = Request::Acquire { id: RequestId(0), attempt: Attempt::First, max_wait: 9 * TICK };
-        policy.step_shedding(Input::Request(acquire), &mut Recorder::new(at(now), &[]), |it| {
-            found.set(Some(it.clone()));
-            false
-        });
+    let mut shedder = ShedderModel::default();
+    for period in 0..4 {
+        let usual = TICK * dice.roll(1..=50);
+        let full = usual * dice.roll(16..=32);
+        for step in 0..50 {
+            let given = full / dice.roll(1..=4);
+            let outcome = draws::outcome(dice, 60 * period + step);
+            let judged = shedder.judge(outcome, given / dice.roll(1..=8), given, full);
+            assert!(
+                judged == outcome || (given < full && (outcome, judged) == (Failed, Ignored)),
+                "only a wait excuses a failure"
+            );
+            assert!(!shedder.sheds(full, full, dice.one_in(2)), "a call that has not waited starts");
+        }
+        for _ in 0..64 {
+            shedder.judge(dice.pick(&[Succeeded, Ignored]), usual, full, full);
+        }
+        for has_rivals in [false, true] {
+            assert!(shedder.sheds(usual * 9 / 10, full, has_rivals), "a hopeless call is shed");
+            assert_eq!(
+                shedder.sheds(usual, full, has_rivals),
+                has_rivals,
+                "a tight call yields only to others"
+            );
+            assert!(!shedder.sheds(2 * usual, full, has_rivals), "a call with time to spare starts");
+            assert!(!shedder.sheds(usual / 4, usual / 2, has_rivals), "slow calls do not predict fast ones");
+        }
+        let ample = full * 3 / 4;
+        assert_eq!(shedder.judge(Failed, usual / 8, usual, full), Failed, "an early failure counts");
+        assert_eq!(shedder.judge(Failed, ample, ample, full), Failed, "a timeout after ample time counts");
+        for _ in 0..8 {
+            assert_eq!(shedder.judge(Failed, usual, usual, full), Ignored, "a long wait excuses a timeout");
+        }
+        assert!(
+            shedder.sheds(ample, full, dice.one_in(2)),
+            "excuses end with an attempt that has its full time"
+        );
+        shedder.judge(Succeeded, usual, full, full);
+        assert!(!shedder.sheds(ample, full, dice.one_in(2)), "the success of that attempt ends the doubt");
     }
-    found.take().unwrap()
 }

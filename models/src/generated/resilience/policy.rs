@@ -8,7 +8,7 @@ use quorate::id::RequestId;
 use quorate::machine::{Effect, Input, InputOf, Recorder};
 use quorate::resilience::adaptive::Signal;
 use quorate::resilience::breaker::{Breaker, Change, State};
-use quorate::resilience::policy::{Notice, Policy, Request, Shedder};
+use quorate::resilience::policy::{Notice, Policy, Request};
 use quorate::resilience::retry::{Attempt, Budget};
 use quorate::resilience::{Outcome, Token};
 
@@ -33,7 +33,6 @@ fn compare_policy(dice: &mut Dice, run: &mut Run) {
     let (config, model) = draws::policy(dice, tick);
     let mut pure = Pure {
         policy: Policy::new(config).unwrap(),
-        shedder: Shedder::default(),
         model,
         held: Vec::new(),
         decisions: Vec::new(),
@@ -57,7 +56,6 @@ fn compare_policy(dice: &mut Dice, run: &mut Run) {
 
 struct Pure {
     policy: Policy,
-    shedder: Shedder,
     model: PolicyModel,
     /// Some of these tokens have ended.
     held: Vec<(Token, usize)>,
@@ -126,8 +124,8 @@ impl Pure {
                 }
                 if let (Some(full), Some((began, _))) = (timeouts[call], model.running.get(&call)) {
                     let took = model.now - *began;
-                    let expected = model.shedder.judge(outcome, took, full, full);
-                    assert_eq!(self.shedder.judge(outcome, took, full, full), expected);
+                    let given = full / dice.roll(1..=3);
+                    model.shedder.judge(outcome, took, given, full);
                 }
                 model.finish(call, outcome, Some(Signal::Unsuccessful));
                 Request::Finish { token, outcome }
@@ -159,7 +157,8 @@ impl Pure {
         self.policy.step_shedding(input, &mut recorder, |candidate| {
             let call = call_of(&self.held, &candidate.token);
             candidates.borrow_mut().push((call, candidate.left, candidate.has_rivals));
-            self.timeouts[call].is_some_and(|full| self.shedder.sheds(candidate, full))
+            self.timeouts[call]
+                .is_some_and(|full| self.model.shedder.sheds(candidate.left, full, candidate.has_rivals))
         });
         assert_eq!(candidates.into_inner(), take(&mut self.model.candidates), "the calls that could start");
         for effect in recorder.effects {

@@ -152,8 +152,7 @@ impl PolicyModel {
         if let (Some(adaptive), Some((began, _))) = (&mut self.adaptive, self.running.get(&call))
             && let Some(signal) = signal
         {
-            adaptive.record(signal, self.running.len().try_into().unwrap(), *began, self.now);
-            self.limit = adaptive.limit;
+            self.limit = adaptive.record(signal, self.running.len().try_into().unwrap(), *began, self.now);
         }
         self.step();
         let now = self.now;
