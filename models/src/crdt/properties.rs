@@ -12,7 +12,7 @@ use super::releases::in_older_form;
 use super::spec::{CrdtSpec, Replica, last_epoch};
 use super::{Op, Store};
 use quorate_check::liveness::{Fairness, LeadsTo};
-use quorate_check::spec::{Event, Liveness, Observation, Property, ensure};
+use quorate_check::spec::{Event, Liveness, Observation, Property, Spec, ensure};
 use quorate_check::world::{Action, ActionOf, World};
 
 /// A state is a function of the events that the replica has: neither their order nor the way in which they came matters.
@@ -37,6 +37,8 @@ pub const DIGESTS_DECIDE: &str = "replicas with equal digests have equal states"
 pub const SENT_ONCE: &str = "a repeated request does not cause a second patch";
 /// With a bounded fan-out, a replica relies on the reports of others. Only a restored disk may have less than was reported.
 pub const REPORTS_TRUE: &str = "a silent replica has no change that a member lacks";
+/// Applications rely on answers and notices, and other replicas discard what a digest claims.
+const PROMISES: &str = "a recovered node has what it promised";
 
 /// All changes that were ever made, as a twin that never collects made them, and the copies that applications have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -155,6 +157,7 @@ impl History {
 pub(super) fn all(spec: &CrdtSpec) -> Vec<Property<CrdtSpec>> {
     let mut all: Vec<Property<CrdtSpec>> = vec![
         Property::observed(APPLICATION_INFORMED),
+        Property::observed(PROMISES),
         Property::observed(DOTS_UNIQUE).with_premise(|seen, _| is_change(seen)),
         Property::sometimes("a replica receives a change", |world| {
             let received = |replica: &Replica| {
@@ -245,11 +248,8 @@ pub(super) fn observe(
         }
         _ => {}
     }
-    if matches!(seen.event, Event::Crashed) {
-        history.copies.remove(&seen.node);
-    } else {
-        inform(seen, history)?;
-    }
+    check_claims(spec, seen)?;
+    inform(seen, history)?;
     if spec.config.resend_after_intervals > 0 {
         count_patches(seen, history)?;
     }
@@ -263,6 +263,33 @@ pub(super) fn observe(
         let mut received = history.causes.iter().filter(|(events, _)| state.seen().is_superset(events));
         ensure(received.all(|(_, causes)| state.seen().is_superset(causes)), CAUSAL_ORDER)
     }
+}
+
+/// Recovers the node as if it crashed right after a digest or an answer has left it. So no state needs to remember them.
+fn check_claims(spec: &CrdtSpec, seen: &Observation<'_, CrdtSpec>) -> Result<(), &'static str> {
+    // Without pending records, each world compares the whole replica with its disk.
+    if !seen.node_after.ledger.has_pending() {
+        return Ok(());
+    }
+    let claims = seen.outputs.iter().filter_map(|output| match output {
+        Output::Send { message, .. } => match in_older_form(message.clone())? {
+            Message::Exchange { digest, .. } | Message::Holders { digest, .. } => Some(digest),
+            _ => None,
+        },
+        Output::Notify(Notice::Changed { .. }) if matches!(seen.event, Event::Requested(_)) => {
+            Some(seen.after.digest())
+        }
+        _ => None,
+    });
+    for claim in claims {
+        let found = spec.recover(seen.node, seen.node_after.disk(), 0).map_err(|_| PROMISES)?.digest();
+        let has_decisions = claim.decisions.iter().all(|(node, it)| found.decisions.get(node) >= Some(it));
+        let has_prunings = claim.generations.iter().all(|(node, it)| found.generations.get(node) >= Some(it));
+        // A later pruning forgets events.
+        let has_events = found.generations != claim.generations || found.seen.is_superset(&claim.seen);
+        ensure(has_decisions && has_prunings && has_events, PROMISES)?;
+    }
+    Ok(())
 }
 
 fn count_patches(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
@@ -285,6 +312,15 @@ fn count_patches(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Res
 /// Lets the application of a node join what it is told.
 fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
     let mut copy = history.copies.remove(&seen.node).unwrap_or_default();
+    match seen.event {
+        // The operator has lost the changes, not the node.
+        Event::WrongStart { .. } => return Ok(()),
+        Event::Recovered => {
+            let has_shown = history.events(&seen.after.digest()).is_superset(copy.seen());
+            return ensure(has_shown || history.has_lost, PROMISES);
+        }
+        _ => {}
+    }
     for output in seen.outputs {
         match output {
             Output::Notify(Notice::Restored { state }) => copy = state.clone(),
@@ -292,7 +328,7 @@ fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(),
             _ => {}
         }
     }
-    let runs = !matches!(seen.event, Event::Recovered | Event::WrongStart { .. });
+    let runs = !matches!(seen.event, Event::Crashed);
     let is_durable = runs && !seen.node_after.ledger.has_pending();
     let is_equal = copy == *seen.after.state();
     if !copy.seen().is_empty() {

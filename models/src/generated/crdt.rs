@@ -135,6 +135,16 @@ impl<S: DotStore + Serialize + DeserializeOwned> Network<S> {
         self.step(at, Input::Request(Request::Admit { id: ID, node: NodeId(node as u64) }));
     }
 
+    /// Makes `newcomer` a node that the others do not know. It is cut off until the caller admits it.
+    fn exclude(&mut self, newcomer: usize) {
+        self.queue.clear();
+        self.peers[newcomer].is_cut_off = true;
+        for founder in (0..self.peers.len()).filter(|node| *node != newcomer) {
+            self.options(founder).replicas.retain(|node| node.0 != newcomer as u64);
+            self.restart(founder);
+        }
+    }
+
     /// Delivers messages until none is left.
     #[track_caller]
     fn drain(&mut self) {

@@ -30,7 +30,7 @@ pub(super) const STATES: Generator = Generator {
 
 pub(super) const CLUSTERS: Generator = Generator {
     claim: "readers see what their changes imply, under all options and faults of anti-entropy",
-    must_reach: &[cluster::PRUNED, cluster::DOWNGRADED],
+    must_reach: &[cluster::PRUNED, cluster::DOWNGRADED, cluster::JOINED],
     run: |run| sometimes(run, 2, cluster::STEPS, cluster::run),
 };
 

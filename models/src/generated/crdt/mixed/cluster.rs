@@ -1,10 +1,11 @@
 //! Anti-entropy with options that differ between nodes and between starts, under late messages, hung disks and crashes.
+//! Meanwhile a new member may join. With the lowest id, it takes over the collections.
 
 use std::collections::BTreeSet;
 use std::mem::{swap, take};
 use std::time::Duration;
 
-use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Notice, Request};
+use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Config, Digest, Generation, Notice, Request};
 use quorate::crdt::{Document, Plain, Refusal};
 use quorate::durable::{Image, Record};
 use quorate::id::{NodeId, RequestId};
@@ -21,6 +22,7 @@ pub(super) const STEPS: usize = 150;
 
 pub(super) const PRUNED: &str = "a record with all types is pruned";
 pub(super) const DOWNGRADED: &str = "a release prunes fields that it does not know";
+pub(super) const JOINED: &str = "a new member writes in a group that collects";
 
 type Store = Document<Shop>;
 
@@ -37,16 +39,17 @@ impl Hazards {
     }
 
     fn configure(self, config: &mut Config, draw: Draw<'_>) {
-        config.max_message_delay = Some(Duration::from_secs(5));
+        // Only a restored disk needs the second comparison.
+        config.max_message_delay = (self.restores || draw(2) == 0).then_some(Duration::from_secs(5));
         config.max_recent_deltas = [0, 2, 1024][draw(3)];
         config.max_unwritten = [1, 3, 1024][draw(3)];
         config.max_log_entries = [1, 4, 16][draw(3)];
-        config.max_replicas = config.replicas.len();
         config.resend_after_intervals = [0, 1, 2][draw(3)];
         config.discard_after_prunings = [1, 2, 3][draw(3)];
         config.fan_out = [1, 2, 8][draw(3)];
         config.collect_after_events = if self.collects { [1, 16][draw(2)] } else { u64::MAX };
-        config.prune_after_epochs = if self.collects { [1, 1, 3][draw(3)] } else { usize::MAX };
+        config.prune_after_epochs =
+            if self.collects { [1, 1, 1, 1, 3, 3, Config::ADAPTIVE_PRUNING][draw(7)] } else { usize::MAX };
     }
 }
 
@@ -71,7 +74,11 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
     let (focus, hazards) = kind(dice);
     let draw: Draw<'_> = &mut |below| dice.index(below);
     let nodes = [2, 3, 3, 4][draw(4)];
-    let network = Network::<Store>::new(nodes, [1200, usize::MAX][draw(2)]);
+    let mut network = Network::<Store>::configured(nodes, [1200, usize::MAX][draw(2)], |config| {
+        config.max_replicas = nodes;
+    });
+    let newcomer = (draw(2) == 0).then(|| draw(nodes));
+    newcomer.into_iter().for_each(|node| network.exclude(node));
     let applications = network.peers.iter().map(|peer| Application::new(&peer.machine)).collect();
     let reference = Reference::new(focus);
     let mut cluster = Cluster {
@@ -82,11 +89,23 @@ pub(super) fn run(dice: &mut Dice, run: &mut Run) {
         late: Vec::new(),
         backups: Vec::new(),
         has_lost_ends: false,
+        newcomer,
+        admission: None,
+        ended: vec![0; nodes],
     };
     (0..nodes).for_each(|node| cluster.restart(node, draw));
-    for _ in 0..STEPS {
+    let admits_from = draw(STEPS / 2);
+    for step in 0..STEPS {
+        if step >= admits_from {
+            cluster.admit_newcomer(draw(nodes));
+        }
+        let before: Vec<_> = (0..nodes).map(|node| cluster.standing(node)).collect();
         cluster.act(draw(nodes), draw);
+        before.iter().enumerate().for_each(|(node, before)| cluster.check_pruning(node, before));
         (0..nodes).for_each(|node| cluster.observe(node));
+    }
+    if hazards.collects && newcomer.is_some_and(|node| cluster.applications[node].acknowledged != 0) {
+        run.reach(JOINED);
     }
     cluster.heal();
     if !cluster.network.peers[0].machine.digest().generations.is_empty() {
@@ -106,12 +125,21 @@ struct Application {
     acknowledged: ChangeSet,
     /// The changes of the state that the next one may drop.
     outdated: ChangeSet,
+    /// The latest digest that did not wait for the disk. Other nodes may rely on it.
+    promised: Digest,
 }
 
 impl Application {
     fn new(machine: &AntiEntropy<Store>) -> Self {
         let author = Author::new(machine.actor());
-        Self { author, copy: State::default(), unanswered: BTreeSet::new(), acknowledged: 0, outdated: 0 }
+        Self {
+            author,
+            copy: State::default(),
+            unanswered: BTreeSet::new(),
+            acknowledged: 0,
+            outdated: 0,
+            promised: machine.digest(),
+        }
     }
 
     fn join(&mut self, changes: &Changes<Store>) {
@@ -130,12 +158,28 @@ struct Cluster {
     backups: Vec<(usize, Disk)>,
     /// Whether a crash has left a pruning without the ends of its epochs.
     has_lost_ends: bool,
+    /// The node that is in no configuration of the others.
+    newcomer: Option<usize>,
+    /// Once it is admitted, the changes that the admitting member had.
+    admission: Option<ChangeSet>,
+    /// For each node, the changes that its earlier runs have acknowledged.
+    ended: Vec<ChangeSet>,
+}
+
+/// What a node has pruned, what it may prune next, and whom that concerns.
+struct Standing {
+    generation: Option<Generation>,
+    ended: ChangeSet,
+    members: Vec<NodeId>,
 }
 
 type Disk = Image<Cell<Store>, Changes<Store>>;
 
 impl Cluster {
     fn act(&mut self, node: usize, draw: Draw<'_>) {
+        if self.is_outside(node) {
+            return;
+        }
         let network = &mut self.network;
         let peer = &mut network.peers[node];
         match draw(24) {
@@ -155,7 +199,7 @@ impl Cluster {
             14 if !self.late.is_empty() => {
                 network.queue.extend(self.late[draw(self.late.len())..].iter().take(4).cloned());
             }
-            15 if self.hazards.retires => {
+            15 if self.hazards.retires && self.newcomer.is_some() == self.admission.is_some() => {
                 let other = NodeId(draw(self.applications.len()) as u64);
                 let is_member = peer.machine.members().any(|member| member == other);
                 let request = if is_member {
@@ -174,12 +218,52 @@ impl Cluster {
         }
     }
 
+    fn standing(&self, node: usize) -> Standing {
+        let machine = &self.network.peers[node].machine;
+        let generation = machine.digest().generations.remove(&machine.actor().node);
+        Standing { generation, ended: self.ended[node], members: machine.members().collect() }
+    }
+
+    /// Garbage collection waits for each member, also for a new one. Readers would notice a mistake only after a rare conflict.
+    fn check_pruning(&self, node: usize, before: &Standing) {
+        if self.hazards.retires
+            || self.hazards.restores
+            || self.standing(node).generation <= before.generation
+        {
+            return;
+        }
+        for peer in self.network.peers.iter().filter(|peer| before.members.contains(&peer.run.member.me)) {
+            assert_eq!(
+                before.ended & !changes_of(peer.machine.state()),
+                0,
+                "node {node} prunes what a member lacks"
+            );
+        }
+    }
+
+    fn is_outside(&self, node: usize) -> bool {
+        self.newcomer == Some(node) && self.admission.is_none()
+    }
+
+    /// An operator starts the new replica once some member has answered its admission.
+    fn admit_newcomer(&mut self, at: usize) {
+        let Some(node) = self.newcomer.filter(|node| self.is_outside(*node) && *node != at) else { return };
+        if !self.network.peers[at].is_disk_hung {
+            self.network.admit(at, node);
+            self.observe(at);
+            self.admission = Some(changes_of(self.network.peers[at].machine.state()));
+            self.network.peers[node].is_cut_off = false;
+        }
+    }
+
     fn change(&mut self, node: usize, draw: Draw<'_>) {
-        if self.reference.is_full() {
+        let past = changes_of(self.network.peers[node].machine.state());
+        // Until a new member has the data, its changes are concurrent with tombstones that were collected without it.
+        let has_joined = self.newcomer != Some(node) || self.admission.is_some_and(|data| data & !past == 0);
+        if self.reference.is_full() || !has_joined {
             return;
         }
         let application = &mut self.applications[node];
-        let past = changes_of(self.network.peers[node].machine.state());
         let wall_ms = self.reference.wall_ms_after(past, draw);
         let mut author = application.author;
         author.wall_ms = wall_ms;
@@ -210,8 +294,13 @@ impl Cluster {
         self.backups.push((node, self.network.peers[node].disk.clone()));
         let application = &self.applications[node];
         let shown = changes_of(&application.copy) & !application.outdated;
+        let promised = application.promised.clone();
         self.start(node, draw);
         assert_eq!(shown & !changes_of(&self.applications[node].copy), 0, "a crash loses changes");
+        let found = &self.applications[node].promised;
+        let has_decisions = promised.decisions.iter().all(|(of, it)| found.decisions.get(of) >= Some(it));
+        let has_prunings = promised.generations.iter().all(|(of, it)| found.generations.get(of) >= Some(it));
+        assert!(has_decisions && has_prunings, "a crash turns {promised:?} into {found:?}");
     }
 
     /// Whether the state after a pruning is durable, and the record of its ends is not.
@@ -245,6 +334,7 @@ impl Cluster {
         peer.is_old = may_be_older && draw(3) == 0;
         peer.is_disk_hung = false;
         self.network.restart(node);
+        self.ended[node] |= self.applications[node].acknowledged;
         self.applications[node] = Application::new(&self.network.peers[node].machine);
         self.observe(node);
     }
@@ -254,6 +344,9 @@ impl Cluster {
         let application = &mut self.applications[node];
         if peer.notices.is_empty() {
             return;
+        }
+        if !peer.ledger.has_pending() {
+            application.promised = peer.machine.digest();
         }
         for notice in take(&mut peer.notices) {
             match notice {
@@ -273,6 +366,8 @@ impl Cluster {
                 }
                 // The report is then a precaution, and no change may be dropped.
                 Notice::Outdated { state } if self.has_lost_ends => assert_eq!(state, application.copy),
+                // The admission reaches some members later than the new one does.
+                Notice::Rejected { from } if self.newcomer.is_some_and(|new| from.0 == new as u64) => {}
                 other => panic!("node {node} reports {other:?}"),
             }
             if !self.hazards.may_drop_changes() {
@@ -299,6 +394,7 @@ impl Cluster {
             rounds += 1;
             assert!(rounds < 10, "the admissions reach all nodes");
         }
+        nodes.clone().for_each(|node| self.observe(node));
         self.network.settle();
         for node in nodes {
             self.observe(node);
