@@ -4,13 +4,14 @@
 // |---|---|
 // | `disk/database.rs` | the database, and its files |
 // | `disk/host.rs` | a node with its store, its database and its workers |
+// | `disk/promises.rs` | what a node must have after a crash, also with a state in memory |
 // | `disk/judge.rs` | the rows that the committed log must produce |
 // | `disk/rebuilding.rs` | backups, restores and recoveries |
 // | `disk/spec.rs` | hosts in a world, their script, and the properties |
 // | `disk/healing.rs` | a run without faults from any state |
 // | `disk/worlds.rs` | all worlds, and the bounds of each |
 //
-// `generated/replicated/disk.rs` and `tests/replicated/disk.rs` include the first four.
+// `generated/replicated/disk.rs` and `tests/replicated/disk.rs` include the first five.
 
 mod database;
 mod healing;
@@ -23,3 +24,5 @@ mod spec;
 pub(super) mod worlds;
 
 use quorate::internal;
+
+pub(super) use host::promises;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::{CLIENT_NUMBERS, CLIENT_ONCE, CLIENT_VERDICT, Caller};
 use super::counter::{id_of, page};
+use super::disk::promises::{PROMISES, Promises};
 use super::operating::{self, FRESH, READY, RECOVERED, RESTORED};
 use super::{Increment, Node, Notice, ReplicatedSpec, Request};
 use quorate_check::simulate::to_usize;
@@ -67,6 +68,9 @@ pub struct History {
     started: BTreeMap<NodeId, usize>,
     /// The entry that each node knows to be damaged.
     damaged: BTreeMap<NodeId, Index>,
+    /// No world of a counter uses symmetry.
+    #[permute(skip)]
+    promises: BTreeMap<NodeId, Promises>,
     /// Those of the world's goals that were reached.
     reached: BTreeSet<Goal>,
     /// The shipped client, in the worlds that have commands for it. They use no symmetry.
@@ -173,6 +177,7 @@ fn observed(spec: &ReplicatedSpec) -> Vec<(bool, &'static str)> {
         [SAME_ORDER, ONCE, WRITES, NOT_APPLIED, UNIQUE, ANSWERED, LOG_TIME, NOT_EARLY, NO_HALT, BUDGET];
     let others = [
         (true, NO_ALARM),
+        (true, PROMISES),
         (true, INVARIANTS),
         (is_drawn || has(|call| matches!(call, Read)), READS),
         (true, RETAINED),
@@ -236,6 +241,7 @@ const fn asked(increment: &Increment) -> Asked {
 impl History {
     pub(super) fn observe(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {
         self.check_verdicts(seen)?;
+        self.check_promises(seen)?;
         match seen.event {
             Event::Requested(request) => self.on_request(seen, request),
             Event::Recovered => self.on_recovered(spec, seen.node),
@@ -278,6 +284,25 @@ impl History {
         }
         let is_safe = |call: &Call| !matches!(call, Call::Write(it) if !is_true(it, asked(it).abandoned()));
         ensure(self.calls.values().all(is_safe), NOT_APPLIED)
+    }
+
+    fn check_promises(&mut self, seen: &Seen<'_>) -> Checked {
+        let promises = self.promises.entry(seen.node).or_default();
+        let raft = seen.after.raft();
+        match seen.event {
+            Event::Recovered => {
+                ensure(promises.are_kept_by(raft), PROMISES)?;
+                operating::check_replay(seen)?;
+            }
+            Event::Received { from, message } if from == seen.node => promises.on_sent(raft, from, message),
+            _ => {}
+        }
+        for output in seen.outputs {
+            if let Output::Send { to, message } = output {
+                promises.on_sent(raft, *to, message);
+            }
+        }
+        Ok(())
     }
 
     fn drive_caller(&mut self, spec: &ReplicatedSpec, seen: &Seen<'_>) -> Checked {

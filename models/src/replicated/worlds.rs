@@ -28,6 +28,7 @@ pub fn protocol() -> Protocol {
             .world("forward", "forwards that are lost, duplicated and reordered", forward)
             .world("forward-probe", "a forward that its probe overtakes, or finds lost", forward_probe)
             .world("overload", "writes that queue behind a slow one, and may time out", overload)
+            .world("overload-session", "attempts that a slow node answers without an entry", overload_session)
             .world("forward-restart", "a follower that finds the session of its earlier run", forward_restart)
             .world("replaced", "a write at a leader that is deposed", replaced)
             .world("follower-read", "a read at a follower that lags", follower_read)
@@ -145,6 +146,12 @@ fn overload(level: Level) -> Bounded {
     let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Shed)
         .configured(|config| config.max_pending_requests = 2);
     (spec.bounded(2, by_level(level, 7, 8, 7), &[(0, Retry)]), limits(level, by_level(level, 0, 1, 0), 0))
+}
+
+fn overload_session(level: Level) -> Bounded {
+    let calls = [(0, Write), (0, numbered(0, 0)), (0, numbered(1, 0)), (0, numbered(2, 0))];
+    let spec = scripted(1, &[(0, Open), (0, numbered(0, 0))], &calls, Goal::Full);
+    (spec.bounded(1, 7, &[(0, Retry)]), limits(level, 0, 0))
 }
 
 fn forward_restart(level: Level) -> Bounded {

@@ -30,6 +30,7 @@ mod simulation;
 use quorate::internal;
 
 use crate::generated::generator::{Generator, Run};
+pub(super) use host::promises;
 
 pub(super) const DATABASE: Generator = Generator {
     claim: "a database equals the log under faults, replacements and restores",

@@ -23,7 +23,7 @@ mod consensus;
 mod elections;
 mod faults;
 mod health;
-mod options;
+pub(super) mod options;
 mod reference;
 mod replication;
 mod requests;

@@ -5,11 +5,15 @@
 //!
 //! A [`Part`] acts at once, unless it is held. Then each of its steps is an event. So a world holds only the parts that it is about.
 
+// Declared here, because the generators and the tests include this file by its path.
+#[path = "promises.rs"]
+pub(crate) mod promises;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate::durable::{Image, Record, Recover, RecoverError};
-use quorate::id::{ClusterId, NodeId, RequestId};
+use quorate::id::{ClusterId, LogId, NodeId, RequestId};
 use quorate::ledger::{LedgerOf, Output, PendingEffect};
 use quorate::machine::{Context, Effect, EffectOf, Input, InputOf, Machine, Origin, Release};
 use quorate::raft::{self, Cell, Entry, EntryPayload, Index, LOG};
@@ -19,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::database::{Data, Database, FILE};
 use super::internal::InnerContext;
 use super::internal::replicated::disk::{Echo, Job, JobResult, OnDisk, Response, Stamp};
+use promises::{PROMISES, Promises};
 
 pub(super) const INVARIANTS: &str = "a node's own invariants";
 pub(super) const JOBS: &str = "a worker gets one job at a time, which fits its files";
@@ -75,6 +80,8 @@ pub(super) enum Event {
     Restart(Outage),
     /// Whether all messages from and to this host are lost.
     Isolate(bool),
+    /// This entry of the store is unreadable, until it is replaced or the node restarts.
+    Rot(LogId, u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -106,6 +113,9 @@ pub(super) struct Host {
     pub(super) mistake: Option<Outage>,
     /// Whether a job has failed in this run.
     pub(super) has_failed: bool,
+    /// Whether any entry has been unreadable in this run, and those that still are.
+    pub(super) has_rotted: bool,
+    pub(super) unreadable: BTreeSet<(LogId, u64)>,
     pub(super) is_isolated: bool,
     ledger: LedgerOf<Node>,
     timers: BTreeSet<Timer>,
@@ -115,8 +125,7 @@ pub(super) struct Host {
     broken: BTreeSet<Part>,
     /// The last entry of the snapshot, when this run began.
     first_snapshot: Index,
-    /// Which members have replied to this leader. A copy depends on that, but comparisons of Raft nodes ignore it.
-    replies: Vec<bool>,
+    promises: Promises,
 }
 
 impl Machine for Host {
@@ -173,6 +182,8 @@ impl Host {
             on_disk,
             mistake: None,
             has_failed: false,
+            has_rotted: false,
+            unreadable: BTreeSet::new(),
             is_isolated: false,
             ledger,
             timers: BTreeSet::new(),
@@ -180,7 +191,7 @@ impl Host {
             tasks: BTreeMap::new(),
             held: BTreeSet::new(),
             broken: BTreeSet::new(),
-            replies: Vec::new(),
+            promises: Promises::default(),
         })
     }
 
@@ -232,6 +243,10 @@ impl Host {
             Event::Flush => self.database.flush(),
             Event::Restart(outage) => self.restart(outage, cx),
             Event::Isolate(is_isolated) => self.is_isolated = is_isolated,
+            Event::Rot(log, index) => {
+                self.has_rotted = true;
+                self.unreadable.insert((log, index));
+            }
         }
     }
 
@@ -252,8 +267,15 @@ impl Host {
         let Ok(new) = Self::new(self.member(), self.store.clone(), database) else {
             return require(false, INVARIANTS, cx);
         };
+        require(self.promises.are_kept_by(new.replica.raft()), PROMISES, cx);
         self.timers.iter().for_each(|timer| cx.cancel_timer(*timer));
-        *self = Self { mistake, is_isolated: self.is_isolated, held: self.held.clone(), ..new };
+        *self = Self {
+            mistake,
+            is_isolated: self.is_isolated,
+            held: self.held.clone(),
+            promises: self.promises,
+            ..new
+        };
         self.feed(Input::Start, cx);
     }
 
@@ -269,6 +291,7 @@ impl Host {
         let Some(batch) = self.ledger.begin_batch(1) else { return };
         let is_applied = self.ledger.batch().all(|record| self.store.apply(record.clone()).is_ok());
         self.ledger.complete(batch);
+        self.unreadable.retain(|(log, index)| self.store.entry(*log, *index).is_some());
         let is_equal = self.ledger.has_pending() || self.replica.check_durable_state(&self.store).is_ok();
         require(is_applied && is_equal, INVARIANTS, cx);
         for task in self.tasks.values_mut() {
@@ -328,7 +351,6 @@ impl Host {
         require(on_disk.check(replica).is_ok(), INVARIANTS, cx);
         let jobs: Vec<_> = std::iter::from_fn(|| on_disk.take_job()).collect();
 
-        self.replies = self.followers().iter().map(|peer| peer.last_reply().is_some()).collect();
         self.report_committed(committed, cx);
         jobs.into_iter().for_each(|(job, release)| self.queue(job, release, cx));
         self.release_outputs(cx);
@@ -377,23 +399,36 @@ impl Host {
         require(earlier.is_none(), JOBS, cx);
     }
 
+    /// As a driver does, reports an unreadable entry first, and then returns the entries before it.
+    fn load(&mut self, log: LogId, from: u64, upto: u64) {
+        let limit = self.replica.config().raft.max_append_entries;
+        let mut entries = Vec::new();
+        for (entry, index) in self.store.range(log, from..=upto).take(limit).zip(from..) {
+            if self.unreadable.contains(&(log, index)) {
+                self.inbox.push_back(Input::Request(Request::Damaged { log, index }));
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        self.inbox.push_back(Input::Loaded { log, from, entries: entries.into_iter().collect() });
+    }
+
     fn release_outputs(&mut self, cx: &mut impl Context<Self>) {
         while let Some(output) = self.ledger.next_output() {
             match output {
                 Output::Send { to, message } => {
                     require(!has_chunk(&message) || self.stores_copy(), MARKER, cx);
                     if !self.is_isolated {
+                        self.promises.on_sent(self.replica.raft(), to, &message);
                         cx.send_immediate(to, message);
                     }
                 }
                 Output::Loopback(message) => {
-                    self.inbox.push_back(Input::Message { from: self.replica.raft().id(), message });
+                    let me = self.replica.raft().id();
+                    self.promises.on_sent(self.replica.raft(), me, &message);
+                    self.inbox.push_back(Input::Message { from: me, message });
                 }
-                Output::Load { log, from, upto } => {
-                    let limit = self.replica.config().raft.max_append_entries;
-                    let entries = self.store.range(log, from..=upto).take(limit).cloned().collect();
-                    self.inbox.push_back(Input::Loaded { log, from, entries });
-                }
+                Output::Load { log, from, upto } => self.load(log, from, upto),
                 Output::Notify(Notice::Answered { id, .. }) => {
                     let data = &self.database.current;
                     let is_own = self.mistake != Some(Outage::Swap);

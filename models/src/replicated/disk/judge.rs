@@ -1,6 +1,7 @@
 //! The reference: the rows that the committed log must produce. Databases, responses and reads are compared with them.
 //!
-//! It assumes that no session expires or runs full.
+//! While sessions neither end nor run full, the first attempt of each number must run. Otherwise any attempt may be refused. The first
+//! node that applies it then decides, and all other nodes, later runs and answers must agree with that one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use quorate::replicated::{CommandNumber, Error, Halt, Notice, Operation, Request
 
 use super::database::{Data, Row, value_of};
 use super::host::{Event, Host, Outage, Report};
+use super::internal::replicated::disk::{EncodedBatch, Job};
 
 pub(super) const DATA: &str = "the data equal the log up to their stamp";
 pub(super) const ONCE: &str = "a command runs at most once";
@@ -30,6 +32,10 @@ pub(super) struct Judge {
     pub(super) session: Option<SessionId>,
     /// The entry of the latest retry, and before it that of its first attempt.
     pub(super) retry: Option<(Index, Index)>,
+    /// Whether sessions may end or run full.
+    pub(super) may_refuse_attempts: bool,
+    /// If so, the values of the committed attempts that no node has applied yet.
+    pub(super) undecided: BTreeMap<Index, u64>,
     /// The term of each committed entry, and of the one with which a restored cluster begins.
     terms: BTreeMap<Index, Term>,
     /// The entry at which each number has run.
@@ -55,6 +61,7 @@ impl Judge {
                 self.writes.extend(value_of(command).map(|value| ((node, *id), value)));
             }
             Event::Call(Request::Read { id, .. }) => _ = self.reads.insert((node, *id), self.rows.len()),
+            Event::Call(Request::CloseSession(_)) => self.may_refuse_attempts = true,
             Event::Restart(_) => {
                 self.writes.retain(|(at, _), _| *at != node);
                 self.reads.retain(|(at, _), _| *at != node);
@@ -67,6 +74,7 @@ impl Judge {
         match report {
             Report::Violated(property) => Err(property),
             Report::Committed(index, entry) => self.on_committed(*index, entry),
+            Report::Job(Job::Apply(batch)) => self.on_batch(batch),
             Report::Read(id, rows) => {
                 ensure(self.reads.remove(&(node, *id)).is_none_or(|least| *rows >= least), READS)
             }
@@ -98,6 +106,7 @@ impl Judge {
         let may_halt = match host.halt() {
             None => true,
             Some(Halt::StateFailed(_)) => host.has_failed,
+            Some(Halt::Damaged(_)) => host.has_rotted,
             Some(Halt::StateBehind(_)) => host.mistake == Some(Outage::Deletion),
             Some(Halt::ForeignState) => host.mistake == Some(Outage::Swap),
             Some(_) => false,
@@ -125,13 +134,32 @@ impl Judge {
             return ensure(term == entry.term, DATA);
         }
         let Some(Operation::Write { command, number }) = entry.command() else { return Ok(()) };
+        let value = command.decode().as_ref().and_then(value_of);
+        if number.is_some() && self.may_refuse_attempts {
+            self.undecided.extend(value.map(|value| (index, value)));
+            return Ok(());
+        }
         // Session 0 never exists, so its writes do not run.
         if number.is_some_and(|number| number.session.0 == 0 || !self.is_first_attempt(index, number)) {
             return Ok(());
         }
-        let value = command.decode().as_ref().and_then(value_of).ok_or(DATA)?;
+        self.add_row(index, value.ok_or(DATA)?)
+    }
+
+    fn on_batch(&mut self, batch: &EncodedBatch) -> Checked {
+        for (index, _) in &batch.commands {
+            if let Some(value) = self.undecided.remove(index) {
+                self.add_row(*index, value)?;
+            }
+        }
+        self.undecided.retain(|index, _| *index > batch.stamp.last.index);
+        Ok(())
+    }
+
+    fn add_row(&mut self, index: Index, value: u64) -> Checked {
         ensure(self.rows.iter().all(|row| row.value != value), ONCE)?;
-        self.rows.push(Row { index, value });
+        let place = self.rows.partition_point(|row| row.index < index);
+        self.rows.insert(place, Row { index, value });
         ensure(!self.not_applied.contains(&value), RESPONSES)
     }
 

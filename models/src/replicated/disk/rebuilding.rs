@@ -75,7 +75,9 @@ pub(super) fn check_recovered(judge: &Judge, survivor: &Host, rows: &[Row]) -> C
     let is_stored =
         |row: &Row| term_at(row).is_some_and(|term| judge.is_committed(Position { term, index: row.index }));
     let last_stored = judge.rows.iter().rposition(is_stored);
-    ensure(last_stored.is_none_or(|last| rows.starts_with(&judge.rows[..=last])), RECOVERED)
+    let decided: Vec<_> =
+        rows.iter().copied().filter(|row| !judge.undecided.contains_key(&row.index)).collect();
+    ensure(last_stored.is_none_or(|last| decided.starts_with(&judge.rows[..=last])), RECOVERED)
 }
 
 fn new_cluster(founder: Member) -> Result<NewCluster, BackupFault> {

@@ -10,7 +10,9 @@ use quorate::ledger::Output;
 use quorate::machine::{Input, Machine, Recorder};
 use quorate::raft;
 use quorate::replicated::backup::BackupFault;
-use quorate::replicated::{CommandNumber, Config, Halt, Member, Message, Notice, Request, Timer};
+use quorate::replicated::{
+    Cause, CommandNumber, Config, Error, Halt, Member, Message, Notice, Request, Timer,
+};
 use quorate::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,7 @@ use super::healing::{COMMITS, commits_again};
 use super::host::{Event, Host, INVARIANTS, JOBS, MARKER, Outage, PARTS, READER, Report, Store, WRONG_STATE};
 use super::internal::replicated::disk::Job;
 use super::judge::{Checked, DATA, Judge, ONCE, READS, RESPONSES, STARTS, ensure};
+use super::promises::PROMISES;
 use super::rebuilding::{RECOVERED, check_recovered, recover};
 use crate::waivers::{self, without_symmetry};
 use quorate_check::check::Bounds;
@@ -77,6 +80,10 @@ pub(super) enum Goal {
     Behind,
     Foreign,
     ObsoleteSuffix,
+    CoveredWrite,
+    EndedSession,
+    ReplacedSuffix,
+    RefusedRetry,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -224,9 +231,15 @@ impl Spec for DiskSpec {
             Behind => "a node halts behind its marker",
             Foreign => "a node refuses a foreign state",
             ObsoleteSuffix => "the data are ahead of an obsolete suffix",
+            CoveredWrite => "a write times out after a snapshot has covered its entry",
+            EndedSession => "a forward that has run finds its session ended",
+            ReplacedSuffix => "a write is replaced before any entry takes its index",
+            RefusedRetry => "the quota refuses the retry of a command that has run",
         });
         let always = [DATA, ONCE, RESPONSES, READS, STARTS, WRONG_STATE, READER, MARKER, JOBS, INVARIANTS];
         let observed = always.into_iter().chain(self.checks_recovery.then_some(RECOVERED));
+        let restarts = self.faults.iter().any(|(_, fault)| matches!(fault, Event::Restart(_)));
+        let observed = observed.chain(restarts.then_some(PROMISES));
         let progress = self.checks_progress.then(|| Property::always(COMMITS, commits_again));
         observed.map(Property::observed).chain(progress).chain(goals).collect()
     }
@@ -300,7 +313,17 @@ impl Goal {
         let new = after.replica.status();
         let stamped = after.database.current.last();
         let has_saved = new.snapshots_saved > old.snapshots_saved;
+        let failures = |expected| {
+            reports
+                .iter()
+                .filter(|it| matches!(it, Report::Notice(Notice::Failed { error, .. }) if *error == expected))
+                .count()
+        };
         match self {
+            Self::CoveredWrite => new.snapshots_restored > 0 && failures(Error::Unknown(Cause::TimedOut)) > 0,
+            Self::EndedSession => failures(Error::Unknown(Cause::SessionExpired)) > 0,
+            Self::ReplacedSuffix => failures(Error::NotApplied(Cause::Replaced)) > 1,
+            Self::RefusedRetry => !judge.rows.is_empty() && failures(Error::Unknown(Cause::DiskFull(seen.node))) > 0,
             Self::RetryInBatch => reports.iter().any(|report| {
                 let (Report::Job(Job::Apply(batch)), Some((first, retry))) = (report, judge.retry) else {
                     return false;

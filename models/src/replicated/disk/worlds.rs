@@ -1,10 +1,12 @@
 //! The worlds of a state on disk. A prologue builds each situation, and the search orders only the steps that matter to it.
+//!
+//! The worlds `verdict-*` are about answers that do not depend on the kind of the state. They are here because a host can script their long pasts.
 
 use quorate::id::{NodeId, RequestId};
 use quorate::raft::Timer::{Election, Heartbeat, Probe};
-use quorate::replicated::{Request, Timer};
+use quorate::replicated::{Request, SessionId, Timer};
 
-use super::host::Event::{self, Break, Isolate, Restart};
+use super::host::Event::{self, Break, Isolate, Restart, Resume};
 use super::host::Outage::{Deletion, Kill, PowerCut, Swap};
 use super::host::Part::{self, Copier, Inbox, Store, Writer};
 use super::spec::Step::{self, Do, Numbered, Open, Read, ReadLocal, Write};
@@ -17,6 +19,7 @@ type Bounded = (DiskSpec, Limits);
 const ELECT: Step = Do(Event::Expire(Timer::Raft(Election)));
 const HEARTBEAT: Step = Do(Event::Expire(Timer::Raft(Heartbeat)));
 const PROBE: Step = Do(Event::Expire(Timer::Raft(Probe)));
+const RETRY: Step = Do(Event::Expire(Timer::Retry));
 const ISOLATE: Step = Do(Isolate(true));
 const RECONNECT: Step = Do(Isolate(false));
 
@@ -36,6 +39,10 @@ pub(in crate::replicated) fn add_to(protocol: Protocol) -> Protocol {
         .world("disk-majority", "a dead voter, and a copy for the one that the leader needs", majority)
         .world("disk-wrong-state", "a database that is deleted or foreign, and a recovery", wrong_state)
         .world("disk-recovery", "data that are ahead of an obsolete suffix, and a recovery", recovery)
+        .world("verdict-suffix", "four writes at a deposed leader, of which two survive", verdict_suffix)
+        .world("verdict-snapshot", "a write whose entry returns inside of a snapshot", verdict_snapshot)
+        .world("verdict-forward", "a forward that runs unseen, and outlives its session", verdict_forward)
+        .world("verdict-quota", "retries while the disk fills, and the session is closed", verdict_quota)
 }
 
 const fn hold(part: Part) -> Step {
@@ -140,4 +147,52 @@ fn recovery(level: Level) -> Bounded {
     let spec = DiskSpec::new(3, &prepared, &[(1, PROBE), (0, ReadLocal)], &[Goal::ObsoleteSuffix]);
     let spec = DiskSpec { dead: Some(2), checks_recovery: true, checks_progress: true, ..spec };
     spec.with_faults(by_level(level, 1, 2, 2), &[(0, Restart(PowerCut))]).bounded()
+}
+
+/// Node 1 stores the `writes` of `caller`, which is cut off before it learns of that. Then node 1 is elected.
+fn unanswered(caller: u64, writes: usize) -> Vec<(u64, Step)> {
+    let others = (0..3).filter(|node| *node != caller);
+    let mut steps: Vec<_> = others.clone().map(|node| (node, hold(Store))).collect();
+    steps.extend(vec![(caller, Write); writes]);
+    steps.push((caller, ISOLATE));
+    steps.extend(others.map(|node| (node, Do(Resume(Store)))));
+    steps.push((1, ELECT));
+    steps
+}
+
+/// The session that is opened right after the first election.
+const CLOSE: Event = Event::Call(Request::CloseSession(SessionId(2)));
+
+fn verdict_suffix(_: Level) -> Bounded {
+    let returning = [(0, Write), (0, Write), (2, ISOLATE), (0, RECONNECT), (0, hold(Writer))];
+    let prepared = [&[(0, ELECT)][..], &unanswered(0, 2), &returning].concat();
+    let spec =
+        DiskSpec::new(3, &prepared, &[(1, HEARTBEAT), (1, PROBE), (1, PROBE)], &[Goal::ReplacedSuffix]);
+    DiskSpec { dead: Some(2), ..spec }.bounded()
+}
+
+fn verdict_snapshot(_: Level) -> Bounded {
+    let returning =
+        [(1, Write), (1, Write), (2, ISOLATE), (0, RECONNECT), (1, HEARTBEAT), (1, PROBE), (0, RETRY)];
+    let prepared = [&[(0, ELECT)][..], &unanswered(0, 1), &returning].concat();
+    let spec = DiskSpec::new(3, &prepared, &[(1, PROBE), (1, Write), (0, RETRY)], &[Goal::CoveredWrite]);
+    let spec = spec.with_markers().configured(|config| config.request_timeout = config.retry_interval);
+    DiskSpec { dead: Some(2), ..spec }.bounded()
+}
+
+/// The first write of node 2 opens its session. Clocks stand still, so a request ends that session in place of an expiry.
+fn verdict_forward(_: Level) -> Bounded {
+    let returning = [(1, Do(CLOSE)), (1, Write), (0, ISOLATE), (2, RECONNECT), (1, HEARTBEAT)];
+    let prepared = [&[(0, ELECT), (2, Write)][..], &unanswered(2, 1), &returning].concat();
+    let spec = DiskSpec::new(3, &prepared, &[(1, PROBE), (1, PROBE), (2, RETRY)], &[Goal::EndedSession])
+        .with_markers();
+    DiskSpec { dead: Some(0), ..spec }.bounded()
+}
+
+fn verdict_quota(_: Level) -> Bounded {
+    let prepared = [(0, ELECT), (0, Open), (0, hold(Store))];
+    let spec =
+        DiskSpec::new(1, &prepared, &[(0, Numbered), (0, Write), (0, Numbered)], &[Goal::RefusedRetry]);
+    let fills = Event::Call(Request::DiskSpace { used_bytes: 1 << 20, free_bytes: 0 });
+    spec.with_faults(2, &[(0, fills), (0, CLOSE)]).bounded()
 }

@@ -47,7 +47,7 @@ pub(super) struct Fixture {
     last_id: u64,
 }
 
-/// A configuration with sessions that never expire, as the reference assumes.
+/// A configuration with sessions that never expire.
 pub(super) fn config(cluster: u64, voters: &[NodeId]) -> Config {
     let mut config = Config::new(raft::Config::new(ClusterId(cluster), voters.iter().copied()));
     config.max_version = 0;

@@ -1,4 +1,5 @@
-//! A seeded simulation: clients under power cuts, failed jobs, full disks, lost nodes, restores and recoveries.
+//! A seeded simulation: clients under power cuts, failed jobs, full disks, unreadable entries, lost nodes, restores and recoveries.
+//! Each node draws all of its options, so sessions expire and run full meanwhile, and messages may be small.
 //!
 //! A run has three clusters. Each later one is founded on a backup or on a survivor of the one before it, and gets its other members
 //! under faults. The reference judges every report. Once the faults end, each node must serve, with equal data.
@@ -9,34 +10,44 @@ use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId};
 use quorate::machine::Machine;
-use quorate::raft::{MemberChange, Status, StoreId};
-use quorate::replicated::{CommandNumber, Config, Halt, Member, Request};
+use quorate::raft::{self, CHUNKS, LOG, MemberChange, Status, StoreId};
+use quorate::replicated::{Cause, CommandNumber, Config, Error, Halt, Member, Notice, Replica, Request};
+use quorate::wire;
 use quorate_check::simulate::to_u32;
 
 use super::database::{Database, command};
 use super::fixture::{Fixture, KIB, MIB, config};
-use super::host::{Event, Outage, PARTS, Part};
-use super::internal::replicated::disk::Job;
+use super::host::{Event, Outage, PARTS, Part, Report};
+use super::internal::replicated::disk::{Echo, Job};
 use super::judge::Judge;
 use super::rebuilding::{Founded, back_up, check_recovered, recover, restore};
+use crate::generated::dice::Dice;
 use crate::generated::generator::Run;
+use crate::generated::replicated::workload::options;
 
 const FAILED_JOB: &str = "a node restarts after a failed job";
 const INSTALLATION: &str = "a follower installs a copy of the database";
 const RECOVERY: &str = "a database is recovered from a survivor";
 const REPLACEMENT: &str = "a node with a database is replaced";
 const RESTORE: &str = "a database is restored from a backup";
-pub(super) const STATES: [&str; 5] = [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE];
+const EXPIRY: &str = "a write to a database finds its session ended";
+const DAMAGE: &str = "a node with a database halts at an unreadable entry";
+pub(super) const STATES: [&str; 7] =
+    [FAILED_JOB, INSTALLATION, RECOVERY, REPLACEMENT, RESTORE, EXPIRY, DAMAGE];
 
 /// The random events of one cluster.
 const EVENTS: usize = 500;
 /// For how many rounds of 200 ms a cluster may heal.
 const HEALING_ROUNDS: usize = 150;
+/// About the least that Raft accepts.
+const SMALL_MESSAGE_BYTES: usize = 1400;
 
 struct Simulation {
     fixture: Fixture,
-    /// That of a node that joins.
-    config: Config,
+    dice: Dice,
+    cluster: ClusterId,
+    max_version: u32,
+    has_small_messages: bool,
     /// The nodes that the operator wants as voters, each with the one that it replaces.
     newcomers: Vec<(NodeId, Option<NodeId>)>,
     next_node: u64,
@@ -48,44 +59,63 @@ struct Simulation {
 }
 
 pub(super) fn run(run: &mut Run) {
-    let mut simulation = Simulation::new(to_u32(run.dice().below(1 << 32)));
+    let mut simulation = Simulation::new(run.dice());
     for _ in 0..3 {
         (0..EVENTS).for_each(|_| simulation.random_event());
         run.count_events(EVENTS as u64);
         simulation.heal();
+        simulation.review();
         simulation.found_successor();
     }
     simulation.reached.into_iter().for_each(|state| run.reach(state));
 }
 
 impl Simulation {
-    fn new(seed: u32) -> Self {
+    fn new(mut dice: Dice) -> Self {
+        let mut judge = Judge::default();
+        judge.may_refuse_attempts = !dice.one_in(4);
         let nodes = [1, 2, 3].map(NodeId);
         let mut run = Self {
-            fixture: Fixture::empty(seed, Judge::default()),
-            config: config(1, &nodes),
+            fixture: Fixture::empty(to_u32(dice.below(1 << 32)), judge),
+            cluster: ClusterId(1),
+            max_version: dice.pick(&[0, 1]),
+            has_small_messages: dice.one_in(2),
+            dice,
             newcomers: Vec::new(),
             next_node: 4,
             numbered: None,
             successor: None,
             reached: BTreeSet::new(),
         };
-        run.config.compact_after_bytes = run.pick(&[100, 400, 2000]);
-        run.config.clock_interval = Duration::from_millis(run.pick(&[100, 300]));
-        run.config.max_calls_per_step = run.pick(&[1, 64]);
-        run.config.max_version = run.pick(&[0, 1]);
-        run.config.raft.trailing_entries = run.pick(&[0, 0, 4]);
-        run.config.raft.max_chunk_bytes = run.pick(&[40, 200, 4096]);
-        run.config.raft.max_cached_entries = run.pick(&[2, 1024]);
-        run.config.raft.max_append_entries = run.pick(&[2, 1024]);
-        run.config.raft.max_command_bytes = 100;
-        run.config.raft.pre_vote = run.pick(&[false, true]);
         for node in nodes {
-            run.start(node, run.config.clone(), Founded::default());
+            let member = run.member(node, &nodes);
+            run.start(&member, Founded::default());
         }
-        run.config.raft.voters.clear();
         run.fixture.wait(1);
         run
+    }
+
+    /// Draws the options of a new node.
+    fn member(&mut self, me: NodeId, founders: &[NodeId]) -> Member {
+        let mut drawn = options::config(me, founders, &mut self.dice);
+        drawn.raft.cluster = self.cluster;
+        drawn.max_version = self.max_version;
+        drawn.compact_after_bytes = self.pick(&[100, 400, 2000]);
+        if !self.judge().may_refuse_attempts {
+            drawn.sessions = config(self.cluster.0, founders).sessions;
+        }
+        let mut member = Member { me, config: Arc::new(drawn) };
+        if self.has_small_messages {
+            // Only the limits that have their defaults follow the transport.
+            let defaults = raft::Config::new(self.cluster, []);
+            let limits = &mut Arc::make_mut(&mut member.config).raft;
+            limits.max_command_bytes = defaults.max_command_bytes;
+            limits.max_append_entries = defaults.max_append_entries;
+            limits.max_append_bytes = defaults.max_append_bytes;
+            limits.max_chunk_bytes = defaults.max_chunk_bytes;
+            Replica::<Echo>::fit_to_messages(&mut member, SMALL_MESSAGE_BYTES).unwrap();
+        }
+        member
     }
 
     fn pick<T: Copy>(&mut self, all: &[T]) -> T {
@@ -96,15 +126,15 @@ impl Simulation {
         self.fixture.cluster.application.as_ref().unwrap()
     }
 
-    fn start(&mut self, node: NodeId, config: Config, Founded { store, data }: Founded) {
-        self.fixture.start(node, config, store, Database::with_data(data));
-        self.fixture.set_state_bytes(node, 100);
+    fn start(&mut self, member: &Member, Founded { store, data }: Founded) {
+        self.fixture.start(member.me, Config::clone(&member.config), store, Database::with_data(data));
+        self.fixture.set_state_bytes(member.me, 100);
     }
 
     fn random_event(&mut self) {
         let node = self.pick(&self.fixture.cluster.ids());
         let part = self.pick(&PARTS);
-        match self.fixture.cluster.choose(100) {
+        match self.fixture.cluster.choose(102) {
             0..25 => self.call(node),
             25..45 => self.pass_time(),
             45..55 => self.disturb_network(),
@@ -117,6 +147,7 @@ impl Simulation {
                 self.fixture.event(node, Event::Isolate(is_isolated));
             }
             92..97 => self.fault(node),
+            97..99 => self.rot(node),
             _ => self.operate(node),
         }
         self.fixture.check();
@@ -124,17 +155,26 @@ impl Simulation {
 
     fn call(&mut self, node: NodeId) {
         let id = self.fixture.next_id();
-        let write = |value, number| Request::Write { id, command: command(value, 0), number };
-        let request = match (self.fixture.cluster.choose(12), self.judge().session, self.numbered) {
+        let padding = if self.dice.one_in(8) { self.pick(&[40, 280, SMALL_MESSAGE_BYTES]) } else { 0 };
+        let write = |value, number| Request::Write { id, command: command(value, padding), number };
+        let request = match (self.fixture.cluster.choose(16), self.judge().session, self.numbered) {
             (0, ..) => Request::Read { id, query: () },
             (1, ..) => Request::ReadLocal { id, query: () },
-            (2 | 3, None, _) => Request::OpenSession { id },
+            (2 | 3, None, _) | (6, ..) => Request::OpenSession { id },
             (2 | 3, _, Some((value, number))) => write(value, Some(number)),
-            (4, Some(session), last) => {
+            (4 | 5 | 8, Some(session), last) => {
+                let last = last.filter(|(_, last)| last.session == session);
                 let number = last.map_or(0, |(_, last)| last.number + 1);
                 let number = CommandNumber { session, number, acknowledged: number.saturating_sub(2) };
                 self.numbered = Some((id.0, number));
                 write(id.0, Some(number))
+            }
+            (7, Some(session), _) if self.judge().may_refuse_attempts => {
+                if self.dice.one_in(4) {
+                    Request::CloseSession(session)
+                } else {
+                    Request::ReleaseSession(session)
+                }
             }
             _ => write(id.0, None),
         };
@@ -178,15 +218,37 @@ impl Simulation {
         }
     }
 
+    /// An entry or a chunk becomes unreadable. Either a load finds that, or a scrub.
+    fn rot(&mut self, node: NodeId) {
+        let store = &self.fixture.host(node).store;
+        let logs = CHUNKS.into_iter().chain([LOG]);
+        let stored: Vec<_> =
+            logs.flat_map(|log| store.log(log).map(move |(index, _)| (log, index))).collect();
+        let Some((log, index)) = self.dice.try_pick(&stored) else { return };
+        self.fixture.event(node, Event::Rot(log, index));
+        if self.dice.one_in(2) {
+            self.scrub(node);
+        }
+    }
+
+    fn scrub(&mut self, node: NodeId) {
+        for (log, index) in self.fixture.host(node).unreadable.clone() {
+            self.fixture.event(node, Event::Call(Request::Damaged { log, index }));
+        }
+    }
+
     fn restart(&mut self, node: NodeId, outage: Outage) {
         if self.fixture.host(node).has_failed {
             self.reached.insert(FAILED_JOB);
+        }
+        if let Some(Halt::Damaged(_)) = self.fixture.host(node).halt() {
+            self.reached.insert(DAMAGE);
         }
         self.fixture.event(node, Event::Restart(outage));
     }
 
     fn operate(&mut self, node: NodeId) {
-        if let Some(Halt::StateFailed(_)) = self.fixture.host(node).halt() {
+        if self.fixture.host(node).halt().is_some() {
             return self.restart(node, Outage::Kill);
         }
         let founder = self.founder();
@@ -203,9 +265,7 @@ impl Simulation {
                 self.successor = Some(founded);
                 self.reached.insert(RESTORE);
             }
-            2 if host.database.current.stamp.is_some()
-                && host.store.last_index(quorate::raft::LOG) > Some(0) =>
-            {
+            2 if host.database.current.stamp.is_some() && host.store.last_index(LOG) > Some(0) => {
                 let (founded, _) = recover(&host, founder).unwrap();
                 assert_eq!(check_recovered(self.judge(), &host, &founded.data.rows), Ok(()));
                 self.successor = Some(founded);
@@ -234,7 +294,8 @@ impl Simulation {
     fn add_newcomer(&mut self, replaces: Option<NodeId>) {
         let node = NodeId(self.next_node);
         self.next_node += 1;
-        self.start(node, self.config.clone(), Founded::default());
+        let member = self.member(node, &[]);
+        self.start(&member, Founded::default());
         self.newcomers.push((node, replaces));
     }
 
@@ -266,6 +327,7 @@ impl Simulation {
         for node in nodes.iter().copied() {
             PARTS.into_iter().for_each(|part| self.fixture.event(node, Event::Resume(part)));
             self.fixture.event(node, Event::Isolate(false));
+            self.scrub(node);
             if self.fixture.host(node).halt().is_some() {
                 self.restart(node, Outage::Kill);
             }
@@ -273,6 +335,12 @@ impl Simulation {
         }
         let has_healed = (0..HEALING_ROUNDS).any(|_| {
             self.fixture.advance(Duration::from_millis(200));
+            for node in nodes.iter().copied() {
+                self.scrub(node);
+                if let Some(Halt::Damaged(_)) = self.fixture.host(node).halt() {
+                    self.restart(node, Outage::Kill);
+                }
+            }
             self.admit_newcomers();
             self.is_settled()
         });
@@ -290,38 +358,55 @@ impl Simulation {
         self.fixture.check();
     }
 
-    /// Whether all nodes have applied the whole log, and have freed their copies.
+    /// Looks at all messages and notices of the present cluster.
+    fn review(&mut self) {
+        let cluster = &mut self.fixture.cluster;
+        for (.., message) in cluster.delivered.drain(..).filter(|_| self.has_small_messages) {
+            assert!(
+                wire::encode(&message, SMALL_MESSAGE_BYTES, &mut Vec::new()).is_ok(),
+                "too long: {message:?}"
+            );
+        }
+        for report in cluster.nodes.values().flat_map(|node| node.notices()) {
+            if let Report::Notice(Notice::Failed { error: Error::Unknown(Cause::SessionExpired), .. }) =
+                report
+            {
+                self.reached.insert(EXPIRY);
+            }
+        }
+    }
+
+    /// Whether all nodes have applied the whole log, have repaired their stores, and have freed their copies.
     fn is_settled(&self) -> bool {
         let Some(leader) = self.fixture.leader().filter(|_| self.newcomers.is_empty()) else { return false };
         let last = self.fixture.host(leader).replica.raft().last();
         self.fixture.cluster.nodes.values().map(|node| &node.machine).all(|host| {
             let has_room = host.replica.room().is_none_or(|(_, bytes)| bytes > KIB);
             let status = host.replica.status();
-            let is_idle = status.applied == last && status.pending == 0;
+            let is_idle = status.applied == last && status.pending == 0 && host.unreadable.is_empty();
             is_idle && has_room && !host.stores_copy() && host.database.checkpoint.is_none()
         })
     }
 
     /// The only voter of the next cluster.
-    fn founder(&self) -> Member {
-        let me = NodeId(1);
-        let mut config = self.config.clone();
-        config.raft.cluster = ClusterId(config.raft.cluster.0 + 1);
-        config.raft.voters = vec![me];
-        Member { me, config: Arc::new(config) }
+    fn founder(&mut self) -> Member {
+        let mut founder = self.member(NodeId(1), &[NodeId(1)]);
+        Arc::make_mut(&mut founder.config).raft.cluster.0 += 1;
+        founder
     }
 
     /// Abandons the cluster, if an operator has prepared the files of another one.
     fn found_successor(&mut self) {
         let Some(founded) = self.successor.take() else { return };
-        let Member { me, config } = self.founder();
-        let mut fixture =
-            Fixture::empty(self.fixture.cluster.random.draw(), Judge::founded_on(&founded.data));
+        let founder = self.founder();
+        let mut judge = Judge::founded_on(&founded.data);
+        judge.may_refuse_attempts = self.judge().may_refuse_attempts;
+        let mut fixture = Fixture::empty(self.fixture.cluster.random.draw(), judge);
         fixture.continue_ids(&self.fixture);
         self.fixture = fixture;
-        self.config.raft.cluster = config.raft.cluster;
+        self.cluster = founder.config.raft.cluster;
         self.numbered = None;
-        self.start(me, Config::clone(&config), founded);
+        self.start(&founder, founded);
         (0..2).for_each(|_| self.add_newcomer(None));
     }
 }

@@ -203,6 +203,9 @@ impl Elections {
         if replica.status().pending > 0 {
             self.may_retry_until = step.now.after(replica.config().request_timeout + retry_interval * 2);
             check(Timer::Retry, true, retry_interval);
+        } else if step.has_answered {
+            // A request that ends in its first step was never seen as pending, but may have started the timer.
+            self.may_retry_until = self.may_retry_until.max(step.now.after(retry_interval));
         } else if step.now > self.may_retry_until {
             check(Timer::Retry, false, retry_interval);
         }

@@ -13,6 +13,7 @@ use quorate::testing::{Cluster, Node};
 use quorate::time::Time;
 use quorate_check::simulate::to_u32;
 
+use super::super::disk::promises::{PROMISES, Promises};
 use super::consensus::{Consensus, Moment};
 use super::elections::Elections;
 use super::health::Monitor;
@@ -27,6 +28,7 @@ pub(super) struct Fixture {
     pub(super) dice: Dice,
     pub(super) consensus: Consensus,
     judges: BTreeMap<NodeId, Judges>,
+    promises: BTreeMap<NodeId, Promises>,
     pub(super) verdicts: Verdicts,
     /// A founder with an earlier release. It is upgraded at one of its restarts.
     pub(super) outdated: Option<(NodeId, u32)>,
@@ -109,6 +111,7 @@ impl Fixture {
             dice,
             consensus: Consensus::default(),
             judges: BTreeMap::new(),
+            promises: BTreeMap::new(),
             verdicts: Verdicts::default(),
             founders,
             events: BTreeMap::new(),
@@ -246,6 +249,7 @@ impl Fixture {
             received: received.map(|packet| (packet.from, &packet.message)),
             expired: if let Trigger::Expiry(timer) = trigger { Some(timer) } else { None },
             sent: &sent,
+            has_answered: notices.iter().any(|notice| notice.request().is_some()),
             now: now.time,
         };
         let hang = self.time_left(id, Fault::HungWrites) + self.time_left(id, Fault::HungLoads);
@@ -276,6 +280,7 @@ impl Fixture {
         self.verdicts.on_step(replica, notices, &self.consensus, now.time);
 
         for (from, to, message) in sent {
+            self.promises.entry(id).or_default().on_sent(self.cluster.machine(id).raft(), to, &message);
             if let Message::Raft(message) = &message {
                 self.consensus.on_sent(self.cluster.machine(id).raft(), to, message, now);
             }
@@ -399,6 +404,7 @@ impl Fixture {
         node.restart();
         node.disk_works = false;
         self.consensus.check_log(node.machine.raft());
+        assert!(self.promises.entry(id).or_default().are_kept_by(node.machine.raft()), "{PROMISES}");
         self.consensus.on_restart(id);
         self.begin_run(id);
         self.step(id, Input::Start);

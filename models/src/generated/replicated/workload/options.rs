@@ -7,7 +7,7 @@ use quorate::time::Delay;
 
 use super::{Dice, ms};
 
-pub(super) fn config(me: NodeId, founders: &[NodeId], dice: &mut Dice) -> Config {
+pub(crate) fn config(me: NodeId, founders: &[NodeId], dice: &mut Dice) -> Config {
     let voters = if founders.contains(&me) { founders } else { &[] };
     let mut config = Config::new(raft_config(voters, dice));
     config.request_timeout = ms(dice.pick(&[150, 500, 1500]));

@@ -14,6 +14,7 @@ pub(super) struct Step<'a> {
     pub(super) received: Option<(NodeId, &'a Message)>,
     pub(super) expired: Option<Timer>,
     pub(super) sent: &'a [Envelope<Message>],
+    pub(super) has_answered: bool,
     pub(super) now: Time,
 }
 
