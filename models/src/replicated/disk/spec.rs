@@ -295,7 +295,11 @@ fn check_recovery(judge: &Judge, survivor: &Host) -> Checked {
     let founded = match (recover(survivor, founder.clone()), survivor.mistake) {
         (Ok(_), Some(Outage::Swap)) => return Err(WRONG_STATE),
         (Ok((founded, _)), _) => founded,
-        (Err(BackupFault::Empty), _) => return ensure(judge.rows.is_empty(), RECOVERED),
+        // A node that has missed all entries has nothing to recover, whatever the others have.
+        (Err(BackupFault::Empty), _) => {
+            ensure(survivor.store.get(raft::SNAPSHOT).is_none(), RECOVERED)?;
+            return check_recovered(judge, survivor, &[]);
+        }
         (Err(_), mistake) => return ensure(mistake.is_some(), RECOVERED),
     };
     check_recovered(judge, survivor, &founded.data.rows)?;
