@@ -54,7 +54,7 @@ type Replica = Managed<EngineOnRaft>;
 type ReplicaNotice = on_raft::Notice<workflow::Request, workflow::Notice>;
 
 /// A replica of an engine, with the tables of an origin and of a leader.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Gateway {
     replica: Replica,
     /// The replica's notices that are not handled yet. Empty between steps.
@@ -99,7 +99,7 @@ pub struct Gateway {
 }
 
 /// How far a graceful stop is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stop {
     NotRequested,
     /// The engine drains, and then the replica retires.

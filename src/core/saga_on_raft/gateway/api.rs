@@ -60,7 +60,7 @@ pub struct Submission {
 }
 
 /// The command for a group at level 0, which reads only values in postcard. A node learns the level only from a leader.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Fallback {
     Same,
     Other(Box<Command>),
@@ -103,7 +103,7 @@ pub enum Failure {
 }
 
 /// The first three variants have the bytes of [`on_raft::Message`], which earlier releases exchange.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     Raft(raft::Message<ChangeOf<Engine>>),
     Inner(Never),
@@ -138,7 +138,7 @@ pub enum Message {
 }
 
 /// The leader's reply to an attempt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
     Accepted(SagaCopy),
     Conflict(SagaCopy),
@@ -159,7 +159,7 @@ pub enum Verdict {
 }
 
 /// A saga in a message.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SagaCopy {
     pub saga: Arc<Workflow>,
     /// A pause is not durable, so the bytes of a saga lack it.

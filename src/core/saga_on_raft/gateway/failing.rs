@@ -13,7 +13,7 @@ use crate::saga::SagaId;
 const SEVERAL: usize = 3;
 
 /// The results of one step, or of its compensation, in the present leadership.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Results {
     has_succeeded: bool,
     /// The sagas that count, up to [`SEVERAL`].

@@ -33,7 +33,7 @@ const COMMIT_WAIT: Duration = Duration::from_secs(1);
 /// A step, or its compensation.
 pub(super) type Callee = (LaneId, Action);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Handover {
     motive: Motive,
     stage: Stage,
@@ -41,13 +41,13 @@ pub(super) struct Handover {
     until: Time,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Motive {
     Failing(Callee),
     Order { id: RequestId, to: NodeId },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
     /// The calls of the failing steps finish. They may hang until their timeout, so no other step waits for them.
     FailingCalls,
@@ -60,7 +60,7 @@ enum Stage {
 }
 
 /// A service may be down for all replicas. The pause then doubles with each yield, or a long step of another saga would never finish.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LastYield {
     term: Term,
     pause: Duration,

@@ -17,7 +17,7 @@ use crate::wire::encoded_bytes;
 const PAGE_SAGAS: usize = 256;
 
 /// An attempt that waits for the engine.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Served {
     origin: NodeId,
     attempt: Attempt,
@@ -25,7 +25,7 @@ pub(super) struct Served {
 }
 
 /// What an origin wants to learn about a saga.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Interest {
     State,
     StateAndEnd,

@@ -25,7 +25,7 @@ const WAITS_PER_TICK: usize = 64;
 const RESUBSCRIBING_PENDING_MAX: usize = 128;
 
 /// A request on its way.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Job {
     purpose: Purpose,
     command: Command,
@@ -35,14 +35,14 @@ pub(super) struct Job {
     listed: Vec<Arc<Workflow>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Purpose {
     Caller(RequestId),
     Renewal(SagaId),
 }
 
 /// A saga for which callers wait.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Wait {
     key: Arc<str>,
     /// The attempt of the latest caller. News for an earlier one may be older than that call: a saga that was stuck, but is retried.

@@ -31,7 +31,7 @@ const CALLS_MAX: usize = 4096;
 /// The most reports that wait.
 const REPORTS_MAX: usize = 8;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Survival {
     /// The committed calls of this node's engine that have no answer, each with its number.
     calls: BTreeMap<(SagaId, StepId), (u32, Callee)>,
@@ -42,7 +42,7 @@ pub(super) struct Survival {
     accepted: BTreeMap<NodeId, Term>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Report {
     lost: Term,
     calls: Vec<SurvivedCall>,
