@@ -13,7 +13,7 @@
 // | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
 // | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
-// | `shared.rs` | the replica of `driver::transactions` with shared resources, with properties of its own |
+// | `shared.rs` | the replica of `driver::transactions` with shared and served resources, with properties of its own |
 // | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 // | `worlds.rs` | all worlds, and the bounds of each |
 // | `fuzz.rs` | fuzz targets |

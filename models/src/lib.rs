@@ -38,6 +38,8 @@ pub mod commit_on_raft;
 pub mod coordination;
 #[cfg(feature = "crdt")]
 pub mod crdt;
+#[cfg(any(feature = "commit-generated", feature = "commit-on-raft"))]
+mod encoded;
 #[cfg(feature = "events")]
 pub mod events;
 pub mod generated;
@@ -45,7 +47,7 @@ pub mod generated;
 pub mod leaderless;
 #[cfg(feature = "paxos-commit")]
 pub mod paxos_commit;
-#[cfg(any(feature = "commit-on-raft", feature = "events"))]
+#[cfg(any(feature = "commit-on-raft", feature = "events", feature = "saga"))]
 mod plain;
 #[cfg(any(feature = "choreography", feature = "saga"))]
 pub mod plan;
@@ -76,6 +78,8 @@ pub mod tcc;
 pub mod three_phase;
 #[cfg(any(feature = "raft", feature = "saga"))]
 mod user_search;
+#[cfg(any(feature = "commit-on-raft", feature = "paxos-commit", feature = "tcc"))]
+mod votes;
 mod waivers;
 
 use quorate_check::cli::Registry;

@@ -7,6 +7,7 @@
 // | `application.rs` | requests of applications and operators |
 // | `history.rs` | ghost state: durable events and reported outcomes of each saga |
 // | `properties.rs` | the safety properties |
+// | `recovery.rs` | a recovered node has what it promised |
 // | `deadlines.rs` | the deadline of a saga, in an orchestrator and in a workflow |
 // | `coverage.rs` | phases, inputs and outcomes that coverage counts |
 // | `fuzz.rs`, `fuzz/` | fuzz targets: single machines, a whole world, decoders |
@@ -25,6 +26,7 @@ pub mod fuzz;
 mod history;
 pub mod liveness;
 pub mod properties;
+mod recovery;
 mod render;
 mod simulation;
 mod spec;

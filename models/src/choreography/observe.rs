@@ -12,7 +12,7 @@ use super::history::{SagaHistory, node_bit};
 use super::properties::{
     ACCEPTED, ALL_EFFECTS, ATTEMPT_LIMIT, DEADLINE, DUE, DURABLE_FACTS, EXPOSED, FORGOTTEN, FORGOTTEN_LAST,
     NEVER_REJECTED, NO_EFFECTS, NO_STEP_WHILE_COMPENSATING, NOT_RETRIED, ONE_OUTCOME, Observed, PIVOT,
-    REPORTED_OUTCOMES, REVERSE_ORDER,
+    PROMISES_SURVIVE, REPORTED_OUTCOMES, REVERSE_ORDER,
 };
 use super::steps_of;
 use super::{ChoreographySpec, History};
@@ -30,6 +30,9 @@ pub(super) fn observe(
         observe_request(spec, seen, request, history)?;
     }
     check_deadlines(spec, seen)?;
+    if matches!(seen.event, Event::Recovered) {
+        ensure(history.sagas.iter().all(|past| has_promises(spec, seen, past)), PROMISES_SURVIVE)?;
+    }
     // Outputs of a crash may have left before the records that became durable with it.
     let prior = matches!(seen.event, Event::Crashed).then(|| history.clone());
     for record in seen.durable {
@@ -45,6 +48,18 @@ pub(super) fn observe(
         }
     }
     Ok(())
+}
+
+fn has_promises(spec: &ChoreographySpec, seen: &Observed<'_>, past: &SagaHistory) -> bool {
+    let own = spec.definition(past.saga.saga).map(|plan| steps_of(plan, seen.node)).unwrap_or_default();
+    let has_reported_end = past.notified_of_end & node_bit(seen.node) != 0;
+    let Some((_, saga)) = seen.after.sagas().find(|(id, _)| *id == past.saga) else {
+        let has_acted = has_reported_end || !own.intersection(past.called_to_do).is_empty();
+        return !has_acted || past.saga.saga < seen.after.forgotten_below(past.saga.initiator);
+    };
+    saga.facts.done.is_superset(own.intersection(past.durably_done))
+        && saga.facts.without_effect.is_superset(own.intersection(past.durably_without_effect))
+        && (!has_reported_end || seen.after.end(past.saga) == past.end)
 }
 
 /// The timer of a deadline is set only once in each run. So after its expiry only a cancellation satisfies this check.

@@ -46,6 +46,8 @@ pub const FORGOTTEN_LAST: &str = "a saga is forgotten only after all its partici
 pub const FORGOTTEN: &str = "a forgotten saga calls no step and never begins again";
 /// The timer starts with the saga or with the node, lasts for the deadline, and runs until a cancellation is pointless.
 pub(super) const DEADLINE: &str = "an initiator requests a cancellation when the deadline passes";
+/// A participant has the outcomes of its steps, and each end that it has reported.
+pub(super) const PROMISES_SURVIVE: &str = "a recovered node has what it promised";
 /// Late, repeated and reordered messages of correct nodes are valid.
 pub const NEVER_REJECTED: &str = "valid messages are never rejected";
 
@@ -82,6 +84,9 @@ pub(super) fn all(spec: &ChoreographySpec) -> Vec<Property<ChoreographySpec>> {
             .with_premise(|seen, _| sends_message(seen) || reports_end(seen, |_| true)),
         Property::observed(FORGOTTEN_LAST).with_premise(|seen, _| reports_forgotten(seen)),
         Property::observed(FORGOTTEN).with_premise(is_late_event),
+        Property::<ChoreographySpec>::observed(PROMISES_SURVIVE).with_premise(|seen, history| {
+            matches!(seen.event, Event::Recovered) && !history.sagas.is_empty()
+        }),
         Property::observed(NEVER_REJECTED)
             .with_premise(|seen, _| matches!(seen.event, Event::Received { .. })),
     ];

@@ -1,11 +1,12 @@
 //! The safety properties of two-phase commit on Raft.
 
-use quorate::commit::{self, Outcome, TxId, Vote, coordinator, participant};
+use quorate::commit::{self, Mode, Outcome, TxId, Vote, coordinator, participant};
 use quorate::either::{Either, Notice};
 use quorate::ledger::{Output, OutputOf};
 use quorate::on_raft;
 
 use super::{CommitOnRaftSpec, History, Message, Node};
+use crate::votes::{PROMISES_SURVIVE, honours_vote};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
@@ -27,6 +28,8 @@ pub const INVARIANTS: &str = "a node's own invariants";
 pub const KEEPS_LEADING: &str = "a burst does not end the leadership";
 /// Backpressure comes before the step.
 pub const REFUSES_BURST: &str = "no transaction begins while the limit of bytes is reached";
+/// To the coordinator, each change of the leader is a crash and a recovery.
+const LEADER_REMEMBERS: &str = "the latest leader has what earlier leaders promised";
 /// Some run commits a transaction.
 pub(super) const COMMITS: &str = "a transaction commits";
 /// A `max_uncommitted_bytes` that any record reaches. Only a world with this limit checks the two properties of bursts.
@@ -44,6 +47,10 @@ pub(super) fn all() -> Vec<Property<CommitOnRaftSpec>> {
             .with_premise(|seen, _| seen.outputs.iter().any(|output| begun_transaction(output).is_some())),
         Property::always(REPLICAS_AGREE, replicas_agree).with_premise(applies_entries),
         Property::observed(RECOVERS).with_premise(starts_new_leadership),
+        Property::<CommitOnRaftSpec>::observed(PROMISES_SURVIVE).with_premise(|seen, history| {
+            matches!(seen.event, Event::Recovered) && !history.transactions.is_empty()
+        }),
+        Property::always(LEADER_REMEMBERS, leader_remembers).with_premise(starts_new_leadership),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::observed(KEEPS_LEADING),
         Property::observed(REFUSES_BURST),
@@ -72,6 +79,42 @@ fn replicas_agree(world: &World<CommitOnRaftSpec>) -> bool {
         let agrees = seen.iter().all(|(at, other)| *at != upto || *other == image);
         seen.push((upto, image));
         agrees
+    })
+}
+
+/// It reuses no id, reverses no outcome, and has each commit that a participant needs. A deposed leader may know less.
+fn leader_remembers(world: &World<CommitOnRaftSpec>) -> bool {
+    let term = replicas(world).map(|replica| replica.raft().term()).max();
+    let mut latest = replicas(world).filter(|replica| Some(replica.raft().term()) == term);
+    let Some(leader) = latest.find_map(|replica| replica.machine()) else { return true };
+    world.history().transactions.iter().all(|past| {
+        let has_outcome = match leader.phase(past.tx) {
+            Some(coordinator::Phase::Decided(outcome)) => past.outcome.is_none_or(|known| known == outcome),
+            _ => past.outcome != Some(Outcome::Commit) || !would_be_told_to_abort(world, past.tx),
+        };
+        has_outcome && leader.next_number() > past.tx.number
+    })
+}
+
+/// Whether a participant is in doubt about `tx`, under a presumption of abort.
+fn would_be_told_to_abort(world: &World<CommitOnRaftSpec>, tx: TxId) -> bool {
+    world.nodes().iter().any(|node| {
+        let phase = node.machine.right().and_then(|client| client.machine().phase(tx));
+        let mut entries = node.disk().log(commit::JOURNAL).filter_map(|(_, entry)| entry.right());
+        matches!(phase, Some(participant::Phase::InDoubt { .. })) && entries.any(|entry| {
+            entry.tx() == tx
+                && matches!(entry, participant::Entry::Prepared { mode, .. } if *mode != Mode::PresumedCommit)
+        })
+    })
+}
+
+/// A participant has each vote for a commit that it has sent. A sole participant sends none, but reports its commit.
+fn has_promises(spec: &CommitOnRaftSpec, seen: &StackObservation<'_>, history: &History) -> bool {
+    let Either::Right(client) = seen.after else { return true };
+    history.transactions.iter().filter(|past| past.yes_votes.contains(&seen.node)).all(|past| {
+        let is_bound = spec.participants.len() > 1 || past.outcome == Some(Outcome::Commit);
+        let honours = |vote| honours_vote(client.machine().phase(past.tx), vote, past.outcome);
+        !is_bound || honours(Vote::Yes) || honours(Vote::ReadOnly)
     })
 }
 
@@ -114,6 +157,9 @@ pub(super) fn observe(
         if let Output::Notify(Notice::Left(on_raft::Notice::RecoveryFailed(_))) = output {
             ensure(spec.is_misconfigured(seen.node), RECOVERS)?;
         }
+    }
+    if matches!(seen.event, Event::Recovered) {
+        ensure(has_promises(spec, seen, history), PROMISES_SURVIVE)?;
     }
     if spec.raft.max_uncommitted_bytes == BURST_BYTES {
         check_burst(seen)?;

@@ -2,11 +2,11 @@
 //!
 //! One transaction has about ten entries, too many to explore each order of Raft's messages. The other worlds do that. Here an act
 //! includes all messages that it causes, and the search covers the order of calls, lists and elections. A deposed leader does not know
-//! of its successor, and still reaches the databases. Failed calls and restarts are left to the worlds of a single node, and to the
-//! simulation of the driver.
+//! of its successor, and still reaches the databases. A crash between two records is left to the worlds of a single node.
 
 mod group;
 pub(super) mod questions;
+mod served;
 mod site;
 
 use quorate::id::NodeId;
@@ -16,7 +16,7 @@ use quorate_check::world::Limits;
 use serde::{Deserialize, Serialize};
 
 use group::Partition;
-use site::Site;
+use site::{Incident, Site};
 
 use crate::plain::{Plain, PlainSpec};
 use crate::waivers;
@@ -31,8 +31,11 @@ const RECEIPT: &str = "a commit gets the receipt of its prepare";
 const BOUNDED: &str = "prepared branches stay within their limit";
 const FAIR: &str = "a slow resource leaves a place for transactions without it";
 const SHARE: &str = "the stalled prepares of one class leave room for another class";
+const VALID: &str = "a transaction commits only if each resource has agreed";
+const REPORTED: &str = "a write-off reports each commit that its resource has not carried out";
+const DAMAGE: &str = "an operator's wrong decision is reported";
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct SharedSpec {
     /// The number of resources of each transaction.
     widths: &'static [usize],
@@ -45,54 +48,45 @@ pub(super) struct SharedSpec {
     concurrency: Option<usize>,
     /// Whether only the first leader begins transactions and ticks, and no leader turns deaf.
     is_narrow: bool,
+    /// The most incidents. A world that has any returns each list at once.
+    incidents: u8,
+    /// Whether the second resource is served by a node of its own. Prepares are then parallel, and commits presumed.
+    is_served: bool,
+    /// Whether one pending step fills the log, and snapshots replace it early.
+    has_short_log: bool,
 }
 
 pub(super) fn deposed(level: Level) -> (Plain<SharedSpec>, Limits) {
-    let spec = SharedSpec {
-        widths: &[2],
-        elections: 1,
-        ticks: by_level(level, 1, 2, 3),
-        limit: None,
-        concurrency: None,
-        is_narrow: false,
-    };
-    spec.world()
+    SharedSpec { elections: 1, ticks: by_level(level, 1, 2, 3), ..transactions(&[2]) }.world()
 }
 
 pub(super) fn reelected(level: Level) -> (Plain<SharedSpec>, Limits) {
-    let spec = SharedSpec {
-        widths: &[1],
-        elections: 2,
-        ticks: 1,
-        limit: None,
-        concurrency: None,
-        is_narrow: by_level(level, true, true, false),
-    };
-    spec.world()
+    let is_narrow = by_level(level, true, true, false);
+    SharedSpec { elections: 2, ticks: 1, is_narrow, ..transactions(&[1]) }.world()
 }
 
 pub(super) fn places(_: Level) -> (Plain<SharedSpec>, Limits) {
-    SharedSpec {
-        widths: &[2, 2, 1],
-        elections: 0,
-        ticks: 0,
-        limit: Some(2),
-        concurrency: None,
-        is_narrow: true,
-    }
-    .world()
+    SharedSpec { limit: Some(2), is_narrow: true, ..transactions(&[2, 2, 1]) }.world()
 }
 
 pub(super) fn shares(_: Level) -> (Plain<SharedSpec>, Limits) {
-    SharedSpec {
-        widths: &[1, 1, 2],
-        elections: 0,
-        ticks: 0,
-        limit: None,
-        concurrency: Some(2),
-        is_narrow: true,
-    }
-    .world()
+    SharedSpec { concurrency: Some(2), is_narrow: true, ..transactions(&[1, 1, 2]) }.world()
+}
+
+pub(super) fn incidents(level: Level) -> (Plain<SharedSpec>, Limits) {
+    SharedSpec { incidents: by_level(level, 2, 3, 3), has_short_log: true, ..transactions(&[2]) }.world()
+}
+
+pub(super) fn served(level: Level) -> (Plain<SharedSpec>, Limits) {
+    SharedSpec { incidents: by_level(level, 2, 3, 3), is_served: true, ..transactions(&[2]) }.world()
+}
+
+pub(super) fn queued(level: Level) -> (Plain<SharedSpec>, Limits) {
+    SharedSpec { incidents: by_level(level, 1, 2, 2), limit: Some(1), ..transactions(&[1, 1]) }.world()
+}
+
+fn transactions(widths: &'static [usize]) -> SharedSpec {
+    SharedSpec { widths, ..SharedSpec::default() }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -107,6 +101,7 @@ pub(super) enum Act {
     Depose,
     /// The faults end.
     Finish,
+    Suffer(Incident),
 }
 
 waivers::without_symmetry!(Act, Site);
@@ -123,10 +118,14 @@ impl PlainSpec for SharedSpec {
         if !site.is_running {
             return;
         }
-        let is_deaf = matches!(site.group.partition, Some(Partition::Deaf(_)));
+        // Without incidents, only an election ends the deafness of a leader.
+        let is_deaf = self.incidents == 0 && matches!(site.group.partition, Some(Partition::Deaf(_)));
         let has_run_all = usize::from(site.runs) == self.widths.len();
         acts.extend((!has_run_all && !is_deaf).then_some(Act::Run));
         acts.extend((0..site.pending.len()).map(Act::Advance));
+        if site.incidents < self.incidents {
+            acts.extend(site.possible_incidents().into_iter().map(Act::Suffer));
+        }
         if self.is_narrow && !has_run_all {
             return;
         }
@@ -146,13 +145,24 @@ impl PlainSpec for SharedSpec {
     }
 
     fn properties(&self) -> Vec<Property<Plain<Self>>> {
-        let mut properties = Vec::from(
-            [ATOMIC, BARRED, ORPHANS, ONCE, TRUE_ANSWER, FINISHES, RECEIPT].map(Property::observed),
-        );
+        let mut properties =
+            Vec::from([ATOMIC, VALID, ORPHANS, ONCE, TRUE_ANSWER, FINISHES, RECEIPT].map(Property::observed));
         properties.push(Property::<Plain<Self>>::sometimes("a forwarded transaction commits", |world| {
             world.history().told.values().any(|is_commit| *is_commit)
         }));
-        if self.limit.is_some() {
+        properties.push(Property::observed(if self.incidents == 0 { BARRED } else { REPORTED }));
+        if self.is_served {
+            properties.push(Property::observed(DAMAGE));
+            properties.push(Property::<Plain<Self>>::sometimes("damage is reported", |world| {
+                world.history().has_reported_damage
+            }));
+        }
+        if self.has_short_log {
+            properties.push(Property::<Plain<Self>>::sometimes("a snapshot replaces the log", |world| {
+                world.history().group.has_snapshot()
+            }));
+        }
+        if self.limit.is_some() && self.incidents == 0 {
             properties.extend([BOUNDED, FAIR].map(Property::observed));
         }
         if self.concurrency.is_some() {

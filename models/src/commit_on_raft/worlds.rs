@@ -58,6 +58,17 @@ pub fn protocol() -> Protocol {
         )
         .world("places", "three transactions at a resource with two places", super::shared::places)
         .world("shares", "three transactions at a resource that serves two prepares", super::shared::shares)
+        .world(
+            "incidents",
+            "refusals, timeouts, restarts and stops, with snapshots and a full log",
+            super::shared::incidents,
+        )
+        .world(
+            "served",
+            "a served resource beside a shared one, with faults and operators",
+            super::shared::served,
+        )
+        .world("queued", "a transaction that waits for a place during an incident", super::shared::queued)
         .standard("deposed", "a deposed leader that does not know it yet, beside its successor", deposed)
         .simulated(CommitOnRaftSpec::sampled)
 }

@@ -8,7 +8,8 @@ use quorate::id::NodeId;
 use quorate::ledger::Output;
 
 use super::spec::{as_acceptor, as_leader, as_resource_manager, last_acceptor_entry, last_participant_entry};
-use super::{History, PaxosCommitSpec, Site};
+use super::{History, PaxosCommitSpec, Site, TransactionHistory};
+use crate::votes::{PROMISES_SURVIVE, honours_vote};
 use quorate_check::node::Frozen;
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
@@ -52,6 +53,9 @@ pub(super) fn all(spec: &PaxosCommitSpec) -> Vec<Property<PaxosCommitSpec>> {
         Property::observed(AGREEMENT).with_premise(repeats_outcome),
         Property::always(COMMITS_REMEMBERED, commits_are_remembered).with_premise(forgets_a_commit),
         Property::observed(NO_CONTRADICTION).with_premise(repeats_outcome),
+        Property::<PaxosCommitSpec>::observed(PROMISES_SURVIVE).with_premise(|seen, history| {
+            matches!(seen.event, Event::Recovered) && !history.transactions.is_empty()
+        }),
         Property::observed(INVARIANTS).with_premise(|_, _| true),
         Property::sometimes("it commits", |world| has_outcome(world, Outcome::Commit)),
     ];
@@ -91,7 +95,40 @@ pub(super) fn observe(
     if matches!(seen.event, Event::Crashed) {
         return Ok(());
     }
+    if matches!(seen.event, Event::Recovered) {
+        ensure(
+            history.transactions.iter().all(|(tx, past)| has_promises(seen, *tx, past)),
+            PROMISES_SURVIVE,
+        )?;
+    }
     ensure(check(seen.after).is_ok(), INVARIANTS)
+}
+
+/// A resource manager has its vote, an acceptor its promise and all that it has reported, and a leader reuses no id that has a vote.
+fn has_promises(seen: &PaxosObservation<'_>, tx: TxId, past: &TransactionHistory) -> bool {
+    match seen.after {
+        Either::Left(Either::Left(manager)) => past
+            .vote_of(seen.node)
+            .is_none_or(|vote| honours_vote(manager.participant().phase(tx), vote, past.outcome)),
+        Either::Left(Either::Right(acceptor)) => {
+            let Some((_, sent)) = past.promised.iter().find(|(node, _)| *node == seen.node) else {
+                return true;
+            };
+            let phase = acceptor.phase(tx);
+            let Some(Accepting::Live { promised, accepted }) = phase else { return phase.is_some() };
+            let mut reported = past.accepted.iter().filter(|(.., node)| *node == seen.node);
+            promised >= *sent
+                && reported.all(|&(ballot, manager, vote, _)| {
+                    let last = accepted.iter().find(|(node, _)| *node == manager).and_then(|(_, last)| *last);
+                    last.is_some_and(|last| {
+                        last.ballot > ballot || (last.ballot, last.vote) == (ballot, vote)
+                    })
+                })
+        }
+        Either::Right(leader) => {
+            tx.coordinator != seen.node || past.votes.is_empty() || leader.next_number() > tx.number
+        }
+    }
 }
 
 fn check(site: &Site) -> Result<(), &'static str> {

@@ -11,7 +11,7 @@ use quorate::saga::{
 };
 
 use super::history::SagaHistory;
-use super::{Expect, History, Input, Nodes, ORCHESTRATOR, SagaSpec, coverage, deadlines};
+use super::{Expect, History, Input, Nodes, ORCHESTRATOR, SagaSpec, coverage, deadlines, recovery};
 use crate::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
@@ -109,6 +109,7 @@ pub(super) fn all(spec: &SagaSpec) -> Vec<Property<SagaSpec>> {
             sends_answer(seen, Outcome::Undone) && any_saga(history, |past| !past.has_effect.is_empty())
         }),
         Property::observed(FENCED).with_premise(is_outdated_call),
+        recovery::property(),
     ];
     all.extend(deadlines::property(spec));
     all.extend(spec.expect.iter().map(expected));
@@ -253,6 +254,7 @@ pub(super) fn observe(
         ensure(seen.after == seen.before, FENCED)?;
     }
     deadlines::observe(spec, seen)?;
+    recovery::observe(spec, seen, history)?;
     match seen.event {
         Event::Requested(Either::Left(request)) => observe_request(spec, request, seen.before, history),
         Event::Requested(Either::Right(request)) => observe_report(*request, history),

@@ -8,6 +8,7 @@
 // | `polling.rs` | steps that answer "not yet", and their wakes |
 // | `wrong_clock.rs` | a wall clock that is set back |
 // | `on_raft.rs` | the engine on two replicas |
+// | `gateway.rs` | requests at either replica, and a change of the leader |
 // | `worlds.rs` | the worlds and their scripts |
 // | `check.rs`, `plan_spec.rs`, `plan_history.rs` | a user's plan: the call in a test, its world, and its ghost state |
 // | `fuzz.rs` | fuzz targets: one engine with arbitrary inputs or disks, and a whole world |
@@ -15,6 +16,9 @@
 pub(super) mod check;
 mod functions;
 pub mod fuzz;
+// `first.rs` has no features, and does not compile this world.
+#[cfg(feature = "saga")]
+mod gateway;
 mod on_raft;
 mod plan_history;
 mod plan_spec;

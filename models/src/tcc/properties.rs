@@ -1,7 +1,7 @@
 //! The safety properties of TCC (try, confirm, cancel).
 
 use quorate::commit::tcc::{Message, coordinator, service};
-use quorate::commit::{Outcome, TxId};
+use quorate::commit::{Outcome, TxId, Vote};
 use quorate::either::{Either, Notice};
 use quorate::id::NodeId;
 use quorate::ledger::Output;
@@ -9,7 +9,8 @@ use quorate::ledger::Output;
 use super::TccSpec;
 use super::history::{Branch, History, Instruction, Reservation, Transaction};
 use super::spec::{NoticeOfSite, RequestOfSite, Work};
-use quorate_check::spec::{Event, Observation, Property};
+use crate::votes::{PROMISES_SURVIVE, honours_vote};
+use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
 /// No service confirms while another cancels, unless a reservation expired or an operator gave up.
@@ -59,6 +60,9 @@ pub(super) fn all(spec: &TccSpec) -> Vec<Property<TccSpec>> {
         Property::observed(RESERVATION_KEPT).with_premise(carries_out),
         Property::always(CANCELLED, interrupted_tries_are_open)
             .with_premise(|seen, _| matches!(seen.event, Event::Recovered)),
+        Property::<TccSpec>::observed(PROMISES_SURVIVE).with_premise(|seen, history| {
+            matches!(seen.event, Event::Recovered) && !history.transactions.is_empty()
+        }),
         Property::always(INVARIANTS, invariants_hold).with_premise(|_, _| true),
         Property::sometimes("a transaction is confirmed and finished", |world| {
             is_over(world, Reservation::Confirmed)
@@ -170,6 +174,7 @@ pub(super) fn observe(seen: &TccObservation<'_>, history: &mut History) -> Resul
     match &seen.event {
         Event::Requested(request) => on_request(seen, request, history),
         Event::Recovered => {
+            ensure(has_promises(seen, history), PROMISES_SURVIVE)?;
             if let Either::Right(service) = seen.after {
                 history.on_crash(seen.node, |tx| service.phase(tx));
             }
@@ -188,6 +193,31 @@ pub(super) fn observe(seen: &TccObservation<'_>, history: &mut History) -> Resul
         }
     }
     Ok(())
+}
+
+/// A coordinator has each decision that a service still needs. A service has each reservation and each end that it has reported.
+fn has_promises(seen: &TccObservation<'_>, history: &History) -> bool {
+    match seen.after {
+        Either::Left(node) => history.transactions.iter().all(|Transaction { number, decided, branches }| {
+            let has_decision = match node.phase(TxId { coordinator: seen.node, number: *number }) {
+                Some(coordinator::Phase::Decided(outcome)) => decided.is_none_or(|sent| sent == outcome),
+                // The start cancels an undecided transaction.
+                Some(_) => *decided != Some(Outcome::Commit),
+                None => branches.iter().all(|it| !it.reserved || it.finished || it.exempt),
+            };
+            let is_known =
+                decided.is_some() || branches.iter().any(|it| it.asked || it.reserved || it.finished);
+            has_decision && (!is_known || node.next_number() > *number)
+        }),
+        Either::Right(node) => history.branches(seen.node).all(|(tx, transaction, branch)| {
+            let phase = node.phase(tx);
+            let is_undecided = matches!(phase, Some(service::Phase::InDoubt { heuristic: None }));
+            let vote = if branch.reserved { Vote::Yes } else { Vote::No };
+            let has_vote = honours_vote(phase, vote, transaction.decided.filter(|_| !branch.exempt));
+            let has_ended = branch.finished || branch.instruction != Instruction::Nothing;
+            (has_vote || !(branch.reserved || branch.finished)) && !(is_undecided && has_ended)
+        }),
+    }
 }
 
 fn on_request(seen: &TccObservation<'_>, request: &RequestOfSite, history: &mut History) {

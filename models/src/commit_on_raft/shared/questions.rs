@@ -15,8 +15,8 @@ use quorate::{on_raft, raft};
 use quorate_check::fuzz::Outcome;
 use quorate_check::spec::ensure;
 
-use super::TRUE_ANSWER;
 use super::group::{Group, NODES, Node, Partition, raft_timer};
+use super::{SharedSpec, TRUE_ANSWER};
 
 type Checked = Result<(), &'static str>;
 
@@ -33,7 +33,7 @@ const ROUNDS_TO_FINISH: usize = 4;
 /// The violated property.
 #[inline]
 pub fn questions(bytes: &[u8]) -> Outcome {
-    let mut callers = Callers { group: Group::new(None, None), ..Callers::default() };
+    let mut callers = Callers { group: Group::new(&SharedSpec::default()), ..Callers::default() };
     NODES.into_iter().try_for_each(|node| callers.step(node, Input::Start))?;
     callers.step(NODES[0], raft_timer(raft::Timer::Election))?;
     for &[act, choice] in bytes.as_chunks().0.iter().take(24) {

@@ -24,12 +24,12 @@ use super::WorkflowSpec;
 use super::worlds::{Line, PIVOT, chain};
 use crate::waivers;
 
-const ONE_CALL: &str = "under all leaders together, a step that runs at most once has one call";
+pub(super) const ONE_CALL: &str = "under all leaders together, a step that runs at most once has one call";
 const KNOWN_CALL: &str = "no leader forgets or cancels a saga whose pivot was called";
 const READABLE: &str = "no saga is archived while a member cannot read blocks";
 
-const REPLICAS: [NodeId; 2] = [NodeId(0), NodeId(1)];
-const ENGINE: NodeId = NodeId(99);
+pub(super) const REPLICAS: [NodeId; 2] = [NodeId(0), NodeId(1)];
+pub(super) const ENGINE: NodeId = NodeId(99);
 const MAX_TERM: u64 = 2;
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub(super) fn world(level: Level) -> (OnRaftSpec, Limits) {
     )
 }
 
-fn raft_member(me: NodeId) -> raft::Member {
+pub(super) fn raft_member(me: NodeId) -> raft::Member {
     let mut config = raft::Config::new(ClusterId(1), REPLICAS);
     config.pre_vote = false;
     config.check_quorum = false;

@@ -13,6 +13,7 @@ use quorate::saga::{Action, Cause, Kind, SagaId, StepId};
 
 use super::polling::{FREE_PAUSE, HARMLESS_WAKE, PAUSE_ENDS, Polls, woken_step};
 use super::{STALE, WorkflowSpec};
+use crate::saga::recovery::PROMISES_SURVIVE;
 use quorate_check::spec::{Event, Observation, Spec, ensure};
 
 const RESULT_STAYS: &str = "a reported result or signal never changes or disappears";
@@ -41,7 +42,7 @@ const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is ca
 /// A suspect excludes the others for at least this long.
 const PROBATION: Duration = Duration::from_secs(10);
 
-pub(super) const ALL: [&str; 24] = [
+pub(super) const ALL: [&str; 25] = [
     RESULT_STAYS,
     RESULT_REACHES,
     ONE_CALL,
@@ -66,6 +67,7 @@ pub(super) const ALL: [&str; 24] = [
     FREE_PAUSE,
     PAUSE_ENDS,
     HARMLESS_WAKE,
+    PROMISES_SURVIVE,
 ];
 
 type Verdict = Result<(), &'static str>;
@@ -386,7 +388,15 @@ impl History {
             };
             for (step, past) in (0..).map(StepId).zip(&past.steps) {
                 check_result(spec, &saga, step, past)?;
+                let is_called = saga.step(step).is_some_and(|step| step.calls > 0);
+                let knows_call = if past.is_undoing {
+                    saga.progress.cause.is_some()
+                } else {
+                    is_called || !past.may_have_effect
+                };
+                ensure(knows_call, PROMISES_SURVIVE)?;
             }
+            ensure(past.ended_at.is_none() || past.ended_at == saga.ended_at, PROMISES_SURVIVE)?;
         }
         Ok(())
     }

@@ -15,6 +15,12 @@ use quorate_check::world::Limits;
 /// Adds the worlds to those of orchestrators.
 #[cfg_attr(fuzzing, inline)]
 pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
+    #[cfg(feature = "saga")]
+    let protocol = protocol.world(
+        "gateway",
+        "a caller at either of two nodes, and a change of the leader",
+        super::gateway::world,
+    );
     protocol
         .world("results", "a workflow's results, with failures, a cancellation and late answers", results)
         .world("keys", "a key that is started again, before and after its retention", keys)

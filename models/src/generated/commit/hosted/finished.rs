@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate::commit::{TxId, participant};
-use quorate::durable::{DurableState, Image, RecoverError};
-use quorate::id::{CellId, LogId};
+use quorate::id::LogId;
 use quorate::internal::commit::{Host, Main, Slot, Stored, discard_finished};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::resources::Work;
+use crate::encoded::{Encoded, convert};
 use crate::generated::commit::process::DiskOf;
 
 /// Returns whether any work was discarded. The run continues on this disk, and so judges that nothing else is lost.
@@ -58,34 +56,4 @@ fn last_entries(journals: &Journals) -> BTreeMap<(Slot, TxId), &participant::Ent
 const fn has_work(entry: &participant::Entry<Work>) -> bool {
     use participant::Entry::{Decided, Prepared, Preparing};
     matches!(entry, Preparing { .. } | Prepared { .. } | Decided { work: Some(_), .. })
-}
-
-/// A disk that any type reads from its bytes.
-struct Encoded<'a, V, E>(&'a Image<V, E>);
-
-impl<V: Serialize, E: Serialize, X: DeserializeOwned, F: DeserializeOwned> DurableState<X, F>
-    for Encoded<'_, V, E>
-{
-    fn cell(&self, cell: CellId) -> Result<Option<X>, RecoverError> {
-        Ok(self.0.get(cell).map(convert))
-    }
-
-    fn entries(
-        &self,
-        log: LogId,
-        from: u64,
-        visit: &mut dyn FnMut(u64, F) -> bool,
-    ) -> Result<(), RecoverError> {
-        _ = self
-            .0
-            .log(log)
-            .filter(|(index, _)| *index >= from)
-            .all(|(index, entry)| visit(index, convert(entry)));
-        Ok(())
-    }
-}
-
-fn convert<T: DeserializeOwned>(value: &impl Serialize) -> T {
-    let bytes = postcard::to_extend(value, Vec::new()).expect("it encodes");
-    postcard::from_bytes(&bytes).expect("it decodes")
 }
