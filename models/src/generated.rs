@@ -15,6 +15,8 @@ mod crdt;
 mod dice;
 #[cfg(feature = "generators")]
 mod generator;
+#[cfg(any(feature = "commit-generated", feature = "saga-generated"))]
+mod on_raft;
 #[cfg(feature = "replicated-generated")]
 mod replicated;
 #[cfg(feature = "resilience-generated")]

@@ -34,6 +34,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     hosted::alone::QUEUES,
     hosted::alone::REFUSALS,
     hosted::group::FORWARDING,
+    hosted::group::TOGETHER,
     replica::OPERATIONS,
     replica::CLIENTS,
 ];

@@ -1,9 +1,9 @@
 //! Coordinators that call their resources themselves: on one node, and on Raft.
 
 pub(super) mod alone;
+mod contract;
 mod finished;
 pub(super) mod group;
-mod reference;
 mod resources;
 mod site;
 mod told;

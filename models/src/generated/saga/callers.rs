@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::{Failure, Gateway, Notice, Request};
 use quorate::on_raft;
-use quorate::saga::workflow::{self, Call, Command, WallTime, Workflow};
-use quorate::saga::{SagaId, StepId};
+use quorate::saga::workflow::{self, Call, Command, Status, WallTime, Workflow};
+use quorate::saga::{Action, SagaId, StepId};
 use quorate::testing::{Application, Node};
 use quorate::time::Time;
 
@@ -30,7 +30,8 @@ pub(super) struct Callers {
     pub(super) sagas: BTreeMap<RequestId, SagaId>,
     pub(super) rejected: BTreeSet<RequestId>,
     pub(super) handovers: usize,
-    last_calls: BTreeMap<(SagaId, StepId), u32>,
+    last_calls: BTreeMap<(SagaId, StepId), (u32, Action)>,
+    cancelled: BTreeSet<SagaId>,
 }
 
 pub(super) struct OpenRequest {
@@ -98,6 +99,14 @@ impl Callers {
     fn learn(&mut self, saga: &Workflow) {
         let first = *self.sagas.entry(RequestId(saga.key.parse().unwrap())).or_insert(saga.id);
         assert_eq!(first, saga.id, "the start {} has run twice", saga.key);
+        let calls = self.last_calls.range((saga.id, StepId(0))..=(saga.id, StepId(u8::MAX)));
+        let mut actions = calls.map(|(_, (_, action))| *action);
+        let is_true = match saga.status(true) {
+            Status::Completed => !self.cancelled.contains(&saga.id) && actions.all(|it| it == Action::Do),
+            Status::Compensated => actions.all(|it| it == Action::Undo),
+            _ => true,
+        };
+        assert!(is_true, "a saga must end with all of its effects, or with none: {saga:?}");
         if self.is_calm {
             assert!(
                 saga.steps.iter().all(|step| step.restarts == 0),
@@ -112,9 +121,9 @@ impl Callers {
         match notice {
             Inner(workflow::Notice::Call(call)) => {
                 self.learn(&call.saga);
-                let last = self.last_calls.insert((call.saga.id, call.step), call.number);
+                let last = self.last_calls.insert((call.saga.id, call.step), (call.number, call.action));
                 assert!(
-                    last.is_none_or(|last| last < call.number && call.step != SINGLE),
+                    last.is_none_or(|(last, _)| last < call.number && call.step != SINGLE),
                     "repeated: {call:?}"
                 );
                 self.running.push((me, call.clone()));
@@ -134,15 +143,26 @@ impl Callers {
         match reply {
             workflow::Notice::Accepted { id, saga } => {
                 let open = self.close(me, *id);
-                let (Command::Start { key, .. } | Command::Get { key, .. }) = &open.command else {
+                let (Command::Start { key, .. }
+                | Command::StartWithItems { key, .. }
+                | Command::Cancel { key, .. }
+                | Command::Signal { key, .. }
+                | Command::Get { key, .. }) = &open.command
+                else {
                     panic!("{reply:?}")
                 };
                 assert_eq!(*key, saga.key, "the reply to another request");
+                self.cancelled.extend(matches!(open.command, Command::Cancel { .. }).then_some(saga.id));
                 self.learn(saga);
                 self.waits.extend((open.awaits && is_moving(saga)).then_some((me, saga.id)));
             }
             workflow::Notice::Refused { id, reason } => {
-                let is_start = matches!(self.close(me, *id).command, Command::Start { .. });
+                let command = self.close(me, *id).command;
+                // The generators of the engine judge when it refuses these.
+                if matches!(command, Command::Cancel { .. } | Command::Signal { .. }) {
+                    return;
+                }
+                let is_start = matches!(command, Command::Start { .. } | Command::StartWithItems { .. });
                 assert_eq!(is_start, matches!(reason, workflow::Refusal::TooLarge { .. }), "{reason}");
                 assert!(is_start || !self.retains_all, "a known saga is missing");
                 self.rejected.insert(*id);

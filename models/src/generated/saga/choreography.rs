@@ -11,7 +11,9 @@ use quorate::saga::choreography::{
     Answer, Call, Config, GlobalSagaId, Member, Message, Notice, Rejection, Request, Timer,
 };
 use quorate::saga::{Action, Cause, End, Kind, OnUnknownOutcome, Outcome, Resolution, SagaId, StepSet};
+use quorate::time::Delay;
 
+use super::fixture::SECOND;
 use super::graphs::{Graph, NODES, step_id};
 use super::host::{Host, Outputs};
 use super::participant::{Machine, View};
@@ -72,6 +74,7 @@ fn simulate(run: &mut Run) {
     let mut random = run.dice();
     let graphs = Graph::three(&mut random);
     let mut config = Config::new(ClusterId(1), NODES, graphs.iter().map(Graph::definition));
+    config.resend_interval = Delay::exactly(SECOND * random.pick(&[1, 7]));
     config.max_sagas = random.pick(&[1, 2, 3]);
     config.max_log_entries = 6 * config.max_sagas as u64 + random.pick(&[0, 9]);
     config.max_input_bytes = 2;

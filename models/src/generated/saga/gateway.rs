@@ -1,14 +1,19 @@
 //! Hand-overs at any time, while forwarded requests and their replies are lost, repeated, or later than any timeout and retention.
+//!
+//! The faulty run draws all dimensions together: the options of the plan, new options at each start, upgrades, cancellations and signals.
 
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::id::{ClusterId, NodeId, RequestId};
 use quorate::internal::gateway::{Config, Fallback, Gateway, Message, Request, Submission};
 use quorate::on_raft::Member;
 use quorate::raft;
-use quorate::saga::workflow::{self, Command, Engine, Filter, Plan, PlanStep, Returned, Work};
+use quorate::saga::workflow::{
+    self, CallRate, Command, Engine, Filter, ItemOrder, Plan, PlanStep, Returned, Work,
+};
 use quorate::saga::{Kind, SagaId, StepId, Version};
 use quorate::testing::{Cluster, Envelope, Node, Random};
 
@@ -54,9 +59,10 @@ struct World {
     /// Messages of forwarding that may arrive at any later time.
     late: Vec<Envelope<Message>>,
     stopping: BTreeSet<NodeId>,
+    has_items: bool,
 }
 
-fn plan() -> Plan {
+fn steps() -> Vec<PlanStep> {
     let mut steps = vec![
         PlanStep::new("reserve", Kind::Compensatable, Work::Call, vec![]),
         PlanStep::new("charge", Kind::Pivot, Work::Call, vec![StepId(0), StepId(2)]),
@@ -64,7 +70,41 @@ fn plan() -> Plan {
     ];
     steps[usize::from(SINGLE.0)].is_at_most_once = true;
     steps.iter_mut().for_each(|step| step.policy.backoff = Duration::ZERO);
-    Plan::new("order", Version(1), None, steps).unwrap()
+    steps
+}
+
+fn varied_steps(random: &mut Dice) -> Vec<PlanStep> {
+    let mut steps = steps();
+    for step in &mut steps {
+        step.policy.backoff = TICK * random.pick(&[0, 0, 1]);
+        step.policy.max_backoff = 2 * TICK;
+        step.policy.max_attempts = random.pick(&[2, 5]);
+        step.concurrency = random.pick(&[None, None, Some(2)]);
+        step.rate = random.one_in(4).then(|| CallRate::new(2, TICK));
+    }
+    let work = random.pick(&[Work::Call, Work::Sleep(3 * TICK), Work::OptionalSignal(5 * TICK)]);
+    let mut last = PlanStep::new("ship", Kind::Retriable, work, vec![SINGLE]);
+    last.policy = steps[0].policy;
+    last.items = (work == Work::Call).then(|| random.pick(&[ItemOrder::Parallel, ItemOrder::Sequential]));
+    steps.push(last);
+    steps
+}
+
+/// Draws the options for one start. The level only rises.
+fn vary(config: &mut Config, random: &mut Dice) {
+    crate::generated::on_raft::vary(&mut config.member, random);
+    config.forwards = !random.one_in(8);
+    config.may_yield = random.one_in(2);
+    config.request_timeout = TICK * random.pick(&[2, 7, 20]);
+    config.drain_time = TICK * random.pick(&[0, 2, 9]);
+    config.member.max_level = config.member.max_level.saturating_add(random.pick(&[0, 1, 9]));
+    Arc::make_mut(&mut config.member.raft.config).priority = random.one_in(6).into();
+    let engine = Arc::make_mut(&mut config.member.machine.config);
+    engine.nonce = random.seed();
+    engine.max_calls = random.pick(&[6, 256]);
+    engine.max_restarts = random.pick(&[2, 6]);
+    engine.sagas_per_block = random.pick(&[0, 1, 2, 3]);
+    engine.log_entries_per_saga = random.pick(&[0, 1, 16]);
 }
 
 pub(super) const fn is_forwarding(message: &Message) -> bool {
@@ -73,7 +113,12 @@ pub(super) const fn is_forwarding(message: &Message) -> bool {
 
 impl World {
     fn new(mut random: Dice, mut callers: Callers) -> Self {
-        let mut engine = workflow::Config::new(ClusterId(1), vec![plan()], 7);
+        let is_varied = !callers.is_calm;
+        let steps = if is_varied { varied_steps(&mut random) } else { steps() };
+        let has_items = steps.iter().any(|step| step.items.is_some());
+        let deadline = (is_varied && random.one_in(2)).then_some(15 * TICK);
+        let plan = Plan::new("order", Version(1), deadline, steps).unwrap();
+        let mut engine = workflow::Config::new(ClusterId(1), vec![plan], 7);
         engine.sagas_per_block = random.pick(&[1, 2, 3]);
         engine.log_entries_per_saga = random.pick(&[0, 1]);
         callers.retains_all = random.one_in(2);
@@ -89,7 +134,7 @@ impl World {
             let mut member = Member::new(raft::Member { me, config: raft.into() }, engine.me, engine.clone());
             member.compact_after_bytes = 4000;
             member.max_pending_steps = random.pick(&[4, 1024, 1024]);
-            let config = Config {
+            let mut config = Config {
                 member,
                 run: 1,
                 request_timeout: 7 * TICK,
@@ -97,12 +142,16 @@ impl World {
                 drain_time: DRAIN_TIME,
                 may_yield: true,
             };
+            if is_varied {
+                config.member.max_level = random.pick(&[0, u8::MAX, u8::MAX, u8::MAX]);
+                vary(&mut config, &mut random);
+            }
             let mut node = Node::new(me, config);
             node.recovers_each_prefix = false;
             group.add_node(node);
         }
         group.advance(10 * TICK);
-        Self { group, random, last_id: 0, late: Vec::new(), stopping: BTreeSet::new() }
+        Self { group, random, last_id: 0, late: Vec::new(), stopping: BTreeSet::new(), has_items }
     }
 
     /// Returns the number of successful hand-overs.
@@ -177,9 +226,10 @@ impl World {
     fn start(&mut self, node: NodeId, input_bytes: usize) {
         let id = self.next_id();
         let input = vec![7; input_bytes].into();
+        let items = Vec::from_iter(self.has_items.then(|| self.random.roll(0..=2)));
         self.submit(
             node,
-            Command::start(id, id.0.to_string().into(), "order".into(), Version(1), input, vec![]),
+            Command::start(id, id.0.to_string().into(), "order".into(), Version(1), input, items),
         );
     }
 
@@ -257,6 +307,9 @@ impl World {
         self.group.application.forget(node);
         self.stopping.remove(&node);
         self.group.node_mut(node).config.run = self.random.seed();
+        if !self.group.application.is_calm {
+            vary(&mut self.group.node_mut(node).config, &mut self.random);
+        }
         self.group.restart(node);
     }
 
@@ -273,8 +326,14 @@ impl World {
     fn submit_any(&mut self, node: NodeId) {
         let id = self.next_id();
         let known: Vec<_> = self.group.application.sagas.keys().collect();
-        let command = match (self.random.index(4), self.random.try_pick(&known)) {
+        let kinds = if self.group.application.is_calm { 4 } else { 7 };
+        let command = match (self.random.index(kinds), self.random.try_pick(&known)) {
             (0, Some(start)) => Command::Get { id, key: start.0.to_string().into() },
+            (4, Some(start)) => Command::Cancel { id, key: start.0.to_string().into() },
+            (5, Some(start)) => {
+                let key = start.0.to_string().into();
+                Command::Signal { id, key, step: "ship".into(), value: [1].into(), unfit: Vec::new() }
+            }
             (1, _) => {
                 let after = SagaId(self.random.pick(&[0, 1, 3]));
                 Command::List { id, filter: Filter::All, after, limit: self.random.pick(&[2, 5, 99]) }

@@ -1,58 +1,95 @@
-//! Outages of services and orders of operators, with time that jumps to each deadline or to a moment before it.
+//! Outages of services and orders of operators, with time that jumps by each documented period or by a moment less.
 //!
-//! A reference predicts each call, each reply to an order, and who leads.
+//! Each change of the leader, and each call that is withheld or interrupted, needs a reason. Messages take no time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::gateway::Message;
 use quorate::raft;
-use quorate::saga::SagaId;
 use quorate::saga::workflow::{Call, Returned};
+use quorate::saga::{Action, SagaId};
+use quorate::time::Time;
 
 use super::graphs::NODES;
 use super::group::{DRAIN_TIME, Group, MOMENT, PLANS, SINGLE, done, failed};
-use super::host::assert_same;
-use super::succession::{PATIENCE, Reference};
+use super::succession::{Outages, PATIENCE};
 use crate::generated::dice::Dice;
 use crate::generated::generator::{Generator, Run};
 
 pub(super) const GENERATOR: Generator = Generator {
-    claim: "the leadership moves exactly when it is due, and interrupts no call",
+    claim: "the leadership moves only for a reason, and interrupts no call",
     must_reach: &[YIELDED, WITHDRAWN, ABANDONED, RECOVERED, LONGEST_PAUSE],
     run,
 };
 
-pub(super) const YIELDED: &str = "a leader yields";
-pub(super) const WITHDRAWN: &str = "a call outlasts a hand-over";
-pub(super) const ABANDONED: &str = "a call that runs at most once prevents a hand-over";
-pub(super) const RECOVERED: &str = "a success ends a yield";
-pub(super) const LONGEST_PAUSE: &str = "the pause between two yields has its longest length";
+const YIELDED: &str = "a leader yields";
+const WITHDRAWN: &str = "a call outlasts a hand-over";
+const ABANDONED: &str = "a call that runs at most once prevents a hand-over";
+const RECOVERED: &str = "a success ends a yield";
+const LONGEST_PAUSE: &str = "the pause between two yields has its longest length";
+
+/// The least and the most time between two yields of one node during an outage.
+const PAUSE: Duration = Duration::from_secs(10 * 60);
+const PAUSE_MAX: Duration = Duration::from_secs(160 * 60);
+/// How long an order waits for a call that runs at most once.
+const ORDER_WAIT: Duration = Duration::from_secs(30);
 
 struct World {
     random: Dice,
     group: Group,
-    reference: Reference,
+    may_yield: bool,
+    leader: NodeId,
+    /// The sagas that neither have ended nor are stuck.
+    sagas: BTreeMap<SagaId, Saga>,
+    started: u64,
     running: BTreeMap<SagaId, Call>,
     /// Whether the service of each plan is down.
-    outages: [bool; PLANS.len()],
+    is_down: [bool; PLANS.len()],
+    outages: Outages,
+    orders: BTreeMap<RequestId, Order>,
+    last_yields: BTreeMap<NodeId, Time>,
+    /// Whether the successor never learns of a transfer.
+    loses_transfer: bool,
+    reached: BTreeSet<&'static str>,
+}
+
+#[derive(Debug, Default)]
+struct Saga {
+    plan: usize,
+    is_cancelled: bool,
+    failures: u16,
+}
+
+#[derive(Debug)]
+struct Order {
+    node: NodeId,
+    to: NodeId,
+    since: Time,
 }
 
 fn run(run: &mut Run) {
     let mut random = run.dice();
     let may_yield = !random.one_in(12);
-    let group = Group::new(&|_, config| config.may_yield = may_yield);
     let mut world = World {
-        reference: Reference::new(group.cluster.now, may_yield),
-        running: BTreeMap::new(),
-        outages: [true, random.one_in(2), random.one_in(3)],
-        group,
+        group: Group::new(&|_, config| config.may_yield = may_yield),
+        is_down: [true, random.one_in(2), random.one_in(3)],
         random,
+        may_yield,
+        leader: NODES[0],
+        sagas: BTreeMap::new(),
+        started: 0,
+        running: BTreeMap::new(),
+        outages: Outages::default(),
+        orders: BTreeMap::new(),
+        last_yields: BTreeMap::new(),
+        loses_transfer: false,
+        reached: BTreeSet::new(),
     };
     (0..3).for_each(|_| world.start(0));
-    if world.random.one_in(4) {
+    if may_yield && world.random.one_in(4) {
         world.yield_again_and_again();
     } else {
         for _ in 0..110 {
@@ -61,89 +98,113 @@ fn run(run: &mut Run) {
         }
     }
     world.heal();
-    world.reference.reached.iter().for_each(|state| run.reach(state));
+    world.reached.iter().for_each(|state| run.reach(state));
 }
 
+/// The moves.
 impl World {
     fn next_move(&mut self) {
-        self.reference.loses_transfer = self.random.one_in(4);
+        self.loses_transfer = self.random.one_in(4);
         let plan = self.random.index(PLANS.len());
         let sagas: Vec<_> = self.running.keys().copied().collect();
         let any = self.random.try_pick(&sagas);
         match (self.random.index(100), any) {
-            (0..18, _) if self.reference.sagas.len() < 9 => self.start(plan),
+            (0..18, _) if self.sagas.len() < 9 => self.start(plan),
             (0..45, Some(saga)) => self.answer(saga),
-            (45..60, _) => self.answer_plan(plan),
-            (60..63, _) => self.outages[plan] = !self.outages[plan],
+            (45..60, _) => self.for_each_call(plan, Self::answer),
+            (60..63, _) => self.is_down[plan] = !self.is_down[plan],
             (63..67, _) => {
-                let node = self.random.pick(&[self.reference.leader, self.reference.leader, NODES[0]]);
+                let node = self.random.pick(&[self.leader, self.leader, NODES[0]]);
                 let to = self.random.pick(&[NODES[0], NODES[1], NODES[2], NODES[2], NodeId(9)]);
                 self.order(node, to);
             }
-            (67..72, Some(saga)) if self.reference.sagas[&saga].plan != SINGLE => {
-                self.reference.cancel(saga);
-                self.group.cancel(&self.running[&saga]);
-                self.compare();
+            (67..72, Some(id)) if self.sagas[&id].plan != SINGLE => {
+                if let Some(saga) = self.sagas.get_mut(&id).filter(|saga| !saga.is_cancelled) {
+                    saga.is_cancelled = true;
+                    saga.failures = 0;
+                }
+                self.group.cancel(&self.running[&id]);
+                self.judge();
             }
-            (72..84, Some(saga)) if self.reference.handover.is_some() => self.reply(saga, done()),
+            (72..84, Some(saga)) if self.running.len() < self.sagas.len() => self.reply(saga, done()),
             _ => {
-                let mut deadlines = self.reference.deadlines();
-                deadlines.truncate(self.random.pick(&[1, 1, 1, 9]));
-                let deadline = self.random.try_pick(&deadlines).unwrap_or(PATIENCE);
+                let period = self.random.pick(&[DRAIN_TIME, PATIENCE, PATIENCE, 3 * PATIENCE, PAUSE]);
                 let early = MOMENT * self.random.pick(&[0, 0, 1]);
-                self.pass(deadline - early);
+                self.pass(period - early);
             }
         }
     }
 
     /// The service is down for all nodes, and an operator returns the leadership to the first one after each yield.
     fn yield_again_and_again(&mut self) {
-        for _ in 0..9 {
-            self.answer_plan(0);
-            self.pass(PATIENCE);
-            self.answer_plan(0);
-            self.answer_plan(0);
-            if self.reference.leader != NODES[0] {
-                self.order(self.reference.leader, NODES[0]);
+        let fail = |world: &mut Self| world.for_each_call(0, |world, saga| world.reply(saga, failed()));
+        let mut longest = Duration::ZERO;
+        for round in 0..26 {
+            fail(self);
+            self.pass(if round < 2 { PATIENCE } else { 2 * PAUSE });
+            let pause = self.last_yields.get(&NODES[0]).map(|last| self.now().since(*last));
+            if round == 0 {
+                self.serve_others_during_yield();
+            }
+            fail(self);
+            if self.leader == NODES[0] {
+                assert!(pause.is_some_and(|it| it < PAUSE_MAX), "a leader must yield during an outage");
+            } else {
+                longest = longest.max(pause.unwrap_or_default());
+                self.order(self.leader, NODES[0]);
                 self.pass(DRAIN_TIME);
             }
-            let pause = self.reference.deadlines().pop().unwrap_or_default();
-            let early = MOMENT * self.random.pick(&[0, 0, 0, 1]);
-            self.pass(pause.saturating_sub(PATIENCE + early));
+        }
+        assert!(longest >= PAUSE_MAX, "yields must become rare, so that long steps can finish");
+        self.reached.insert(LONGEST_PAUSE);
+    }
+
+    /// One failure begins the yield, and the other calls of its step hang.
+    fn serve_others_during_yield(&mut self) {
+        self.reply(SagaId(1), failed());
+        for plan in 1..PLANS.len() {
+            self.start(plan);
+            let id = SagaId(self.started);
+            assert!(self.running.contains_key(&id), "no step must wait for the calls of a failing one");
+            self.reply(id, done());
         }
     }
 
     fn heal(&mut self) {
-        self.outages = [false; PLANS.len()];
-        self.reference.loses_transfer = false;
+        self.is_down = [false; PLANS.len()];
+        self.loses_transfer = false;
         for _ in 0..40 {
             if let Some(saga) = self.running.keys().next() {
                 self.answer(*saga);
             }
         }
         let engine = self.group.engine();
-        assert!(self.reference.sagas.is_empty(), "each saga must end once the outages have ended");
+        assert!(
+            self.sagas.is_empty() && self.orders.is_empty(),
+            "each saga and order must end after the outages"
+        );
         assert_eq!(engine.open_sagas(), engine.sagas_needing_operator(), "no saga must be open");
     }
 
     fn start(&mut self, plan: usize) {
-        self.reference.start(plan);
+        self.started += 1;
+        self.sagas.insert(SagaId(self.started), Saga { plan, ..Saga::default() });
         let id = self.group.start(plan);
-        self.compare();
+        self.judge();
         self.group.assert_accepted(id);
     }
 
-    fn answer_plan(&mut self, plan: usize) {
+    fn for_each_call(&mut self, plan: usize, act: fn(&mut Self, SagaId)) {
         for saga in self.running.clone().into_keys() {
-            if self.running.contains_key(&saga) && self.reference.sagas[&saga].plan == plan {
-                self.answer(saga);
+            if self.running.contains_key(&saga) && self.sagas[&saga].plan == plan {
+                act(self, saga);
             }
         }
     }
 
     fn answer(&mut self, id: SagaId) {
-        let saga = &self.reference.sagas[&id];
-        let returned = if self.outages[saga.plan] {
+        let saga = &self.sagas[&id];
+        let returned = if self.is_down[saga.plan] {
             let is_neutral = !saga.is_cancelled && self.random.one_in(20);
             if is_neutral { Returned::NotBegun("no thread".into()) } else { failed() }
         } else if saga.plan == SINGLE && self.random.one_in(2) {
@@ -155,51 +216,125 @@ impl World {
     }
 
     fn reply(&mut self, id: SagaId, returned: Returned) {
-        self.reference.answer(id, &returned);
-        self.group.answer(&self.running.remove(&id).unwrap(), returned);
-        self.compare();
+        let runs_single_call = self.runs_single_call();
+        let call = self.running.remove(&id).unwrap();
+        let saga = self.sagas.get_mut(&id).unwrap();
+        let callee = (saga.plan, call.action);
+        let is_current = (call.action == Action::Undo) == saga.is_cancelled;
+        let has_ended = match returned {
+            Returned::NotBegun(_) => false,
+            Returned::Failed(_) => {
+                self.outages.note_failure(callee, id, self.group.cluster.now);
+                saga.failures += u16::from(is_current);
+                saga.plan == SINGLE
+            }
+            _ => {
+                self.reached.extend(self.outages.note_success(callee, runs_single_call).then_some(RECOVERED));
+                is_current
+            }
+        };
+        if has_ended {
+            self.sagas.remove(&id);
+        }
+        self.group.answer(&call, returned);
+        self.judge();
     }
 
     fn order(&mut self, node: NodeId, to: NodeId) {
         let id = self.group.order(node, to);
-        self.reference.order(id, node, to);
-        self.compare();
+        self.orders.insert(id, Order { node, to, since: self.now() });
+        self.judge();
     }
 
     fn pass(&mut self, time: Duration) {
-        self.reference.pass(time);
         self.group.pass(time);
-        self.compare();
+        self.judge();
+    }
+}
+
+/// The judges.
+impl World {
+    const fn now(&self) -> Time {
+        self.group.cluster.now
     }
 
-    fn compare(&mut self) {
-        if self.reference.loses_transfer {
+    fn runs_single_call(&self) -> bool {
+        self.running.keys().any(|id| self.sagas[id].plan == SINGLE)
+    }
+
+    /// Since when the leader has a reason to hand over.
+    fn reason_since(&self) -> Option<Time> {
+        let outage = self.outages.justify_yield_since().filter(|_| self.may_yield);
+        self.orders.values().map(|order| order.since).chain(outage).min()
+    }
+
+    fn judge(&mut self) {
+        if self.loses_transfer {
             self.group
                 .deliver_except(|message| matches!(message, Message::Raft(raft::Message::TimeoutNow { .. })));
-            let leader = self.group.leader();
-            let target = self.group.raft(leader).transfer_target();
-            assert_eq!(target, self.reference.lost_transfer.take(), "the target of the transfer");
-            if target.is_some() {
-                self.fail_transfer(leader);
+            if self.group.raft(self.leader).transfer_target().is_some() {
+                self.fail_transfer(self.leader);
             }
         }
         self.group.deliver();
-        assert_eq!(self.group.leader(), self.reference.leader, "the leader");
-        assert_eq!(
-            take(&mut self.group.inbox().orders),
-            take(&mut self.reference.replies),
-            "the replies to orders"
-        );
-
-        let mut calls = Vec::new();
-        for (node, call) in take(&mut self.group.inbox().calls) {
-            assert_eq!(call.saga.steps[0].restarts, 0, "a hand-over must count no restart");
-            calls.push((node, call.saga.id, call.action, call.saga.progress.failed_attempts.get(call.step)));
-            self.running.insert(call.saga.id, call);
+        let may_interrupt = self.reason_since().is_some_and(|since| self.now().since(since) >= DRAIN_TIME);
+        let is_ordered = self.judge_orders();
+        if self.group.leader() != self.leader {
+            assert!(!self.runs_single_call(), "a hand-over must wait for a call that runs at most once");
+            if !is_ordered {
+                assert!(self.reason_since().is_some(), "a yield needs an outage: {:?}", self.outages);
+                let last = self.last_yields.insert(self.leader, self.now());
+                assert!(last.is_none_or(|it| self.now().since(it) >= PAUSE), "a node must yield seldom");
+                self.reached.insert(YIELDED);
+            }
+            self.leader = self.group.leader();
+            self.outages = Outages::default();
         }
-        assert_same(&calls, &take(&mut self.reference.calls), &self.reference.handover);
-        self.running.retain(|id, _| self.reference.sagas.get(id).is_some_and(|saga| saga.running.is_some()));
+        self.judge_calls(may_interrupt);
+    }
+
+    /// Returns whether an order has succeeded.
+    fn judge_orders(&mut self) -> bool {
+        let now = self.now();
+        let runs_single_call = self.runs_single_call();
+        let is_blocked = |order: &Order| runs_single_call && now.since(order.since) >= ORDER_WAIT;
+        let replies = take(&mut self.group.inbox().orders);
+        for (id, reply) in &replies {
+            let order = self.orders.remove(id).expect("an order has one reply");
+            self.reached.extend(is_blocked(&order).then_some(ABANDONED));
+            let is_true = match reply {
+                Ok(()) => self.group.leader() == order.to,
+                Err(raft::Refusal::NotLeader { leader }) => {
+                    order.node != self.leader && *leader == Some(self.leader)
+                }
+                Err(raft::Refusal::NotAVoter) => !NODES.contains(&order.to),
+                Err(raft::Refusal::Transferring) => self.reason_since().is_some(),
+                Err(raft::Refusal::TimedOut) => self.loses_transfer || is_blocked(&order),
+                Err(_) => false,
+            };
+            assert!(is_true, "{reply:?} is false for {order:?}");
+        }
+        assert!(!self.orders.values().any(is_blocked), "an order must fail in time");
+        replies.iter().any(|(_, reply)| reply.is_ok())
+    }
+
+    fn judge_calls(&mut self, may_interrupt: bool) {
+        for (_, call) in take(&mut self.group.inbox().calls) {
+            let saga = &self.sagas[&call.saga.id];
+            assert_eq!(call.action == Action::Undo, saga.is_cancelled, "the direction of {saga:?}");
+            let costs = (call.saga.steps[0].restarts, call.saga.progress.failed_attempts.get(call.step));
+            assert_eq!(costs, (0, saga.failures), "a hand-over must cost no restart and no attempt");
+            if self.running.insert(call.saga.id, call).is_some() {
+                assert!(may_interrupt && saga.plan != SINGLE, "the call of {saga:?} must get its time");
+                self.reached.insert(WITHDRAWN);
+            }
+        }
         assert_eq!(self.group.engine().running_calls(), self.running.len(), "the running calls");
+        for (_, saga) in self.sagas.iter().filter(|(id, _)| !self.running.contains_key(id)) {
+            assert!(self.reason_since().is_some(), "only a hand-over may hold {saga:?}");
+            let is_healthy = saga.plan != SINGLE && self.outages.has_never_failed(saga.plan);
+            assert!(!(is_healthy && self.runs_single_call()), "{saga:?} must not wait for another step");
+        }
     }
 
     /// A request waits during a transfer, and is served once that has timed out.

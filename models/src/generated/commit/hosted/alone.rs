@@ -25,7 +25,7 @@ const RECEIPTS: LogId = LogId(15);
 const RECEIPTS_MAX: usize = 256;
 
 pub(in super::super) const CALLS: Generator = Generator {
-    claim: "a hosted coordinator makes each call, report and answer when it is due",
+    claim: "a hosted coordinator keeps its limits and deadlines, and reports each problem",
     must_reach: &[
         "a transaction waits for a place, and then begins",
         "a transaction gets no place in time",
@@ -143,15 +143,9 @@ impl Nodes {
     fn resolve(&mut self, served: usize) {
         let Outside { dice, resources, now, .. } = &mut self.outside;
         let (name, _) = SERVED[served];
-        let found = resources
-            .branches
-            .iter_mut()
-            .rfind(|it| it.resource == name && it.holds_locks && it.guess.is_none());
-        let request = match found.and_then(|branch| Some((branch.tx?, branch))) {
-            Some((tx, branch)) => {
-                let outcome = *branch.guess.insert(dice.pick(&[Outcome::Commit, Outcome::Abort]));
-                participant::Request::Resolve { tx, outcome }
-            }
+        let outcome = dice.pick(&[Outcome::Commit, Outcome::Abort]);
+        let request = match resources.guess(name, outcome) {
+            Some(tx) => participant::Request::Resolve { tx, outcome },
             None => participant::Request::Forget { tx: TxId { coordinator: COORDINATOR, number: u64::MAX } },
         };
         let site = &mut self.served[served];
@@ -311,7 +305,7 @@ fn heal<M: Main<Work, Cell: Clone>>(site: &mut Site<M>, outside: &mut Outside) {
 
 fn judge_idle<M: Main<Work, Cell: Clone>>(site: &Site<M>) {
     assert_eq!(site.callers, BTreeMap::new(), "each request is answered");
-    assert!(site.reference.is_idle(), "no call and no place remains: {:?}", site.reference);
+    assert!(site.contract.is_idle(), "no call remains: {:?}", site.contract);
     assert!(site.is_drained, "{} ends its clean stop", site.setup.me);
 }
 

@@ -4,6 +4,7 @@
 
 mod callers;
 mod episodes;
+mod together;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use crate::generated::dice::Dice;
 use callers::Callers;
 
 pub(in super::super) use episodes::FORWARDING;
+pub(in super::super) use together::TOGETHER;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const SHARED: [&str; 2] = ["a", "c"];
@@ -57,6 +59,9 @@ struct Group {
     /// Since when the lists of the [blind](Faults::blind) replica fail.
     failing_since: Option<Time>,
     draining: Vec<NodeId>,
+    /// The replicas that lack a resource, and those that wait for their upgrade.
+    incomplete: Vec<NodeId>,
+    outdated: Vec<NodeId>,
 }
 
 struct Options {
@@ -69,6 +74,8 @@ struct Options {
     concurrency: Option<usize>,
     /// The replica that has a priority from its next start on.
     preferred: Option<NodeId>,
+    /// Whether each start draws further options. No exact result is known then.
+    is_varied: bool,
 }
 
 #[derive(Default)]
@@ -110,6 +117,7 @@ impl Group {
             max_prepared: None,
             concurrency: dice.one_in(2).then(|| dice.pick(&[2, 4])),
             preferred: None,
+            is_varied: false,
             setup,
         };
         let resources = Resources {
@@ -130,13 +138,22 @@ impl Group {
             faults: Faults::default(),
             failing_since: None,
             draining: Vec::new(),
+            incomplete: Vec::new(),
+            outdated: Vec::new(),
         };
         NODES.into_iter().for_each(|node| group.restart(node));
         group
     }
 
-    /// The running calls go on without their caller.
     fn restart(&mut self, me: NodeId) {
+        self.restart_with(me, &SHARED);
+    }
+
+    /// The running calls go on without their caller.
+    fn restart_with(&mut self, me: NodeId, shared: &[&str]) {
+        self.outdated.retain(|node| *node != me);
+        self.incomplete.retain(|node| *node != me);
+        self.incomplete.extend((shared != SHARED).then_some(me));
         self.callers.crashed(me);
         self.draining.retain(|node| *node != me);
         for job in self.jobs.extract_if(.., |job| job.node == me) {
@@ -148,7 +165,7 @@ impl Group {
         let hosted = HostedConfig {
             coordinator: COORDINATOR,
             config: setup.config.clone(),
-            shared: SHARED.map(String::from).into(),
+            shared: shared.iter().copied().map(String::from).collect(),
             roster: setup.roster.clone(),
             limits: setup.limits,
             random: self.outside.dice.seed(),
@@ -162,6 +179,10 @@ impl Group {
             on_raft::Member::new(raft::Member { me, config: config.into() }, COORDINATOR, Arc::new(hosted));
         member.max_pending_steps = self.options.max_pending_steps;
         member.max_level = self.options.max_level;
+        if self.options.is_varied {
+            crate::generated::on_raft::vary(&mut member, &mut self.outside.dice);
+            together::vary(Arc::make_mut(&mut member.machine), &mut self.outside.dice);
+        }
         let disk = self.replicas.remove(&me).map(|it| it.disk).unwrap_or_default();
         let mut replica = Node::recover(member, &disk).expect("a replica recovers");
         self.options.max_prepared.inspect(|limit| replica.limit_prepared(SHARED[0].into(), *limit));
@@ -401,7 +422,9 @@ impl Group {
     fn rest(&mut self) -> NodeId {
         self.faults = Faults::default();
         for node in NODES {
-            if !self.replicas[&node].is_up() || self.draining.contains(&node) {
+            let is_unfit =
+                [&self.draining, &self.incomplete, &self.outdated].iter().any(|it| it.contains(&node));
+            if !self.replicas[&node].is_up() || is_unfit {
                 self.restart(node);
             }
             self.process(node).crash_after = None;

@@ -7,7 +7,7 @@ use quorate::commit::{Outcome, TxId, Vote};
 use quorate::id::NodeId;
 use quorate::internal::commit::{Call, CallFailure, CallSuccess, Owner, Slot};
 
-use super::told::Told;
+use super::told::{Told, shortened};
 use crate::generated::dice::Dice;
 
 /// The number of a branch in [`Resources::branches`].
@@ -38,9 +38,9 @@ pub(super) struct Branch {
 /// The prepared branches of a resource, at the time of a scan.
 #[derive(Clone, Debug)]
 pub(super) struct Listing {
-    pub(super) own: Vec<TxId>,
-    pub(super) foreign: Vec<String>,
-    /// The ids of both, and some that belong to neither.
+    /// The branches of other stores, if the scan has asked for them.
+    pub(super) foreign: Option<Vec<String>>,
+    /// The ids of those and of the owner's, and some that belong to neither.
     pub(super) ids: Vec<String>,
 }
 
@@ -171,7 +171,7 @@ impl Resources {
             id(owner, STRANGER).replace("-100-", "-0100-"),
         ];
         let ids = own.iter().map(|tx| id(owner, *tx)).chain(foreign.clone()).chain(unrelated).collect();
-        Listing { own, foreign, ids }
+        Listing { foreign: is_survey.then_some(foreign), ids }
     }
 
     pub(super) fn learn(&mut self, tx: TxId, outcome: Outcome) {
@@ -187,7 +187,10 @@ impl Resources {
     pub(super) fn answered(&mut self, work: Work, told: &Told) {
         let (tx, outcome) = match *told {
             Told::Committed(tx) => (tx, Outcome::Commit),
-            Told::Aborted { tx, .. } => (tx, Outcome::Abort),
+            Told::Aborted { tx, ref resource, ref cause, .. } => {
+                resource.iter().for_each(|name| self.judge_blame(work, name, cause.clone()));
+                (tx, Outcome::Abort)
+            }
             Told::Unknown(_) => return,
             _ => {
                 assert!(self.siblings(work).all(|it| it.tx.is_none()), "{told:?} means that nothing has run");
@@ -204,6 +207,24 @@ impl Resources {
             "{told:?} is the caller's own"
         );
         self.learn(tx, outcome);
+    }
+
+    fn judge_blame(&self, work: Work, name: &str, cause: Option<String>) {
+        let mut branches = self.siblings(work).zip(self.branches[work as usize].first..);
+        let (branch, work) = branches.find(|(it, _)| it.resource == name).expect("a resource of the caller");
+        assert!(matches!(branch.vote, None | Some(Vote::No)), "an abort blames {branch:?}");
+        let expected = branch.vote.is_none().then(|| shortened(cause_of(work)));
+        assert_eq!(cause.map(shortened), expected, "the error of {branch:?}");
+    }
+
+    /// An operator decides the latest branch of `resource` that holds locks.
+    pub(super) fn guess(&mut self, resource: &str, outcome: Outcome) -> Option<TxId> {
+        let branch = self
+            .branches
+            .iter_mut()
+            .rfind(|it| it.resource == resource && it.holds_locks && it.guess.is_none())?;
+        branch.guess = Some(outcome);
+        branch.tx
     }
 
     /// A branch that holds locks at a resource that is not lost.

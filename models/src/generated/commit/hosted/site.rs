@@ -1,4 +1,4 @@
-//! One node with its host and its dispatcher, as the driver connects them. The reference judges each step of the dispatcher.
+//! One node with its host and its dispatcher, as the driver connects them. The contract judges each step of the dispatcher.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use quorate::internal::commit::{
 use quorate::machine::{Capabilities, Effect, Input, InputOf, Machine};
 use quorate::time::Time;
 
-use super::reference::Reference;
+use super::contract::Contract;
 use super::resources::{Listing, Resources, Work, failure};
 use super::told::Told;
 use crate::generated::commit::process::{DiskOf, Output, Process};
@@ -53,7 +53,7 @@ pub(super) struct Site<M: Main<Work>> {
     pub(super) setup: Setup,
     pub(super) process: Process<Host<Work, M>>,
     pub(super) dispatcher: Dispatcher<Work>,
-    pub(super) reference: Reference,
+    pub(super) contract: Contract,
     pub(super) roster: Arc<Roster>,
     names: BTreeMap<Slot, &'static str>,
     pub(super) jobs: Vec<Job>,
@@ -91,7 +91,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
             names.iter().map(|(&slot, &name)| (name.into(), Owner { store, slot, is_shared: false }));
         let dispatcher = Dispatcher::new(&host, owners, roster.clone(), setup.limits);
         let mut site = Self {
-            reference: Reference::new(setup.me, roster.clone(), setup.limits),
+            contract: Contract::new(setup.limits),
             process: Process::new(setup.me, host, disk, dice.fork()),
             setup,
             dispatcher,
@@ -123,7 +123,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 continue;
             };
             let concurrency = outside.dice.one_in(2).then(|| outside.dice.pick(&[0, 1, 2, 3, 4, 5, 9]));
-            self.reference.attach(name, slot, participant, concurrency);
+            self.contract.attach(slot, participant, concurrency);
             concurrency.inspect(|limit| self.dispatcher.limit_concurrent_prepares(slot, *limit));
         }
         if !self.setup.is_served && !outside.dice.one_in(3) {
@@ -135,13 +135,13 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         let slot = dice.pick(&Vec::from_iter(self.names.keys().copied()));
         let limit = dice.pick(&[1, 2, 3, 4, 7, 12]);
         self.dispatcher.limit_prepared(slot, limit);
-        self.reference.limit_prepared(slot, limit);
+        self.contract.limit_prepared(slot, limit);
     }
 
     /// Crashes or stops, and starts again. The running calls go on without their caller.
     pub(super) fn restart(&mut self, outside: &mut Outside) {
         if self.process.is_up() && outside.dice.one_in(2) {
-            self.reference.stop();
+            self.contract.stop();
             self.dispatch(outside, &mut |dispatcher, out| dispatcher.stop(out));
         }
         for job in self.jobs.drain(..) {
@@ -170,7 +170,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 Some(Output::Notice(notice)) => {
                     let now = outside.now;
                     self.judge_notice(&notice, &mut outside.resources);
-                    self.reference.on_notice(&notice, now);
+                    self.contract.on_notice(&notice);
                     self.dispatch(outside, &mut |dispatcher, out| {
                         dispatcher.on_notice(notice.clone(), now, out);
                     });
@@ -218,16 +218,14 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
         RequestId(self.requests)
     }
 
-    pub(super) fn begin(&mut self, mut branches: Vec<(&'static str, Work)>, outside: &mut Outside) {
+    pub(super) fn begin(&mut self, branches: Vec<(&'static str, Work)>, outside: &mut Outside) {
         if !self.process.is_up() || self.is_draining {
             return;
         }
         let ordered = self.roster.order(branches.clone()).expect("each name is known");
-        branches.sort_by_key(|(name, _)| *name);
         let id = self.new_caller(branches.first().map(|(_, work)| *work));
         let now = outside.now;
-        let expected = branches.iter().map(|(name, work)| (self.roster.nodes[*name], *work));
-        self.reference.begin(id, expected.collect(), now);
+        self.contract.begin(id, branches.len(), now);
         self.dispatch(outside, &mut |dispatcher, out| {
             dispatcher.check_queue(&ordered, now).expect("a short queue refuses nothing");
             out.extend(dispatcher.begin(id, ordered.clone(), now).map(Action::Request));
@@ -252,18 +250,20 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 } else {
                     outside.resources.perform(self.names[&slot], tx, &call)
                 };
-                self.reference.returned(slot, tx, &call, &result);
+                self.contract.returned(slot, tx, result.as_ref().ok().map(|it| it.vote));
                 self.dispatch(outside, &mut |it, out| {
                     it.returned(slot, tx, call.clone(), result.clone(), out);
                 });
             }
             Job::List(slot, listing) => {
                 let ids = if fails { Err(failure("the list fails".into())) } else { Ok(listing.ids.clone()) };
-                self.reference.listed(slot, Some(&listing).filter(|_| !fails), now);
+                self.contract.listed(slot, Some(&listing).filter(|_| !fails), now);
                 self.dispatch(outside, &mut |dispatcher, out| dispatcher.listed(slot, ids.clone(), now, out));
             }
             Job::Reported(step) => {
-                self.reference.reported(step);
+                if let AfterReport::AbortOrphan(slot, tx) = step {
+                    self.contract.instruct(slot, tx);
+                }
                 self.dispatch(outside, &mut |dispatcher, out| dispatcher.reported(step, out));
             }
         }
@@ -283,8 +283,8 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
     fn dispatch(&mut self, outside: &mut Outside, step: &mut Step<'_>) {
         let mut actions = Vec::new();
         step(&mut self.dispatcher, &mut actions);
-        self.reference.judge(&actions, &|slot| self.dispatcher.is_surveying(slot));
-        outside.states.extend(self.reference.states.drain(..));
+        self.contract.judge(&actions, outside.now);
+        outside.states.extend(self.contract.states.drain(..));
         for action in actions {
             match action {
                 Action::Submit(slot, request) => {
@@ -358,7 +358,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 assert!(is_class, "a prepare names all its participants, not {class:?}");
             }
             Notice::LacksVote(tx, node) => {
-                let name = self.reference.name(node);
+                let name = self.roster.name(node);
                 let is_local = self.setup.names.contains(&name.as_str());
                 let has_agreed = resources.find(&name, tx).is_some_and(|it| it.has_agreed);
                 assert!(!is_local || !has_agreed, "{tx} does not blame {name}, which has agreed");
@@ -376,7 +376,7 @@ impl<M: Main<Work, Cell: Clone>> Site<M> {
                 assert_eq!(holder, None, "a commit is retained until each resource has carried it out");
             }
             Notice::Coordinator(WrittenOff { ref report, .. }) => {
-                let name = self.reference.name(report.participant);
+                let name = self.roster.name(report.participant);
                 for (tx, _) in self.awaited_commits(resources).filter(|(_, other)| *other == name) {
                     assert!(
                         report.transactions.contains(&(tx, Some(Outcome::Commit))),

@@ -71,7 +71,7 @@ impl Group {
         self.outside.dice.pick(&Vec::from_iter(NODES.into_iter().filter(|node| *node != leader)))
     }
 
-    fn run_agreeing(&mut self, node: NodeId, names: &[&'static str]) -> RequestId {
+    pub(super) fn run_agreeing(&mut self, node: NodeId, names: &[&'static str]) -> RequestId {
         let branches = self.outside.resources.plan(names);
         self.run(node, &branches)
     }
@@ -83,7 +83,7 @@ impl Group {
     }
 
     #[track_caller]
-    fn expect_commit(&mut self, id: RequestId, claim: &str) {
+    pub(super) fn expect_commit(&mut self, id: RequestId, claim: &str) {
         let told = self.answer(id);
         assert!(matches!(told, Told::Committed(_)), "{claim}, but the caller has {told:?}");
     }
@@ -393,30 +393,32 @@ impl Group {
     }
 
     fn disturb(&mut self, _: NodeId) {
-        for _ in 0..70 {
-            let node = self.any_node();
-            let dice = &mut self.outside.dice;
-            match dice.roll(0..=39) {
-                _ if !self.replicas[&node].is_up() => self.restart(node),
-                0..8 => self.ask_anything(node),
-                8..16 => (0..dice.roll(1..=20)).for_each(|_| self.deliver_any()),
-                16..20 => _ = self.complete_jobs(),
-                20..30 => (0..dice.roll(1..=4)).for_each(|_| self.tick()),
-                30 | 31 => self.faults.isolated = dice.one_in(2).then_some(node),
-                32 => self.faults.prepares_hang ^= true,
-                33 | 34 => self.faults.endings_hang ^= true,
-                35 => self.restart(node),
-                36 => self.replicas.get_mut(&node).unwrap().crash_after = Some(dice.roll(1..=30)),
-                37 => self.served.restart(&mut self.outside),
-                _ => {
-                    let to = self.any_node();
-                    self.request(node, Request::TransferLeadership { id: ORDER, to });
-                }
-            }
-        }
+        (0..70).for_each(|_| self.disturb_once());
         // Elections and transfers that have begun end.
         self.rest();
         self.wait(SECOND);
+    }
+
+    pub(super) fn disturb_once(&mut self) {
+        let node = self.any_node();
+        let dice = &mut self.outside.dice;
+        match dice.roll(0..=39) {
+            _ if !self.replicas[&node].is_up() => self.restart(node),
+            0..8 => self.ask_anything(node),
+            8..16 => (0..dice.roll(1..=20)).for_each(|_| self.deliver_any()),
+            16..20 => _ = self.complete_jobs(),
+            20..30 => (0..dice.roll(1..=4)).for_each(|_| self.tick()),
+            30 | 31 => self.faults.isolated = dice.one_in(2).then_some(node),
+            32 => self.faults.prepares_hang ^= true,
+            33 | 34 => self.faults.endings_hang ^= true,
+            35 => self.restart(node),
+            36 => self.replicas.get_mut(&node).unwrap().crash_after = Some(dice.roll(1..=30)),
+            37 => self.served.restart(&mut self.outside),
+            _ => {
+                let to = self.any_node();
+                self.request(node, Request::TransferLeadership { id: ORDER, to });
+            }
+        }
     }
 
     fn ask_anything(&mut self, node: NodeId) {
