@@ -478,3 +478,17 @@ fn a_failed_trial_attracts_no_last_retry_after_its_ejection() {
     let picks = (0..9).map(|_| call_avoiding(balancer, &[second, third], Outcome::Cancelled));
     assert_eq!(picks.filter(|picked| *picked == dead).count(), 3, "only its ordinary share");
 }
+
+#[test]
+fn an_answer_makes_an_endpoint_worth_another_trial() {
+    let [ejected, second, third] = [0, 1, 2].map(EndpointId);
+    let balancer = &mut balancer(RoundRobin, &[1; 3], |_| {});
+    for _ in 0..5 {
+        call_avoiding(balancer, &[second, third], Outcome::Failed);
+    }
+    let slow = balancer.pick_for(None, &[second, third], Time::ZERO, dice()).unwrap();
+    assert_eq!(call_avoiding(balancer, &[second, third], Outcome::Failed), ejected);
+    assert_ne!(call_avoiding(balancer, &[second, third], Outcome::Cancelled), ejected);
+    balancer.finish(slow, Outcome::Rejected, Time::ZERO);
+    assert_eq!(call_avoiding(balancer, &[second, third], Outcome::Cancelled), ejected);
+}

@@ -37,7 +37,6 @@ pub fn balancer() -> Protocol {
         })
         .world("last-resort", "retries reach an ejected endpoint, which fails or rejects them", |level| {
             let mut setup = calls(Strategy::RoundRobin, by_level(level, 3, 4, 5), TICK);
-            setup.updates = 1;
             add_late_retries(&mut setup);
             world(Subject::Balancer(setup), 0)
         })

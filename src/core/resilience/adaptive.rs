@@ -20,6 +20,7 @@
 //! *Mixed latencies*, such as the hits and misses of a cache, can make most calls of a round slow without any queue. So the
 //! baseline also rises if some calls are still fast, and the slow ones take as long as they did at twice the load. If their
 //! latencies scatter widely, that comparison can err: the limit then recovers later, or settles higher under overload.
+//! It can also settle higher after the service has changed its speed or its capacity.
 //!
 //! ```
 //! use core::time::Duration;
