@@ -76,7 +76,13 @@ pub fn protocol() -> Protocol {
             successors::late_load_follower,
         )
         .liveness("late-load-leader", "a leader's read of a replaced entry", successors::late_load_leader)
-        .liveness("small-bytes", "a command larger than an append, a window and the cache", small_bytes)
+        .liveness("small-bytes", "a command larger than an append, a window and the cache", small_bytes);
+    pair_worlds::add_to(read_worlds::add_to(add_disks_and_members(protocol))).simulated(RaftSpec::sampled)
+}
+
+#[cfg_attr(fuzzing, inline)]
+fn add_disks_and_members(protocol: Protocol) -> Protocol {
+    protocol
         .world("emptied-disk", "nodes started with the wrong disk or the wrong peers", mistakes::emptied_disk)
         .world("older-disk", "a node started with an older copy of its disk", mistakes::older_disk)
         .world("first-start", "nodes that register their new stores", mistakes::first_start)
@@ -90,8 +96,7 @@ pub fn protocol() -> Protocol {
         .world("learner-snapshot", "a new node that needs a snapshot", members::learner_snapshot)
         .world("joint", "a new node that replaces a voter", members::joint)
         .world("membership", "a leader that removes itself", members::membership)
-        .world("rejoin", "a member that is removed and added again in one term", members::rejoin);
-    pair_worlds::add_to(read_worlds::add_to(protocol)).simulated(RaftSpec::sampled)
+        .world("rejoin", "a member that is removed and added again in one term", members::rejoin)
 }
 
 pub(super) fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limits {
