@@ -31,6 +31,8 @@ pub fn hostile(bytes: &[u8]) -> Outcome {
 const FIXED_BYTES: usize = 512;
 /// The most bytes that a pair of numbers, such as an index and a size, takes in an encoding.
 const PAIR_BYTES: usize = 20;
+/// The most rounds of heartbeats whose times a leader retains for its lease.
+const LEASE_ROUNDS: usize = 64;
 
 /// One node of a small cluster with small limits.
 #[derive(Clone, Debug)]
@@ -93,8 +95,8 @@ impl Subject for OneNode {
         Ok(node.check()?)
     }
 
-    /// Checks the node's memory. It may hold only cached entries, appends in flight, uncommitted entries, pending reads
-    /// and the first index of each term.
+    /// Checks the node's memory. It may hold only cached entries, appends in flight, uncommitted entries, pending reads,
+    /// the rounds of a lease, and the first index of each term.
     fn check_limits(&self, node: &Node) -> Result<(), String> {
         let config = node.config();
         let cached: usize = node.cached().map(|(_, entry)| PAIR_BYTES + payload_bytes(entry)).sum();
@@ -105,6 +107,8 @@ impl Subject for OneNode {
         let windows = config.voters.len().saturating_mul(config.max_inflight_messages.saturating_add(4));
         let uncommitted = usize::try_from(last.index.0 - node.commit().0).unwrap_or(usize::MAX);
         let pairs = terms.len().saturating_add(windows).saturating_add(uncommitted + node.pending_reads());
+        let has_lease = node.is_leader() && !config.lease.is_zero();
+        let pairs = pairs.saturating_add(if has_lease { LEASE_ROUNDS } else { 0 });
         let most = pairs.saturating_mul(PAIR_BYTES).saturating_add(cached).saturating_add(FIXED_BYTES);
         wire::encode(node, most, &mut Vec::new()).map_err(|error| format!("{error}: {node:?}"))
     }
