@@ -103,8 +103,8 @@ impl fmt::Display for RecoveryError {
             Self::NewerSource(newer) => match (newer.source.verdict, newer.source.group) {
                 (SourceVerdict::Newer, Some(group)) => write!(
                     f,
-                    "a survivor is newer than the backup, so nothing was changed. {}. Run `recover {}` at that node first, or \
-                     accept the loss, which then applies to all groups in the plan",
+                    "a survivor is newer than the backup, so nothing was changed. {}. Run `recover {}` at that node first, with \
+                     this `--backup`. Or accept the loss, which then applies to all groups in the plan",
                     newer.source, group.0
                 ),
                 _ => newer.fmt(f),

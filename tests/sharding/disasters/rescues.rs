@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate::id::{GroupId, NodeId};
 use quorate::replicated::StateMachine;
+use quorate::replicated::backup::SourceVerdict;
 use quorate::sharding::{
     Change, GroupAnswer, GroupQuery, Layout, MovePhase, Mover, MoverCall, NodeInfo, ShardMove,
 };
@@ -66,8 +67,9 @@ fn a_plan_names_a_source_with_more_writes() {
     });
 }
 
+/// The recovery may refuse too: after an uncommitted import, the survivor and the backup are each newer for some keys.
 #[test]
-fn a_refused_restore_leaves_a_group_to_recover() {
+fn a_refused_restore_names_a_survivor_that_a_recovery_uses() {
     after_each_step(100, &[UNCOMMITTED_IMPORT, CHAIN_OF_LOST_GROUPS], |history, dice, case| {
         let loss = Loss::new(history, dice);
         let plan = |only, remedy| {
@@ -78,7 +80,8 @@ fn a_refused_restore_leaves_a_group_to_recover() {
         };
         let Err(refusal) = plan(None, Remedy::Restore).check() else { return };
         let recovery = plan(refusal.source.group, Remedy::Recover);
-        assert_eq!(recovery.check(), Ok(()), "{case}: {refusal}: {recovery}");
+        let mut chosen = recovery.sources.iter().filter(|source| source.verdict == SourceVerdict::Chosen);
+        assert!(chosen.any(|source| source.group == refusal.source.group), "{case}: {refusal}: {recovery}");
     });
 }
 
