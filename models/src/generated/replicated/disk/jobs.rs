@@ -34,7 +34,10 @@ fn slow_batch(dice: &mut Dice) {
     for _ in 0..16 {
         assert!(fixture.write(leader).is_err(), "no write ends before its batch");
     }
-    assert_eq!(fixture.rows(follower), 4 * (max_pending + 1), "the writes behind a batch");
+    assert_eq!(fixture.rows(follower), 1, "the writes behind a slow one wait at their node");
+    let replica = &fixture.host(leader).replica;
+    let backlog = replica.raft().commit().0 - replica.applied().0;
+    assert!(backlog <= 4 * (max_pending as u64 + 1), "{backlog} entries are behind a batch");
     let on_disk = fixture.host(leader).on_disk.as_ref().expect("the leader runs");
     for (busy_for, expected) in [(ms(1000), Condition::Ready), (ms(1001), Condition::Applying(ms(1001)))] {
         assert_eq!(on_disk.condition(Condition::Ready, began.after(busy_for)), expected);
