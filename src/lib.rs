@@ -222,6 +222,7 @@
 extern crate alloc;
 
 #[cfg(feature = "driver")]
+#[cfg_attr(target_family = "wasm", allow(deprecated, reason = "the driver compiles there, but cannot run"))]
 pub mod driver;
 #[cfg(all(doc, not(doctest), feature = "manual"))]
 #[doc = quorate_derive::manual_index!()]

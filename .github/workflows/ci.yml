@@ -56,6 +56,8 @@ jobs:
           --test compat --test coordination --test crdt --test driver --test events --test leaderless --test network
           --test raft --test resilience --test routing --test sagas --test sharding --test shards --test store
           --test transactions --test transactions_guide --test coordination_pure --test events_pure --test leaderless_pure
+      - if: runner.os == 'Windows'
+        run: cargo test --locked --manifest-path tests/platforms/Cargo.toml --features windows
 
   release:
     strategy:

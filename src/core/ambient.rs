@@ -2,6 +2,9 @@
 //!
 //! Rust wants them in the crate of their types. This is the only module of the core that asks the operating system for anything,
 //! and it does so in `wall_clock` and `entropy` alone.
+//!
+//! In WebAssembly the standard library has no process id, and in a browser neither a clock nor a seed. These constructors warn there when
+//! they are compiled, and panic when they are called.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -53,6 +56,7 @@ fn entropy() -> u64 {
         return (replacement.entropy)();
     }
     // A forked process and a resumed image of a machine inherit the seed.
+    // In a browser the seed is fixed, so these calls must panic there: a repeated epoch would lose changes.
     RandomState::new().hash_one((std::process::id(), wall_clock()))
 }
 
@@ -60,6 +64,10 @@ fn entropy() -> u64 {
 impl Epoch {
     /// An epoch that is drawn from all 64-bit numbers, with a seed from the operating system.
     #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: let the host draw the number"
+    )]
     pub fn random() -> Self {
         Self(entropy())
     }
@@ -69,6 +77,10 @@ impl Epoch {
 impl EventId {
     /// A new id: a random 128-bit number of this process, plus a counter. It is unique, but not secret.
     #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: let the host draw the number"
+    )]
     pub fn random() -> Self {
         use core::sync::atomic::{AtomicU64, Ordering};
         use std::sync::LazyLock;
@@ -88,6 +100,11 @@ impl EventId {
 impl NewEvent {
     /// An event with a [new id](EventId::random).
     #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: use `NewEvent::with_id`"
+    )]
+    #[allow(deprecated, reason = "this function has the same warning")]
     pub fn new(kind: impl Into<String>, data: impl Into<Vec<u8>>) -> Self {
         Self::with_id(EventId::random(), kind, data)
     }
@@ -97,6 +114,10 @@ impl NewEvent {
 impl UnixMillis {
     /// The system's wall clock.
     #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", target_os = "unknown"),
+        deprecated = "panics in WebAssembly: pass the host's time"
+    )]
     pub fn now() -> Self {
         wall_clock().into()
     }

@@ -51,6 +51,7 @@ pub(crate) mod on_tokio;
 mod pool;
 mod probe;
 mod random;
+pub(super) mod sharing;
 #[cfg(feature = "testing")]
 pub(super) mod simulated;
 pub(super) mod socket;

@@ -37,6 +37,11 @@ impl Replica {
     /// The handle of a process of `node` that has just started, with a [random epoch](Epoch::random).
     #[cfg(feature = "std")]
     #[must_use]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: use `Replica::new`, with an epoch that the host has drawn"
+    )]
+    #[allow(deprecated, reason = "this function has the same warning")]
     pub fn fresh(node: NodeId) -> Self {
         Self::new(node, Epoch::random())
     }

@@ -84,6 +84,11 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     /// # Errors
     /// As for [`from_saved`](Self::from_saved).
     #[cfg(feature = "std")]
+    #[cfg_attr(
+        all(target_family = "wasm", not(target_os = "emscripten")),
+        deprecated = "panics in WebAssembly: use `from_saved` and `Replica::new`"
+    )]
+    #[allow(deprecated, reason = "this function has the same warning")]
     pub fn load(bytes: &[u8], node: crate::id::NodeId) -> Result<(Self, super::Replica), DecodeError> {
         Ok((Self::from_saved(bytes)?, super::Replica::fresh(node)))
     }

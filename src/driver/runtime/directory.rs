@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::system::Descriptor;
+use super::sharing::Hold;
 
 pub(in crate::driver) use self::handle::DirectoryHandle;
 pub(in crate::driver) use self::system::Permissions;
@@ -124,6 +125,11 @@ impl RealDirectory {
         // A link or the working directory may vanish while the store stays where it is.
         let directory = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         Some(Claim { path: directory.join(name), status })
+    }
+
+    /// Keeps the file under its name, where the system allows that.
+    pub(in crate::driver) fn hold(&self, name: &str) -> io::Result<Hold> {
+        self.descriptor.hold(name)
     }
 
     /// The names in the directory, with the length of each file.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::Rng;
 use super::directory::{Access, FileStatus, Permissions};
+use super::sharing::change_when_free;
 #[cfg(feature = "testing")]
 use super::simulated;
 
@@ -218,7 +219,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let (directory, from) = simulated::Directory::of(process, from, Access::Write)?;
         directory.rename(from, &to.file_name().unwrap_or_default().to_string_lossy())
     });
-    fs::rename(from, to)
+    change_when_free(|| fs::rename(from, to))
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -226,7 +227,7 @@ fn remove(path: &Path) -> io::Result<()> {
         let (directory, name) = simulated::Directory::of(process, path, Access::Write)?;
         directory.remove(name)
     });
-    fs::remove_file(path)
+    change_when_free(|| fs::remove_file(path))
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

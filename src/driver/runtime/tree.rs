@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::directory::Access;
 use super::files::{self, File};
+use super::sharing::change_when_free;
 #[cfg(feature = "testing")]
 use super::simulated;
 
@@ -51,13 +52,13 @@ pub(in crate::driver) fn remove(path: &Path) -> io::Result<()> {
 
 fn remove_existing(path: &Path) -> io::Result<()> {
     if_simulated!(|process| simulated::tree::remove(&process, path));
-    fs::remove_dir_all(path)
+    change_when_free(|| fs::remove_dir_all(path))
 }
 
 /// Renames a directory inside of its parent.
 pub(in crate::driver) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if_simulated!(|process| simulated::tree::rename(process, from, to).map_err(at(from)));
-    fs::rename(from, to).map_err(at(from))
+    change_when_free(|| fs::rename(from, to)).map_err(at(from))
 }
 
 pub(in crate::driver) fn create_file(path: &Path) -> io::Result<File> {
@@ -130,7 +131,8 @@ pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
 /// No file is opened: closing it would release the locks that SQLite holds in this process.
 pub(in crate::driver) fn size(path: &Path) -> u64 {
     if_simulated!(|process| simulated::tree::size(&process, path));
-    let size_of = |entry: fs::DirEntry| match entry.metadata() {
+    // NTFS updates the entry of an open file late, so the path is asked.
+    let size_of = |entry: fs::DirEntry| match entry.path().symlink_metadata() {
         Ok(found) if found.is_dir() => size(&entry.path()),
         found => found.map_or(0, |found| found.len()),
     };

@@ -126,6 +126,8 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// Once its directory is moved or deleted, a write fails with [`StoreError::LostDirectory`].
 /// If only the newest segment is deleted or replaced, the store writes it anew before it acknowledges a batch, and when it is dropped.
 /// That waits for space and for a file descriptor without a limit. A write to a snapshot waits up to 30 s for a descriptor.
+/// On Windows, nobody can move or delete the head and the newest segment of an open store. If another program keeps the store from opening,
+/// renaming or deleting a file there, the store waits for up to 5 s. It misses a copy that replaces a segment in the instant of its creation.
 ///
 /// ```
 /// use quorate::driver::{Store, WalStore};
@@ -348,8 +350,8 @@ impl<V, E> WalStore<V, E> {
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn delete(mut self) -> Result<(), StoreError> {
         self.wal.check_claim()?;
-        // Otherwise the store would restore its newest segment when it is closed.
-        self.wal.names.is_writable = false;
+        // Otherwise the store would restore its newest segment when it is closed, and its holds would refuse the deletion.
+        self.wal.names = Names::default();
         installation::delete(&*self.wal.volume).map_err(failed("deleting the store"))
     }
 

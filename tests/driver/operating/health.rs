@@ -64,7 +64,7 @@ fn a_promotion_says_what_it_waits_for_and_a_removal_shows() {
 fn the_quota_measures_the_volume_and_follows_deletions() {
     let host = Host::new(OLD, 1);
     let node = host.create(host.setup(&[]));
-    eventually("the volume is measured", || cfg!(not(unix)) || node.health().room_bytes.is_some());
+    eventually("the volume is measured", || node.health().room_bytes.is_some());
     stop(&node);
     let mut setup = host.setup(&[]);
     (setup.config.max_disk_bytes, setup.config.raft.max_chunk_bytes) = (1 << 20, 1 << 16);

@@ -1,5 +1,5 @@
 //! A directory as a path, on systems other than Unix. Windows refuses to move a directory that has open files, and new
-//! files inherit its access control list.
+//! files inherit its access control list. Files have no identity here, so a store holds them instead: see `sharing.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::{Access, FileStatus};
+use crate::driver::runtime::sharing::{Hold, change_when_free, open_when_free};
 
 #[derive(Debug)]
 pub(super) struct Descriptor(PathBuf);
@@ -46,7 +47,8 @@ impl Permissions {
 impl Descriptor {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         fs::read_dir(path)?;
-        std::path::absolute(path).map(Self)
+        // A link may lead to another store later. Some virtual volumes have no canonical paths.
+        fs::canonicalize(path).or_else(|_| std::path::absolute(path)).map(Self)
     }
 
     pub(super) fn create(path: &Path, _: Option<&Permissions>) -> io::Result<Self> {
@@ -79,22 +81,34 @@ impl Descriptor {
     pub(super) fn open_file(&self, name: &str, access: Access, _: &Permissions) -> io::Result<File> {
         let mut options = File::options();
         options.read(true).write(access != Access::Read).create(access == Access::Create);
-        options.open(self.0.join(name))
+        open_when_free(|| options.open(self.0.join(name)))
+    }
+
+    pub(super) fn hold(&self, name: &str) -> io::Result<Hold> {
+        Hold::take(&self.0.join(name))
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.0.join(from), self.0.join(to))
+        change_when_free(|| fs::rename(self.0.join(from), self.0.join(to)))
     }
 
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.0.join(name))
+        change_when_free(|| fs::remove_file(self.0.join(name)))
     }
 
-    /// These systems cannot open a directory.
+    /// Nothing is synced: after a power cut, the names are as durable as the file system has made them.
     pub(super) const fn sync(&self) -> io::Result<()> {
         Ok(())
     }
 
+    #[cfg(windows)]
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        // As on Unix, a volume without a size says nothing about its room.
+        let volume = fs4::statvfs(&self.0).ok().filter(|volume| volume.total_space() > 0)?;
+        Some(volume.available_space())
+    }
+
+    #[cfg(not(windows))]
     pub(super) const fn free_bytes(&self) -> Option<u64> {
         None
     }

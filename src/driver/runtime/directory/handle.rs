@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{Access, Claim, FileStatus, Permissions, RealDirectory};
 use crate::driver::runtime::files::File;
+use crate::driver::runtime::sharing::Hold;
 #[cfg(feature = "testing")]
 use crate::driver::runtime::simulated;
 
@@ -46,6 +47,10 @@ impl DirectoryHandle {
 
     pub(in crate::driver) fn claim(&self, name: &str) -> Option<Claim> {
         dispatch!(self, _directory => _directory.claim(name), None)
+    }
+
+    pub(in crate::driver) fn hold(&self, name: &str) -> io::Result<Hold> {
+        dispatch!(self, _directory => _directory.hold(name), Ok(Hold::default()))
     }
 
     pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {

@@ -11,6 +11,7 @@ use rustix::fs::{AtFlags, Dir, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{Access, FileStatus};
+use crate::driver::runtime::sharing::Hold;
 
 const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_DIRECTORY: u32 = 0o700;
@@ -187,6 +188,11 @@ impl Descriptor {
                 created => created.inspect(|file| permissions.apply(file, permissions.file_mode)),
             },
         }
+    }
+
+    /// Unix cannot keep a file under its name. The store compares identities instead.
+    pub(super) fn hold(&self, _: &str) -> io::Result<Hold> {
+        Ok(Hold::default())
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -5,6 +5,8 @@
 //!
 //! The store has no copy of a file that it has closed. It reports the entries of such a file as unreadable, as the scrub does. It
 //! compares only lengths here, so wrong bytes remain for the scrub to find.
+//!
+//! On Windows the store cannot tell a file from its copy. It holds the head and the newest segment instead, so that they retain their names.
 
 use core::ops::Bound;
 use std::collections::BTreeMap;
@@ -17,6 +19,7 @@ use super::{Wal, failed};
 use crate::driver::runtime::directory::Claim;
 use crate::driver::runtime::log::warn;
 use crate::driver::runtime::reached;
+use crate::driver::runtime::sharing::{Hold, may_be_in_use};
 use crate::driver::store::directory::check_claim;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
@@ -37,9 +40,16 @@ pub(super) struct Names {
     last_checked: Option<FileId>,
     /// The files that are missing or too short, with the length that is left.
     lost: BTreeMap<FileId, u64>,
+    pub(super) held_head: Hold,
+    pub(super) held_segment: Hold,
 }
 
 impl Wal {
+    /// Holds a segment that has just got its name. A store that is being installed holds nothing: after a failure it deletes its files.
+    pub(super) fn hold_segment(&self, id: FileId) -> io::Result<Hold> {
+        if self.names.is_writable { self.volume.hold(&id.name()) } else { Ok(Hold::default()) }
+    }
+
     /// Whether the name of `id` leads to fewer bytes than were written, or to another file than the `open` one.
     pub(super) fn is_lost(&self, id: FileId, open: Option<&dyn VolumeFile>) -> bool {
         let open = open.and_then(|file| file.status().ok());
@@ -60,11 +70,14 @@ impl Wal {
         reached("log store: segment written anew");
         let is_writing = core::mem::replace(&mut self.failed, true);
         let id = self.segment.id;
+        // The hold would refuse the renewal too.
+        self.names.held_segment = Hold::default();
         let renewal =
             Renewal { volume: &*self.volume, claim: self.claim.as_ref(), id, length: self.length(id) };
         let renewed = renewal.run(&mut self.segment.file, &self.cache.recovered);
         self.check_claim()?;
         renewed.map_err(failed("writing a lost segment anew"))?;
+        self.names.held_segment = self.hold_segment(id).map_err(failed("holding a renewed segment"))?;
         self.note_renewal(id, |wal| wal.matches_mirror(0..wal.cache.recovered.len()));
         self.failed = is_writing;
         Ok(())
@@ -158,8 +171,8 @@ struct Renewal<'a> {
 }
 
 impl Renewal<'_> {
-    /// Replaces `file` by one with `bytes`. The process may hold their last copy, so it waits for space and for a descriptor
-    /// without a limit, as for a disk that hangs.
+    /// Replaces `file` by one with `bytes`. The process may hold their last copy, so it waits for space, for a descriptor and for
+    /// other programs without a limit, as for a disk that hangs.
     fn run(&self, file: &mut Box<dyn VolumeFile>, bytes: &[u8]) -> io::Result<()> {
         let is_shortage = |error: &io::Error| is_full(error) || is_out_of_descriptors(error);
         let name = self.id.name();
@@ -174,20 +187,29 @@ impl Renewal<'_> {
                 if !is_shortage(&error) {
                     return Err(error);
                 }
-                let path = self.volume.path().join(&name);
-                warn(&format!(
-                    "{} is lost, and cannot be written anew: {error}. Remove that cause, and do not kill the node",
-                    path.display()
-                ));
+                self.warn_of(&error);
             }
             self.check_claim()?;
-            self.volume.rename(NEXT_SEGMENT, &name)?;
+            while let Err(error) = self.volume.rename(NEXT_SEGMENT, &name) {
+                if !may_be_in_use(&error) {
+                    return Err(error);
+                }
+                self.warn_of(&error);
+            }
             self.volume.sync()?;
             if !FileStatus::is_lost(self.volume.status(&name), file.status().ok(), self.length) {
                 return Ok(());
             }
         }
         Err(io::Error::other(format!("{name} is lost again and again: stop the program that changes it")))
+    }
+
+    fn warn_of(&self, error: &io::Error) {
+        let path = self.volume.path().join(self.id.name());
+        warn(&format!(
+            "{} is lost, and cannot be written anew: {error}. Remove that cause, and do not kill the node",
+            path.display()
+        ));
     }
 
     /// If all files were moved away, the name may belong to another store.

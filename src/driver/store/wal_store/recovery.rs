@@ -17,6 +17,7 @@ use super::writing::{NEXT_SEGMENT, write_zeros};
 use super::{ARCHIVE, Format, PLAIN, RAFT_LOG, Segment, Sizes, Wal, failed, installation};
 use crate::driver::runtime::directory::{LAST_BATCH, UNFINISHED_DATABASE};
 use crate::driver::runtime::reached;
+use crate::driver::runtime::sharing::Hold;
 use crate::driver::store::StoreError;
 use crate::durable::Identity;
 use crate::id::LogId;
@@ -99,6 +100,12 @@ impl Wal {
     pub(super) fn recover(volume: Box<dyn Volume>, sizes: Sizes, mode: Mode) -> Result<Self, StoreError> {
         let head_name = installation::find_head(&*volume)?;
         let (head, access) = mode.open_head(&*volume, head_name)?;
+        let hold = |name: &str| match access {
+            Access::Write => volume.hold(name).map_err(failed(DOING)),
+            _ => Ok(Hold::default()),
+        };
+        // An unfinished head must be renamed first.
+        let _held_during_recovery = (head_name == head::NAME).then(|| hold(head_name)).transpose()?;
         // Listed under the lock.
         let names = volume.list().map_err(failed(DOING))?;
         let files: BTreeMap<_, _> =
@@ -107,6 +114,8 @@ impl Wal {
             return Err(StoreError::Incomplete { path: volume.path().join("*.log") });
         };
         let path = volume.path().join(id.name());
+        // Held first, so that the file which is read and opened below is the one with this name.
+        let held_segment = hold(&id.name())?;
         let mut bytes =
             repeated(&*volume, || reading::read(&*volume, Span { file: id, start: 0, end: length }))?;
         let Replayed {
@@ -145,6 +154,8 @@ impl Wal {
                 installation::publish(&*wal.volume, wal.head.format).map_err(failed(DOING))?;
             }
             wal.claim = wal.volume.claim(head::NAME);
+            wal.names.held_head = wal.volume.hold(head::NAME).map_err(failed(DOING))?;
+            wal.names.held_segment = held_segment;
             wal.names.is_writable = true;
             wal.names.last_frame = last_frame.start as u64;
             let dead = wal.take_dead_files().into_iter().map(FileId::name);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::driver::runtime::directory::{Claim, DATABASE, DirectoryHandle};
 use crate::driver::runtime::files::File;
 use crate::driver::runtime::monitor::{Channel, block_on};
+use crate::driver::runtime::sharing::Hold;
 use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
 use crate::driver::store::StoreError;
 use crate::driver::store::directory::open_directory;
@@ -35,6 +36,11 @@ pub(super) trait Volume: Send + Sync {
     fn claim(&self, name: &str) -> Option<Claim>;
     /// Gives the device time to recover from a failed read, or a shortage time to pass.
     fn pause(&self, time: Duration);
+
+    /// Keeps the file under its name, where the system allows that.
+    fn hold(&self, _name: &str) -> io::Result<Hold> {
+        Ok(Hold::default())
+    }
 }
 
 /// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
@@ -137,6 +143,10 @@ impl Volume for Directory {
 
     fn claim(&self, name: &str) -> Option<Claim> {
         self.handle.claim(name)
+    }
+
+    fn hold(&self, name: &str) -> io::Result<Hold> {
+        self.handle.hold(name)
     }
 }
 

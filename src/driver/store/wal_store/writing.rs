@@ -370,6 +370,7 @@ impl Wal {
             written => written.map_err(&failed)?,
         };
         self.volume.rename(NEXT_SEGMENT, &id.name()).and_then(|()| self.volume.sync()).map_err(&failed)?;
+        let hold = self.hold_segment(id).map_err(&failed)?;
         // Without the new segment, the one before looks like a whole store. Only the head reveals such a loss.
         self.head.record(batch).and_then(|()| self.head.sync()).map_err(&failed)?;
         // The last chance: the copy in memory ends here.
@@ -380,6 +381,7 @@ impl Wal {
         self.index = checkpoint.index;
         self.batch = batch;
         self.names.last_frame = 0;
+        self.names.held_segment = hold;
         self.cache.recovered.clear();
         self.cache.recovered.shrink_to(MIRROR_BYTES);
         reached("log store: new segment");

@@ -1,0 +1,75 @@
+//! The share modes of Windows, where an open file can keep other programs from renaming, deleting or writing it.
+//!
+//! Indexers and backup tools open new files in that way for a moment, so the store waits for them. The store in turn holds the
+//! files that nobody may replace. On other systems this module does nothing.
+
+use core::time::Duration;
+use std::io;
+use std::path::Path;
+
+use super::block_thread;
+
+/// Windows also reports this for a directory with an open file, and for an open target of a rename.
+const ACCESS_DENIED: i32 = 5;
+const SHARING_VIOLATION: i32 = 32;
+const LOCK_VIOLATION: i32 = 33;
+
+const PAUSE: Duration = Duration::from_millis(20);
+/// Five seconds together.
+const PAUSES: usize = 250;
+
+/// Keeps every program, also this one, from renaming, replacing or deleting a file. The default holds nothing.
+#[derive(Debug, Default)]
+pub(in crate::driver) struct Hold(Option<std::fs::File>);
+
+impl Hold {
+    #[cfg(windows)]
+    pub(super) fn take(path: &Path) -> io::Result<Self> {
+        use std::os::windows::fs::OpenOptionsExt;
+
+        // The standard library would add `FILE_SHARE_DELETE`.
+        const FILE_SHARE_READ: u32 = 1;
+        const FILE_SHARE_WRITE: u32 = 2;
+
+        let mut options = std::fs::File::options();
+        options.read(true).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE);
+        Ok(Self(Some(open_when_free(|| options.open(path))?)))
+    }
+
+    #[cfg(not(windows))]
+    pub(super) const fn take(_: &Path) -> io::Result<Self> {
+        Ok(Self(None))
+    }
+}
+
+/// Repeats the opening of a file while another program refuses to share it.
+pub(super) fn open_when_free<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    repeat_while(|error| has_code(error, &[SHARING_VIOLATION]), open)
+}
+
+/// Repeats a rename or a deletion while another program has a file open.
+pub(super) fn change_when_free(change: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    repeat_while(may_be_in_use, change)
+}
+
+/// Whether a rename or a deletion may have failed because another program has a file open.
+pub(in crate::driver) fn may_be_in_use(error: &io::Error) -> bool {
+    has_code(error, &[ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION])
+}
+
+fn has_code(error: &io::Error, codes: &[i32]) -> bool {
+    cfg!(windows) && error.raw_os_error().is_some_and(|code| codes.contains(&code))
+}
+
+fn repeat_while<T>(
+    may_pass: fn(&io::Error) -> bool,
+    mut attempt: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    for _ in 0..PAUSES {
+        match attempt() {
+            Err(error) if may_pass(&error) => block_thread(PAUSE),
+            result => return result,
+        }
+    }
+    attempt()
+}

@@ -1,0 +1,4 @@
+//! The driver on Windows, or under Wine.
+
+mod cluster;
+mod store;

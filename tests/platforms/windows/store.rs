@@ -1,0 +1,144 @@
+//! The log store beside other programs that use its files.
+
+use std::fs::{self, File};
+use std::os::windows::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use quorate::driver::{Store, StoreError, WalStore};
+use quorate::durable::{DurableState, Identity, Record};
+use quorate::id::{ClusterId, LogId, NodeId};
+use tempfile::TempDir;
+
+const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
+const LOG: LogId = LogId(0);
+
+#[test]
+fn the_room_of_the_volume_is_measured() {
+    assert!(Fixture::new().store.free_bytes().is_some_and(|bytes| bytes > 0));
+}
+
+#[test]
+fn the_head_and_the_newest_segment_retain_their_names() {
+    let mut fixture = Fixture::new();
+    assert_held(&fixture.path("quorate.wal"));
+    assert_held(&fixture.newest_segment());
+    fixture.fill_segment().unwrap();
+    assert_held(&fixture.newest_segment());
+    fixture.assert_whole();
+}
+
+#[test]
+fn the_store_deletes_a_segment_that_it_has_held() {
+    let mut fixture = Fixture::new();
+    let first = fixture.newest_segment();
+    fixture.fill_segment().unwrap();
+    fixture.store.write(&[Record::Discard { log: LOG, upto: fixture.last }]).unwrap();
+    drop(fixture.store);
+    assert!(!first.exists());
+}
+
+#[test]
+fn a_new_segment_waits_for_its_reader() {
+    let mut fixture = Fixture::new();
+    let reader = open_as_c_does(&fixture.path("next.log.new"));
+    thread::spawn(move || {
+        while reader.metadata().unwrap().len() == 0 {
+            thread::sleep(Duration::from_millis(10));
+        }
+        thread::sleep(Duration::from_secs(1));
+    });
+    fixture.fill_segment().unwrap();
+    fixture.assert_whole();
+}
+
+#[test]
+fn a_reader_that_stays_fails_the_write_and_loses_nothing() {
+    let mut fixture = Fixture::new();
+    let reader = open_as_c_does(&fixture.path("next.log.new"));
+    let error = fixture.fill_segment().unwrap_err().to_string();
+    assert!(error.contains("beginning a segment"), "{error}");
+    drop(reader);
+    fixture.assert_whole();
+}
+
+/// The store has the last copy, so it must outlast the usual wait.
+#[test]
+fn an_emptied_segment_is_written_anew_and_held_again() {
+    let mut fixture = Fixture::new();
+    fixture.append().unwrap();
+    let cleaner = open_as_c_does(&fixture.newest_segment());
+    cleaner.set_len(0).unwrap();
+    thread::spawn(move || {
+        thread::sleep(Duration::from_secs(10));
+        drop(cleaner);
+    });
+    fixture.append().unwrap();
+    assert_held(&fixture.newest_segment());
+    fixture.assert_whole();
+}
+
+#[track_caller]
+fn assert_held(file: &Path) {
+    assert!(file.exists());
+    assert!(fs::rename(file, file.with_extension("aside")).is_err(), "{} was moved", file.display());
+    assert!(fs::remove_file(file).is_err(), "{} was deleted", file.display());
+}
+
+/// `fopen` lets others read and write, but not rename or delete.
+fn open_as_c_does(path: &Path) -> File {
+    const SHARE_READ_AND_WRITE: u32 = 3;
+    File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .share_mode(SHARE_READ_AND_WRITE)
+        .open(path)
+        .unwrap()
+}
+
+struct Fixture {
+    store: WalStore<(), String>,
+    /// The last acknowledged entry.
+    last: u64,
+    directory: TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        WalStore::<(), String>::create(directory.path(), IDENTITY, &[]).unwrap();
+        Self { store: WalStore::open(directory.path(), IDENTITY).unwrap(), last: 0, directory }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn newest_segment(&self) -> PathBuf {
+        let paths = fs::read_dir(&self.directory).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension() == Some("log".as_ref())).max().unwrap()
+    }
+
+    fn append(&mut self) -> Result<(), StoreError> {
+        self.store.write(&[Record::append(LOG, self.last + 1, "x".repeat(500_000))])?;
+        self.last += 1;
+        Ok(())
+    }
+
+    /// Writes until the next segment has begun.
+    fn fill_segment(&mut self) -> Result<(), StoreError> {
+        let segment = self.newest_segment();
+        while self.newest_segment() == segment {
+            self.append()?;
+        }
+        Ok(())
+    }
+
+    fn assert_whole(self) {
+        drop(self.store);
+        let reopened = WalStore::<(), String>::open(self.directory.path(), IDENTITY).unwrap();
+        assert_eq!(reopened.last_entry(LOG).unwrap().map(|(index, _)| index), Some(self.last));
+    }
+}
