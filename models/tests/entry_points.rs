@@ -3,6 +3,7 @@
 mod courier;
 mod hazards;
 mod matrix;
+mod mistakes;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -21,6 +21,8 @@ pub(crate) const BY_SIMULATION: &str =
 thread_local! {
     /// The claims that [`mention`] has named on this thread.
     static MENTIONED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
+    /// The lines that [`announce_once`] has printed on this thread.
+    static ANNOUNCED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// The claims of these kinds. A `LeadsTo` has the kind `Eventually`.
@@ -46,6 +48,13 @@ pub(crate) fn announce(line: &str) {
     let caller = thread::current();
     // A closed stream must not fail the check.
     let _ = writeln!(io::stderr(), "{}: {line}", caller.name().unwrap_or("a check"));
+}
+
+/// As [`announce`], for code that runs again and again.
+pub(crate) fn announce_once(line: &str) {
+    if ANNOUNCED.with_borrow_mut(|announced| announced.insert(line.to_owned())) {
+        announce(line);
+    }
 }
 
 /// Prints the claims of these kinds once on each thread, for calls that are made in a loop.

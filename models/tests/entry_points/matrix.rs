@@ -16,7 +16,7 @@ use super::courier::{CLAIM, limits};
 use super::{bytes, command, failure};
 
 /// Set in the copy of this test that runs the cells. Some of them print past the test harness.
-const IS_CHILD: &str = "QUORATE_TEST_CHILD";
+pub(super) const IS_CHILD: &str = "QUORATE_TEST_CHILD";
 const FAILS: &str = "the cell fails: ";
 
 const FLAWS: [Flaw; 6] =
@@ -111,7 +111,7 @@ fn numbered_requests_without_a_limit_are_named_as_not_judged() {
 }
 
 /// Runs the calling test in another process, and returns its standard error.
-fn output_of_child() -> String {
+pub(super) fn output_of_child() -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut child = Command::new(env::current_exe().unwrap());
     child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);

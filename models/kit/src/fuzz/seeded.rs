@@ -29,6 +29,7 @@ pub struct WalkSummary {
 /// and returns how many walks have met each `sometimes`. It also prints each unmet premise, and each `LeadsTo`, as not judged.
 ///
 /// With an odd seed, crashes and duplicates begin at a random point of the walk, so that they also meet late states.
+/// Only a search tests that steps are pure.
 ///
 /// # Panics
 /// If a property is violated: with the seed, a short trace, and the files of [`fuzz::world`](super::world()). Also if no machine

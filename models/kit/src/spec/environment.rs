@@ -19,6 +19,9 @@ pub trait Environment<S: Spec> {
     /// The next action before the exploration begins; `None` once the initial state is reached. `offered` lists
     /// the actions that are possible. With a prologue, a world can begin in a state that no disk alone could
     /// produce, with an elected leader for example.
+    ///
+    /// Observers see its events, but predicates judge only its last state. After 256 actions, or before one that is refused, the
+    /// exploration begins early, and the check prints that.
     fn prologue(&self, world: &World<S>, offered: &[ActionOf<S>]) -> Option<ActionOf<S>> {
         let _ = (world, offered);
         None

@@ -15,16 +15,19 @@ use smallvec::SmallVec;
 
 use super::choices::{SEARCH_LIMITS, SEARCH_SCRIPTS_MAX, STARTS_ARE_FEW};
 use super::transition::Cause;
-use super::{Breach, CHOICES_ARE_FEW, Rules, Script, Spent, TOO_WIDE, Withheld, World};
+use super::{Breach, CHOICES_ARE_FEW, Refused, Rules, Script, Spent, TOO_WIDE, Withheld, World};
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
+use crate::skipped::announce_once;
 use crate::spec::{InitialState, Spec, Waiver};
 
 /// The largest number of actions in a prologue.
 const PROLOGUE_ACTIONS: usize = 256;
 /// The number of rounds of flushes and loopbacks that a new world gets to settle.
 const SETTLING_ROUNDS: usize = 64;
+/// The number of loopbacks that it gets: a node may send messages to itself for ever. The search delivers the rest.
+const SETTLING_LOOPBACKS: usize = 4096;
 /// The largest number of combinations of the choices at the first start. All are built before the search can be stopped.
 const STARTS_MAX: usize = 4096;
 /// If there are more, walks pick among this many drawn ones.
@@ -76,7 +79,13 @@ impl<S: Spec> Rules<S> {
             let mut world = self.recovered(origin);
             for id in world.ids() {
                 // A node whose start exceeds a bound stays as it has recovered.
-                let _ = self.apply_event(&mut world, id, &Cause::Start, &Script::new());
+                if let Err(Refused::Bound(bound)) =
+                    self.apply_event(&mut world, id, &Cause::Start, &Script::new())
+                {
+                    announce_once(&format!(
+                        "NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\""
+                    ));
+                }
             }
             worlds.push(self.canonicalize(self.run_prologue(self.settled(world))));
         }
@@ -182,13 +191,18 @@ impl<S: Spec> Rules<S> {
     /// Makes all records durable, and delivers all loopbacks.
     fn settled(&self, mut world: World<S>) -> World<S> {
         let script = Script::new();
+        let mut loopbacks = 0;
         for _ in 0..SETTLING_ROUNDS {
             if !has_pending_effects(&world) {
                 break;
             }
             for id in world.ids() {
                 while self.apply_event(&mut world, id, &Cause::Flush, &script).is_ok() {}
-                while self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok() {}
+                while loopbacks < SETTLING_LOOPBACKS
+                    && self.apply_event(&mut world, id, &Cause::Inbox, &script).is_ok()
+                {
+                    loopbacks += 1;
+                }
             }
         }
         self.with_canonical_nodes(world)
@@ -203,20 +217,24 @@ impl<S: Spec> Rules<S> {
 
     /// Applies the actions of the protocol's prologue.
     fn run_prologue(&self, mut world: World<S>) -> World<S> {
-        for _ in 0..PROLOGUE_ACTIONS {
+        let mut taken = 0;
+        let obstacle = loop {
             let mut offered = Vec::new();
             self.actions(&world, &mut offered, &mut Withheld::default());
-            let next = self
-                .spec
-                .extensions()
-                .environment
-                .prologue(&world, &offered)
-                .and_then(|action| self.apply_keeping_names(&world, &action).ok());
-            match next {
-                Some(next) => world = next,
-                None => break,
+            let Some(action) = self.spec.extensions().environment.prologue(&world, &offered) else {
+                return world;
+            };
+            if taken == PROLOGUE_ACTIONS {
+                break format!("it has over {PROLOGUE_ACTIONS} actions");
             }
-        }
+            world = match self.apply_keeping_names(&world, &action) {
+                Ok(next) => next,
+                Err(Refused::Bound(bound)) => break format!("its next action exceeds the bound \"{bound}\""),
+                Err(Refused::Impossible) => break "its next action is impossible".to_owned(),
+            };
+            taken += 1;
+        };
+        announce_once(&format!("NOT JUDGED: the end of the prologue, because {obstacle}"));
         world
     }
 }
