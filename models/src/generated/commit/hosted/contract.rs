@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
+use std::time::Duration;
 
 use quorate::commit::participant::{self, Phase};
 use quorate::commit::{Nodes, Participant, Rejection, TxId, Vote, coordinator};
@@ -14,6 +15,12 @@ use quorate::internal::commit::{
 use quorate::time::Time;
 
 use super::resources::{Listing, Work};
+
+/// The longest time in which a coordinator answers a transaction: two timeouts for a place, three for each vote, one for the outcome,
+/// and one for the precision of ticks.
+pub(super) fn answer_time(vote_timeout: Duration, resources: u32) -> Duration {
+    vote_timeout * (3 * resources + 4)
+}
 
 /// A branch that has not ended.
 #[derive(Debug, Default)]
@@ -252,8 +259,7 @@ impl Contract {
             );
         }
         for caller in self.callers.values() {
-            // Two timeouts for a place, three for each vote, one for the outcome, and one for the precision of ticks.
-            let limit = self.limits.vote_timeout * (3 * caller.resources + 4);
+            let limit = answer_time(self.limits.vote_timeout, caller.resources);
             assert!(now.since(caller.since) <= limit, "{caller:?} is answered in time");
             assert!(!self.is_stopped || (caller.is_admitted && !caller.has_id), "a stop answers {caller:?}");
         }

@@ -10,14 +10,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::commit::coordinator::Refusal;
 use quorate::commit::{self, Participant, TxId, Vote};
 use quorate::durable::Image;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit::{self as hosted, Call, CallSuccess, Slot, Stored};
 use quorate::internal::commit_on_raft::{
     HostedConfig, LeaderEpoch, Message, Notice, Packed, PeerMessage, Progress, Question, Replica, Request,
-    SharedHost, Timer,
+    SharedHost,
 };
 use quorate::machine::{Capabilities, Input, InputOf, Machine, Origin};
 use quorate::time::{Delay, Time};
@@ -207,14 +206,6 @@ impl Group {
 
     fn ask(&mut self, node: NodeId, question: Question, work: Option<Work>) -> RequestId {
         let id = self.callers.add(node, question.clone(), work, self.outside.now);
-        let bytes = match &question {
-            Question::Run(branches) => branches.iter().map(|(name, work)| name.len() + work.len() + 20).sum(),
-            Question::WriteOff(name) => name.len(),
-            Question::Status(_) => 0,
-        };
-        if bytes > QUESTION_BYTES {
-            self.callers.expect(id, Told::Refused(Refusal::TooLarge { limit: QUESTION_BYTES }));
-        }
         self.request(node, Request::Ask(id, question));
         id
     }
@@ -229,12 +220,9 @@ impl Group {
         let raft = self.replica(node).raft();
         let term = raft.leader().map(|_| raft.term());
         let is_leaving = raft.transfer_target().is_some() || self.draining.contains(&node);
-        match &input {
-            Input::Timer(Timer::Tick) => self.callers.tick(node, term, now),
-            Input::Message { message: Stored::Adapter(message), .. } => {
-                self.callers.received(node, message, self.options.setup.limits.vote_timeout, now);
-            }
-            _ => {}
+        self.callers.follows(node, term, now);
+        if let Input::Message { message: Stored::Adapter(message), .. } = &input {
+            self.callers.received(node, message, self.options.setup.limits.vote_timeout, now);
         }
         self.process(node).step(input, now);
         let mut aborts = Vec::new();
@@ -257,7 +245,7 @@ impl Group {
                     if let Stored::Adapter(message) = &message {
                         let accepts = matches!(message, PeerMessage::Accepted(_));
                         assert!(!accepts || !is_leaving, "a leader that hands over accepts no request");
-                        self.callers.sent(node, to, message);
+                        self.callers.sent(node, to, message, now);
                     }
                     self.network.push_back((node, to, self.replicas[&node].machine.origin(), message));
                 }

@@ -1,18 +1,27 @@
-//! The reference of request forwarding. It follows each request by the messages of its replica, and knows when that replica must answer.
+//! What the caller of a replica may rely on: its request runs at most once, and its answer is true, neither hasty nor late.
+//!
+//! The reference records what the replica has sent and received. Any moment within the bounds is right for giving up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate::commit::coordinator::Refusal;
 use quorate::id::{NodeId, RequestId};
 use quorate::internal::commit_on_raft::{PeerMessage, Question, Verdict};
 use quorate::internal::on_raft::Attempt;
 use quorate::raft::Term;
 use quorate::time::Time;
 
-use super::LEADER_TIMEOUT;
+use super::{LEADER_TIMEOUT, QUESTION_BYTES};
+use crate::generated::commit::hosted::contract::answer_time;
 use crate::generated::commit::hosted::resources::Work;
 use crate::generated::commit::hosted::told::Told;
-use crate::generated::commit::process::{SECOND, TICK};
+use crate::generated::commit::process::TICK;
+
+/// A leader that has stepped down needs this time for its last answers.
+const MIN_GRACE: Duration = Duration::from_millis(200);
+/// No caller waits longer for a leader that is gone.
+const MAX_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct Caller {
@@ -20,24 +29,64 @@ struct Caller {
     question: Question,
     work: Option<Work>,
     deadline: Time,
-    stage: Stage,
+    /// Its latest attempt, unless that was declined.
+    sent: Option<Sent>,
+    /// Whether its replica has led while it was free to run the request itself.
+    may_run_locally: bool,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-enum Stage {
-    Queued,
-    /// Its replica has led since, and may run the request itself.
-    AtLeader,
-    Sent {
-        attempt: Attempt,
-        until: Time,
-    },
-    Accepted {
-        attempt: Attempt,
-        until: Time,
-    },
-    /// The current step must give this answer.
-    Due(Told),
+#[derive(Debug)]
+struct Sent {
+    attempt: Attempt,
+    /// Once the leader has confirmed the attempt: the time by which it must answer.
+    promised: Option<Time>,
+    answer: Option<Told>,
+    /// When the replica first had another leader, or none.
+    doubted_at: Option<Time>,
+    /// When the replica last had a reason to expect a reply.
+    expected_at: Time,
+}
+
+impl Caller {
+    const fn is_read(&self) -> bool {
+        matches!(self.question, Question::Status(_))
+    }
+
+    /// The attempt whose reply the replica must wait for. It may repeat a read once it has lost the leader.
+    fn binding(&self) -> Option<&Sent> {
+        self.sent.as_ref().filter(|sent| !self.is_read() || sent.doubted_at.is_none())
+    }
+
+    fn allows(&self, told: &Told, now: Time) -> bool {
+        if let Some(answer) = self.sent.as_ref().and_then(|sent| sent.answer.as_ref())
+            && (answer == told || self.binding().is_some())
+        {
+            return answer == told;
+        }
+        match (told, &self.sent) {
+            (Told::Stopped, _) => false,
+            (Told::NoLeader, _) => self.binding().is_none() && now >= self.deadline,
+            _ if self.may_run_locally => true,
+            (Told::Unknown(None), Some(sent)) => {
+                let has_lost_leader = sent.doubted_at.is_some_and(|it| now.since(it) >= MIN_GRACE);
+                let can_repeat = self.is_read() && sent.promised.is_none();
+                let is_overdue = now >= self.deadline && sent.promised.is_none_or(|it| now >= it);
+                is_overdue || (has_lost_leader && !can_repeat)
+            }
+            // A replica may estimate the size.
+            (Told::Refused(Refusal::TooLarge { limit: QUESTION_BYTES }), None) => {
+                postcard::to_extend(&self.question, Vec::new()).unwrap().len() > QUESTION_BYTES / 2
+            }
+            _ => false,
+        }
+    }
+
+    fn latest_answer(&self) -> Time {
+        let Some(sent) = &self.sent else { return self.deadline };
+        let timeout = sent.promised.map_or(self.deadline, |it| it.after(LEADER_TIMEOUT));
+        let latest = timeout.min(sent.expected_at.after(MAX_GRACE));
+        if self.is_read() { latest.max(self.deadline) } else { latest }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -68,14 +117,16 @@ impl Callers {
         now: Time,
     ) -> RequestId {
         self.requests += 1;
-        let caller =
-            Caller { node, question, work, deadline: now.after(LEADER_TIMEOUT), stage: Stage::Queued };
+        let caller = Caller {
+            node,
+            question,
+            work,
+            deadline: now.after(LEADER_TIMEOUT),
+            sent: None,
+            may_run_locally: false,
+        };
         self.waiting.insert(RequestId(self.requests), caller);
         RequestId(self.requests)
-    }
-
-    pub(super) fn expect(&mut self, id: RequestId, told: Told) {
-        self.waiting.get_mut(&id).unwrap().stage = Stage::Due(told);
     }
 
     pub(super) fn crashed(&mut self, node: NodeId) {
@@ -84,16 +135,20 @@ impl Callers {
     }
 
     pub(super) fn leads(&mut self, node: NodeId) {
-        self.at(node).filter(|it| it.stage == Stage::Queued).for_each(|it| it.stage = Stage::AtLeader);
+        self.at(node).filter(|it| it.binding().is_none()).for_each(|it| it.may_run_locally = true);
     }
 
-    pub(super) fn sent(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {
+    pub(super) fn sent(&mut self, from: NodeId, to: NodeId, message: &PeerMessage, now: Time) {
         match *message {
             PeerMessage::Ask(attempt, ref question) => {
                 let caller = self.at(from).find(|it| it.question == *question).expect("a caller");
-                let is_queued = matches!(caller.stage, Stage::Queued | Stage::AtLeader);
-                assert!(is_queued, "a request is repeated only if it has not run: {caller:?}");
-                caller.stage = Stage::Sent { attempt, until: caller.deadline };
+                assert!(
+                    caller.binding().is_none(),
+                    "a request is repeated only if it has not run: {caller:?}"
+                );
+                caller.sent =
+                    Some(Sent { attempt, promised: None, answer: None, doubted_at: None, expected_at: now });
+                caller.may_run_locally = false;
             }
             PeerMessage::Accepted(attempt) | PeerMessage::Declined(attempt) => {
                 let leader = matches!(message, PeerMessage::Accepted(_)).then_some(from);
@@ -119,49 +174,35 @@ impl Callers {
         now: Time,
     ) {
         for caller in self.at(node) {
-            let (Stage::Sent { attempt, .. } | Stage::Accepted { attempt, .. }) = caller.stage else {
-                continue;
-            };
-            let is_sent = matches!(caller.stage, Stage::Sent { .. });
-            caller.stage = match message {
-                PeerMessage::Declined(it) if *it == attempt && is_sent => Stage::Queued,
-                PeerMessage::Accepted(it) if *it == attempt && is_sent => {
-                    let periods = if let Question::Run(branches) = &caller.question {
-                        3 * branches.len() + 3
-                    } else {
-                        0
+            let Some(sent) = &mut caller.sent else { continue };
+            match message {
+                PeerMessage::Declined(it) if *it == sent.attempt => caller.sent = None,
+                PeerMessage::Accepted(it) if *it == sent.attempt => {
+                    let running = match &caller.question {
+                        Question::Run(branches) => {
+                            answer_time(vote_timeout, branches.len().try_into().unwrap())
+                        }
+                        _ => Duration::ZERO,
                     };
-                    let running = vote_timeout * u32::try_from(periods).unwrap();
-                    Stage::Accepted { attempt, until: now.after(running + LEADER_TIMEOUT) }
+                    sent.promised.get_or_insert(now.after(running));
+                    sent.expected_at = now;
                 }
-                PeerMessage::Answered(it, verdict) if *it == attempt => Stage::Due(read(verdict.clone())),
-                _ => continue,
-            };
-        }
-    }
-
-    /// A replica looks at its deadlines. `term` is that of its leader, if it knows one.
-    pub(super) fn tick(&mut self, node: NodeId, term: Option<Term>, now: Time) {
-        for caller in self.at(node) {
-            match &mut caller.stage {
-                Stage::Sent { attempt, .. }
-                    if term > Some(attempt.term) && matches!(caller.question, Question::Status(_)) =>
-                {
-                    caller.stage = Stage::Queued;
-                }
-                Stage::Sent { until, .. } | Stage::Accepted { until, .. } if now >= *until => {
-                    caller.stage = Stage::Due(Told::Unknown(None));
-                }
-                Stage::Sent { attempt, until } if term > Some(attempt.term) => {
-                    *until = now.after(SECOND / 2).min(*until);
-                }
-                Stage::Accepted { attempt, until } if term != Some(attempt.term) => {
-                    *until = now.after(SECOND).min(*until);
+                PeerMessage::Answered(it, verdict) if *it == sent.attempt => {
+                    sent.answer = Some(read(verdict.clone()));
                 }
                 _ => {}
             }
-            if caller.stage == Stage::Queued && now >= caller.deadline {
-                caller.stage = Stage::Due(Told::NoLeader);
+        }
+    }
+
+    /// `term` is that of the leader of `node`, if it knows one. Until a leader has confirmed a request, its caller waits for elections too.
+    pub(super) fn follows(&mut self, node: NodeId, term: Option<Term>, now: Time) {
+        for sent in self.at(node).flat_map(|it| &mut it.sent) {
+            if term != Some(sent.attempt.term) {
+                sent.doubted_at.get_or_insert(now);
+            }
+            if term.map_or(sent.promised.is_none(), |term| term == sent.attempt.term) {
+                sent.expected_at = now;
             }
         }
     }
@@ -169,32 +210,28 @@ impl Callers {
     /// Returns the work of the caller's transaction.
     pub(super) fn answered(&mut self, id: RequestId, told: Told, now: Time) -> Option<Work> {
         let caller = self.waiting.remove(&id).expect("each request is answered once");
-        let is_right = match &caller.stage {
-            Stage::Due(expected) => *expected == told,
-            Stage::AtLeader => told != Told::Stopped && (told != Told::NoLeader || now >= caller.deadline),
-            _ => false,
-        };
-        assert!(is_right, "{told:?} at {now:?} is no answer for {caller:?}");
+        assert!(caller.allows(&told, now), "{told:?} at {now:?} is no answer for {caller:?}");
         self.answers.insert(id, told);
         caller.work
     }
 
-    /// Requires that `node` has given each answer that is due.
+    /// Requires that `node` has passed on each answer that it has received.
     pub(super) fn judge(&mut self, node: NodeId, now: Time) {
         for caller in self.at(node) {
-            assert!(!matches!(caller.stage, Stage::Due(_)), "the answer is due at {now:?}: {caller:?}");
+            assert!(
+                caller.binding().is_none_or(|sent| sent.answer.is_none()),
+                "the answer is due at {now:?}: {caller:?}"
+            );
         }
     }
 
     /// Requires that no replica has missed a deadline.
     pub(super) fn judge_deadlines(&self, now: Time) {
-        for caller in self.waiting.values() {
-            let until = match caller.stage {
-                Stage::Queued => caller.deadline,
-                Stage::Sent { until, .. } | Stage::Accepted { until, .. } => until,
-                Stage::AtLeader | Stage::Due(_) => continue,
-            };
-            assert!(now <= until.after(TICK), "the answer is overdue at {now:?}: {caller:?}");
+        for caller in self.waiting.values().filter(|it| !it.may_run_locally) {
+            assert!(
+                now <= caller.latest_answer().after(TICK),
+                "the answer is overdue at {now:?}: {caller:?}"
+            );
         }
     }
 
