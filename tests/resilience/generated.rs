@@ -4,10 +4,13 @@
 
 mod breaker;
 mod calls;
+#[path = "../../models/src/generated/resilience/candidate.rs"]
+mod candidate;
 #[path = "../../models/src/generated/resilience/draws.rs"]
 mod draws;
 mod limits;
 mod policy;
+pub(crate) mod twins;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

@@ -4,18 +4,21 @@
 #[path = "../../models/src/generated/resilience/reference/breaker.rs"]
 pub(crate) mod breaker;
 pub(crate) mod call;
-#[path = "../../models/src/generated/resilience/reference/load.rs"]
-pub(crate) mod load;
 #[path = "../../models/src/generated/resilience/reference/policy.rs"]
 pub(crate) mod policy;
 
 use std::time::Duration;
 
+/// As in tokio, a timer expires at a whole millisecond.
+fn expiry(due: Duration) -> Duration {
+    Duration::from_millis(due.as_nanos().div_ceil(1_000_000).try_into().unwrap())
+}
+
 impl policy::PolicyModel {
-    /// Serves the queue until it is empty, or until `end`. As in tokio, a timer expires at a whole millisecond.
+    /// Serves the queue until it is empty, or until `end`.
     pub(crate) fn serve_until(&mut self, end: Duration) {
         while let Some(due) = self.next_change().filter(|due| *due <= end) {
-            self.now = Duration::from_millis(due.as_nanos().div_ceil(1_000_000).try_into().unwrap());
+            self.now = expiry(due);
             self.step();
         }
     }

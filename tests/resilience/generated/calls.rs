@@ -69,7 +69,7 @@ async fn compare_calls(dice: &mut Dice) {
             outage_pause: (is_layered && dice.one_in(3)).then(|| shared.tick * dice.pick(&[0, 1, 2, 6])),
             is_local: is_layered && dice.one_in(2),
         }));
-        let mut model = CallModel::new(&mut shared.model, config, &script);
+        let mut model = CallModel::new(&mut shared.model, &mut shared.twins, config, &script);
         let expected = model.run();
 
         let mut server =

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::driver::admission::{Permit, SharedPolicy};
 use quorate::resilience::Outcome;
-use quorate::resilience::adaptive::Signal;
+use quorate::resilience::adaptive::{AdaptiveLimit, Signal};
 use quorate::resilience::breaker::State;
 use quorate::resilience::policy::Refusal;
 use quorate::resilience::retry::Attempt;
@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::draws::{self, TICKS};
 use super::drop_in_panic;
+use super::twins::Twins;
 use crate::dice::{Dice, for_seeds};
-use crate::reference::load::LimitModel;
 use crate::reference::policy::PolicyModel;
 use crate::tasks::run;
 use crate::tier::cases;
@@ -26,6 +26,7 @@ const STEPS: u32 = 300;
 pub(super) struct Shared {
     pub(super) policy: SharedPolicy,
     pub(super) model: PolicyModel,
+    pub(super) twins: Twins,
     pub(super) tick: Duration,
     pub(super) origin: Instant,
     transitions: mpsc::Receiver<(State, State)>,
@@ -35,9 +36,10 @@ impl Shared {
     pub(super) fn new(dice: &mut Dice) -> Self {
         let tick = dice.pick(&TICKS);
         let (config, mut model) = draws::policy(dice, tick);
+        let mut twins = Twins::default();
         let policy = if dice.one_in(2) {
             let adaptive = draws::adaptive(dice, config.bulkhead.max_calls);
-            model.adaptive = Some(LimitModel::new(adaptive, config.bulkhead.max_calls));
+            twins.adaptive = Some(AdaptiveLimit::new(adaptive, config.bulkhead.max_calls).unwrap());
             model.limit = adaptive.initial;
             SharedPolicy::adaptive("", config, adaptive).unwrap()
         } else {
@@ -45,7 +47,7 @@ impl Shared {
         };
         let (sender, transitions) = mpsc::channel();
         policy.on_transition(move |it| _ = sender.send((it.from, it.to)));
-        Self { policy, model, tick, origin: Instant::now(), transitions }
+        Self { policy, model, twins, tick, origin: Instant::now(), transitions }
     }
 
     /// An operator changes a setting, or time passes.
@@ -128,12 +130,12 @@ async fn compare_permits(dice: &mut Dice) {
             42..68 => {
                 let Some((call, permit)) = dice.take(&mut permits) else { continue };
                 let (outcome, signal) = end(permit, dice, step);
-                shared.model.finish(call, outcome, Some(signal));
+                shared.twins.finish(&mut shared.model, call, outcome, signal);
             }
             68..72 => {
                 let Some((call, caller)) = dice.take(&mut callers) else { continue };
                 caller.abort();
-                shared.model.finish(call, Outcome::Cancelled, Some(Signal::Unsuccessful));
+                shared.twins.finish(&mut shared.model, call, Outcome::Cancelled, Signal::Unsuccessful);
             }
             72..77 if !permits.is_empty() => {
                 let (call, permit) = &permits[dice.index(permits.len())];

@@ -7,7 +7,9 @@ use quorate::resilience::Outcome;
 use quorate::resilience::adaptive::Signal;
 use quorate::resilience::retry::{Attempt, Class, Config};
 
+use super::expiry;
 use super::policy::PolicyModel;
+use crate::generated::twins::Twins;
 
 /// What the service does with one attempt.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,6 +46,7 @@ struct Running {
 pub(crate) struct CallModel<'a> {
     pub(crate) observed: Observed,
     policy: &'a mut PolicyModel,
+    twins: &'a mut Twins,
     config: Config,
     script: &'a [Reply],
     deadline: Duration,
@@ -57,7 +60,12 @@ pub(crate) struct CallModel<'a> {
 
 impl<'a> CallModel<'a> {
     /// The backoffs of `config` must have no jitter.
-    pub(crate) fn new(policy: &'a mut PolicyModel, config: Config, script: &'a [Reply]) -> Self {
+    pub(crate) fn new(
+        policy: &'a mut PolicyModel,
+        twins: &'a mut Twins,
+        config: Config,
+        script: &'a [Reply],
+    ) -> Self {
         Self {
             observed: Observed::default(),
             deadline: policy.now + config.timeout,
@@ -67,6 +75,7 @@ impl<'a> CallModel<'a> {
             running: Vec::new(),
             last: None,
             policy,
+            twins,
             config,
             script,
         }
@@ -108,7 +117,11 @@ impl<'a> CallModel<'a> {
         let limit = self.config.attempt_timeout.unwrap_or(Duration::MAX);
         let full = limit.min(self.deadline - asked + self.waited);
         let permit = self.policy.acquire(kind, max_wait, Some(full));
-        self.policy.serve_until(self.deadline);
+        while let Some(due) = self.policy.next_change() {
+            let is_shed = self.twins.sheds(self.deadline - expiry(due), full);
+            self.policy.shed = Vec::from_iter(is_shed.then_some(permit));
+            self.policy.serve_until(due);
+        }
         let (began, decision) = self.policy.decisions[permit].unwrap();
         match (kind, decision) {
             (Attempt::First, _) => decision.map_err(CallError::Refused)?,
@@ -161,7 +174,7 @@ impl<'a> CallModel<'a> {
             }
             _ => {
                 for loser in self.running.drain(..) {
-                    self.policy.finish(loser.permit, Outcome::Cancelled, Some(Signal::Unsuccessful));
+                    self.twins.finish(self.policy, loser.permit, Outcome::Cancelled, Signal::Unsuccessful);
                 }
                 None
             }
@@ -183,14 +196,14 @@ impl<'a> CallModel<'a> {
         let took = self.policy.now - began;
         let is_answer = reply.is_some_and(|it| matches!(it.class, Class::Succeeded | Class::Permanent));
         let result = if is_answer { Outcome::Succeeded } else { Outcome::Failed };
-        let has_waited_too_long = self.policy.shedder.judge(result, took, given, full) == Outcome::Ignored;
+        let has_waited_too_long = self.twins.shedder.judge(result, took, given, full) == Outcome::Ignored;
         let is_impatient = self.config.attempt_timeout.is_some_and(|limit| 16 * full < 15 * limit);
         let is_excused = has_waited_too_long || (is_impatient && 16 * took >= 15 * given);
         let (outcome, signal) = match reply {
             Some(Reply { class: Class::Succeeded, .. }) => (Outcome::Succeeded, Signal::Succeeded),
             Some(Reply { class: Class::Permanent, is_local, .. }) => {
                 let outcome = if is_local { Outcome::Ignored } else { Outcome::Succeeded };
-                return self.policy.finish(permit, outcome, None);
+                return self.policy.finish(permit, outcome);
             }
             Some(Reply { class: Class::Overloaded { retry_after }, is_outage: false, .. }) => {
                 self.policy.pause(retry_after);
@@ -212,6 +225,6 @@ impl<'a> CallModel<'a> {
             Some(_) => (Outcome::Failed, Signal::Unsuccessful),
             None => (Outcome::Failed, Signal::Overloaded),
         };
-        self.policy.finish(permit, outcome, Some(signal));
+        self.twins.finish(self.policy, permit, outcome, signal);
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use quorate::resilience::Outcome;
-use quorate::resilience::adaptive::Signal;
+use quorate::resilience::adaptive::{AdaptiveLimit, Signal};
+use quorate::resilience::policy::Shedder;
 use quorate::resilience::rate_limit::{KeyedRateLimiter, RateLimiter, Refusal};
 
+use super::candidate::candidate;
 use super::draws::{self, at};
-use super::reference::load::{LimitModel, ShedderModel};
 use super::reference::policy::KeyedModel;
 use super::{Dice, Generator, Run, repeat};
 
@@ -159,8 +160,7 @@ fn step_back(dice: &mut Dice, _: &mut Run) {
 
 /// Callers that begin as many calls at once as an adaptive limit allows.
 struct Callers {
-    adaptive: LimitModel,
-    limit: u32,
+    adaptive: AdaptiveLimit,
     now: Duration,
 }
 
@@ -169,20 +169,20 @@ impl Callers {
     fn run_period(&mut self, demand: u32, signal: Signal, latency: impl Fn(u32) -> Duration) -> u32 {
         let mut calls = 0;
         while calls < PERIOD_CALLS {
-            let before = self.limit;
+            let before = self.adaptive.limit();
             let running = before.min(demand);
             let began = self.now;
             self.now += latency(running);
             for _ in 0..running {
-                self.limit = self.adaptive.record(signal, running, began, self.now);
+                self.adaptive.record(signal, running, at(began), at(self.now));
             }
             assert!(
-                self.limit >= (before * 3 / 4).max(1),
+                self.adaptive.limit() >= (before * 3 / 4).max(1),
                 "one round trip takes at most a quarter of {before}"
             );
             calls += running;
         }
-        self.limit
+        self.adaptive.limit()
     }
 }
 
@@ -193,7 +193,7 @@ fn follow_capacity(dice: &mut Dice, run: &mut Run) {
     let max_calls = dice.roll(4..=40);
     let config = draws::adaptive(dice, max_calls);
     let mut callers =
-        Callers { adaptive: LimitModel::new(config, max_calls), limit: config.initial, now: Duration::ZERO };
+        Callers { adaptive: AdaptiveLimit::new(config, max_calls).unwrap(), now: Duration::ZERO };
     for period in 0..3 {
         let usual = TICK * dice.pick(&[1, 10, 100]);
         let healthy = callers.run_period(max_calls, Signal::Succeeded, |_| usual);
@@ -222,7 +222,7 @@ fn follow_capacity(dice: &mut Dice, run: &mut Run) {
 fn shed_late_calls(dice: &mut Dice, _: &mut Run) {
     use Outcome::{Failed, Ignored, Succeeded};
 
-    let mut shedder = ShedderModel::default();
+    let mut shedder = Shedder::default();
     for period in 0..4 {
         let usual = TICK * dice.roll(1..=50);
         let full = usual * dice.roll(16..=32);
@@ -234,20 +234,29 @@ fn shed_late_calls(dice: &mut Dice, _: &mut Run) {
                 judged == outcome || (given < full && (outcome, judged) == (Failed, Ignored)),
                 "only a wait excuses a failure"
             );
-            assert!(!shedder.sheds(full, full, dice.one_in(2)), "a call that has not waited starts");
+            assert!(
+                !shedder.sheds(&candidate(full, dice.one_in(2)), full),
+                "a call that has not waited starts"
+            );
         }
         for _ in 0..64 {
             shedder.judge(dice.pick(&[Succeeded, Ignored]), usual, full, full);
         }
         for has_rivals in [false, true] {
-            assert!(shedder.sheds(usual * 9 / 10, full, has_rivals), "a hopeless call is shed");
+            assert!(shedder.sheds(&candidate(usual * 9 / 10, has_rivals), full), "a hopeless call is shed");
             assert_eq!(
-                shedder.sheds(usual, full, has_rivals),
+                shedder.sheds(&candidate(usual, has_rivals), full),
                 has_rivals,
                 "a tight call yields only to others"
             );
-            assert!(!shedder.sheds(2 * usual, full, has_rivals), "a call with time to spare starts");
-            assert!(!shedder.sheds(usual / 4, usual / 2, has_rivals), "slow calls do not predict fast ones");
+            assert!(
+                !shedder.sheds(&candidate(2 * usual, has_rivals), full),
+                "a call with time to spare starts"
+            );
+            assert!(
+                !shedder.sheds(&candidate(usual / 4, has_rivals), usual / 2),
+                "slow calls do not predict fast ones"
+            );
         }
         let ample = full * 3 / 4;
         assert_eq!(shedder.judge(Failed, usual / 8, usual, full), Failed, "an early failure counts");
@@ -256,10 +265,13 @@ fn shed_late_calls(dice: &mut Dice, _: &mut Run) {
             assert_eq!(shedder.judge(Failed, usual, usual, full), Ignored, "a long wait excuses a timeout");
         }
         assert!(
-            shedder.sheds(ample, full, dice.one_in(2)),
+            shedder.sheds(&candidate(ample, dice.one_in(2)), full),
             "excuses end with an attempt that has its full time"
         );
         shedder.judge(Succeeded, usual, full, full);
-        assert!(!shedder.sheds(ample, full, dice.one_in(2)), "the success of that attempt ends the doubt");
+        assert!(
+            !shedder.sheds(&candidate(ample, dice.one_in(2)), full),
+            "the success of that attempt ends the doubt"
+        );
     }
 }

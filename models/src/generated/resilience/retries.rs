@@ -36,26 +36,26 @@ pub(super) const DEADLINES: Generator = Generator {
     run: |run| repeat(run, 10, STEPS, compare_deadline),
 };
 
-fn rules(dice: &mut Dice) -> Config {
+pub(super) fn rules(dice: &mut Dice, tick: Duration) -> Config {
     let mut config = Config::default();
-    config.timeout = TICK * dice.pick(&[0, 4, 10, 24, 60, 200]);
+    config.timeout = tick * dice.pick(&[0, 4, 10, 24, 60, 200]);
     config.idempotent = !dice.one_in(3);
     config.max_retries = dice.roll(0..=5);
-    config.hedge_after = dice.one_in(2).then(|| TICK * dice.roll(0..=3));
+    config.hedge_after = dice.one_in(2).then(|| tick * dice.roll(0..=3));
     for backoff in [&mut config.not_sent, &mut config.failed, &mut config.overloaded] {
-        let shortest = TICK * dice.roll(0..=2);
-        let first = Delay::between(shortest, shortest + TICK * dice.roll(0..=2));
+        let shortest = tick * dice.roll(0..=2);
+        let first = Delay::between(shortest, shortest + tick * dice.roll(0..=2));
         match dice.roll(0..=7) {
             0 => *backoff = None,
             1..=3 => {}
-            _ => *backoff = Some(Backoff { first, max: TICK * dice.roll(1..=9) }),
+            _ => *backoff = Some(Backoff { first, max: tick * dice.roll(1..=9) }),
         }
     }
     config
 }
 
 fn compare_call(dice: &mut Dice, run: &mut Run) {
-    let config = rules(dice);
+    let config = rules(dice, TICK);
     let mut now = TICK * dice.roll(0..=50);
     let mut call = Call::new(config);
     let mut model = RetryModel::new(config, now);

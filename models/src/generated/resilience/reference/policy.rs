@@ -1,15 +1,15 @@
 //! The reference models of a rate limit and of a policy, on a clock that never goes back.
+//!
+//! The adaptive limit and the shedder are heuristics, so the reference takes their decisions as facts. A policy must obey them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::resilience::adaptive::Signal;
 use quorate::resilience::policy::Refusal;
 use quorate::resilience::retry::Attempt;
 use quorate::resilience::{Outcome, breaker, rate_limit};
 
 use super::breaker::{BreakerModel, Ticket};
-use super::load::{LimitModel, ShedderModel};
 
 /// A token bucket.
 #[derive(Clone, Copy)]
@@ -106,8 +106,8 @@ pub(crate) struct PolicyModel {
     pub(crate) breaker: Option<BreakerModel>,
     pub(crate) budget: Option<BudgetModel>,
     pub(crate) bucket: Option<BucketModel>,
-    pub(crate) adaptive: Option<LimitModel>,
-    pub(crate) shedder: ShedderModel,
+    /// The calls that a shedder was seen to refuse.
+    pub(crate) shed: Vec<usize>,
     pub(crate) limit: u32,
     pub(crate) max_waiting: usize,
     pub(crate) max_pause: Duration,
@@ -148,12 +148,7 @@ impl PolicyModel {
         call
     }
 
-    pub(crate) fn finish(&mut self, call: usize, outcome: Outcome, signal: Option<Signal>) {
-        if let (Some(adaptive), Some((began, _))) = (&mut self.adaptive, self.running.get(&call))
-            && let Some(signal) = signal
-        {
-            self.limit = adaptive.record(signal, self.running.len().try_into().unwrap(), *began, self.now);
-        }
+    pub(crate) fn finish(&mut self, call: usize, outcome: Outcome) {
         self.step();
         let now = self.now;
         if let Some((breaker, ticket)) = self.lease_of(call) {
@@ -210,7 +205,8 @@ impl PolicyModel {
         let has_rivals = rivals.count() >= 2;
         let left = waiter.until - self.now;
         self.candidates.push((waiter.call, left, has_rivals));
-        if waiter.full.is_some_and(|full| self.shedder.sheds(left, full, has_rivals)) {
+        if self.shed.contains(&waiter.call) {
+            assert!(waiter.full.is_some_and(|full| left < full), "only a call that has lost time is shed");
             self.refuse(waiter.call, Refusal::TimedOut);
         } else {
             self.start(waiter.call, waiter.attempt);
