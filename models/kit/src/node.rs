@@ -276,6 +276,14 @@ struct ScriptedContext<'a, S: Spec> {
     outcome: StepOutcome<TimerOf<S>>,
 }
 
+/// The result of a step's choice at a `position` beyond its script.
+///
+/// It is 0, except in a very long step: one that draws until a result suits it would otherwise never end.
+fn unscripted_choice(position: usize) -> u32 {
+    const ZEROS: usize = 4096;
+    if position < ZEROS { 0 } else { oorandom::Rand32::new(position as u64).rand_u32() }
+}
+
 impl<S: Spec> ScriptedContext<'_, S> {
     /// Whether this message is held, with only sends behind it.
     fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
@@ -302,7 +310,8 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
             return 0;
         }
         let asked = &mut *self.choice_ranges;
-        let scripted = self.script.get(asked.len()).copied().unwrap_or(0);
+        let scripted =
+            self.script.get(asked.len()).copied().unwrap_or_else(|| unscripted_choice(asked.len()));
         asked.push(upto);
         scripted.checked_rem(upto).unwrap_or(0)
     }

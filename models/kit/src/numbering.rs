@@ -2,8 +2,8 @@
 
 use crate::skipped;
 use crate::spec::Spec;
-use crate::walk::{probing_choices, walk_from};
-use crate::world::{Limits, Rules, Spent, World};
+use crate::walk::walk_from;
+use crate::world::{Limits, Rules, Spent, World, draws_from};
 
 /// The length of the walk that looks for numbered requests.
 const PROBE_ACTIONS: usize = 256;
@@ -22,8 +22,10 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
     };
     let rules = Rules::new(spec.clone(), limits);
     let Some(start) = rules.initial_world(0) else { return false };
+    let mut draw = draws_from(&"requests");
+    let choices = (0..PROBE_ACTIONS).map(|_| u16::try_from(draw(1 << u16::BITS)).unwrap_or(0));
     let mut differs = false;
-    walk_from(&rules, 0, start, probing_choices(PROBE_ACTIONS), |_, _, world| {
+    walk_from(&rules, 0, start, choices, |_, _, world| {
         let spent = Spent { requests: 0, ..*world.spent() };
         let mut uncounted = world.clone();
         uncounted.counted = Some(Box::new(spent));

@@ -137,12 +137,6 @@ pub(crate) fn choices_of(bytes: &[u8]) -> impl Iterator<Item = u16> {
     bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
 }
 
-/// Arbitrary but fixed choices, for a short walk that looks for a mistake in a spec.
-pub(crate) fn probing_choices(count: usize) -> impl Iterator<Item = u16> {
-    let mut draw = draws_from(&"requests");
-    (0..count).map(move |_| u16::try_from(draw(1 << u16::BITS)).unwrap_or(0))
-}
-
 /// Walks from the first initial world. Every two bytes (little-endian) pick one action. Ends with the bytes or
 /// at the first violation. [`fuzz::world`](crate::fuzz::world()) begins in the other initial worlds too.
 ///
@@ -164,7 +158,7 @@ pub fn walk_by<S: Spec>(
     visit: impl FnMut(&World<S>, &ActionOf<S>, &World<S>),
 ) -> Walk<S> {
     skipped::mention(rules, skipped::BY_WALK);
-    let world = rules.initial_world(0).expect("the protocol has no initial world");
+    let world = rules.first_start_of_walks().expect("the protocol has no initial world");
     walk_from(rules, 0, world, choices, visit)
 }
 

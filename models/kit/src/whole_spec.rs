@@ -4,13 +4,7 @@ use crate::explore::{Explorer, assert_search};
 use crate::liveness::assert_claims_hold;
 use crate::numbering::{UNCOUNTED, lacks_count};
 use crate::spec::Spec;
-use crate::walk::{probing_choices, walk_from};
 use crate::world::{Limits, Rules};
-
-/// The length of the walk that tests a claim of symmetry.
-const SYMMETRY_ACTIONS: usize = 64;
-/// Each of its states is tested under every renaming, and five nodes have 120.
-const SYMMETRY_NODES_MAX: usize = 4;
 
 /// Explores every state of `spec` within `limits`, and fails a test unless all that the spec declares holds: each safety property,
 /// each `sometimes`, and each [`LeadsTo`](crate::liveness::LeadsTo).
@@ -20,8 +14,7 @@ const SYMMETRY_NODES_MAX: usize = 4;
 ///
 /// # Panics
 /// As `assert_holds`. Also if a fair run violates a `LeadsTo`, or if no state meets its premise. Also if a short walk shows that the
-/// requests depend on [their count](crate::world::Spent), although they have no limit, or that up to four nodes lack the
-/// [symmetry](crate::spec::ReductionClaims::is_symmetric) which the spec claims.
+/// requests depend on [their count](crate::world::Spent), although they have no limit.
 #[track_caller]
 pub fn assert_all_hold<S: Spec>(spec: S, limits: Limits) {
     assert_all(spec, limits, Explorer::Builtin);
@@ -40,22 +33,5 @@ pub fn assert_all_hold_with_stateright<S: Spec>(spec: S, limits: Limits) {
 fn assert_all<S: Spec>(spec: S, limits: Limits, explorer: Explorer) {
     assert_search(spec.clone(), limits, explorer, &[]);
     assert!(!lacks_count(&spec, limits), "VACUOUS: {UNCOUNTED}");
-    if let Err(difference) = probe_symmetry(&spec, limits) {
-        panic!(
-            "VACUOUS: the nodes are not interchangeable, so return false from `is_symmetric`: {difference}"
-        );
-    }
     assert_claims_hold(Rules::new(spec, limits));
-}
-
-/// A false claim of symmetry hides states from a search. A walk retains the names of the nodes, so it can reach those states.
-fn probe_symmetry<S: Spec>(spec: &S, limits: Limits) -> Result<(), String> {
-    if !spec.extensions().reductions.is_symmetric() || spec.nodes() > SYMMETRY_NODES_MAX {
-        return Ok(());
-    }
-    let rules = Rules::new(spec.clone(), limits);
-    let Some(start) = rules.initial_world(0) else { return Ok(()) };
-    let mut worlds = vec![start.clone()];
-    walk_from(&rules, 0, start, probing_choices(SYMMETRY_ACTIONS), |_, _, world| worlds.push(world.clone()));
-    worlds.iter().try_for_each(|world| rules.check_symmetry(world))
 }

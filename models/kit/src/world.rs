@@ -377,10 +377,11 @@ impl<S: Spec> Rules<S> {
     pub fn new(spec: S, limits: Limits) -> Self {
         let mut properties = common_properties();
         properties.extend(spec.properties());
-        let (symmetric, late_losses) = (
-            spec.extensions().reductions.is_symmetric(),
-            spec.extensions().reductions.faults_are_invisible(),
-        );
+        let claims = spec.extensions().reductions;
+        // The canonical form sorts the nodes by their kinds. If those descend, it would give a node the name of another kind.
+        let kinds = (0..spec.nodes()).map(|at| claims.kind(NodeId(at as u64)));
+        let symmetric = claims.is_symmetric() && kinds.is_sorted();
+        let late_losses = claims.faults_are_invisible();
         // Two reductions rely on disks that keep their content (see "Wrong starts" in `successors.rs`).
         let disks_last = limits.wrong_starts_max() == 0;
         let has_admission = !spec.waivers().contains(&Waiver::Admission);

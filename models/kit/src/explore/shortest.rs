@@ -15,6 +15,7 @@ use crate::world::Action;
 const CRASHLESS_EFFORT: u64 = 8;
 /// It may find this many states in any case.
 const CRASHLESS_STATES_MIN: u64 = 20_000;
+const NOT_REPRODUCED: &str = "this trace does not reproduce the violation: the spec claims a symmetry that its nodes lack, or a step is not pure";
 
 /// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
 /// search for the shortest has reached its limits. A check that was stopped has no time for either. A trace without crashes is
@@ -68,7 +69,12 @@ pub(crate) fn violation_at_end(
     header: &Header,
 ) -> Violation {
     let Some(trace) = trace else { return untraced(property) };
-    let mut state = rules.last_world(&trace).map(|world| rules.describe_world(&world)).unwrap_or_default();
+    let last = rules.last_world(&trace);
+    let mut state = last.as_ref().map(|world| rules.describe_world(world)).unwrap_or_default();
+    let is_listed = rules.properties().any(|(name, _)| name == property);
+    if is_listed && last.is_none_or(|world| !rules.violates_named(property, &world)) {
+        state = format!("{state}\n{NOT_REPRODUCED}");
+    }
     // The steps do not show the choices of the first start, nor its pending records.
     if let Some(first) = rules.initial_world(trace.origin).filter(|_| trace.origin > 0) {
         state = format!(
@@ -78,7 +84,7 @@ pub(crate) fn violation_at_end(
     }
     let steps = rules.render(&trace);
     // A replay refuses a file that names a property which the spec does not list, such as determinism.
-    let named = rules.properties().any(|(name, _)| name == property).then(|| property.to_owned());
+    let named = is_listed.then(|| property.to_owned());
     let header = Header { property: named, ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();
     Violation { property, steps, shortest: is_shortest, state, file }

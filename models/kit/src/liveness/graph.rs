@@ -174,9 +174,11 @@ impl Graph {
         for state in way.iter().skip(1) {
             let wanted = self.fingerprints.get(*state as usize).copied();
             let place = trace.actions.len();
-            let mut steps = rules.steps(&world, &mut Withheld::new(), &mut Withheld::new()).into_iter();
-            let found =
-                steps.find(|step| may(place, &step.action) && Some(step.next.fingerprint()) == wanted);
+            let steps = rules.steps(&world, &mut Withheld::new(), &mut Withheld::new()).into_iter();
+            let fitting =
+                steps.filter(|step| may(place, &step.action) && Some(step.next.fingerprint()) == wanted);
+            // An ignored message has the effect of a lost one, but a cycle that always loses it would not be fair.
+            let found = fitting.min_by_key(|step| step.fairness == Fairness::Unfair);
             let Some(Step { action, next, .. }) = found else { return trace };
             trace.actions.push(action);
             world = next;

@@ -287,12 +287,21 @@ impl dyn AnyRules {
         for (at, action) in trace.actions.iter().enumerate() {
             let mut line = Line::of(&action.try_map(to_json, to_json, to_json)?);
             line.at_ns = times.get(at).copied().flatten().map(|time| time.0);
-            line.says = says.next();
+            line.says = says.next().map(shortened);
             text.push_str(&serde_json::to_string(&line)?);
             text.push('\n');
         }
         Ok(text)
     }
+}
+
+/// A description repeats the message of its line, so a whole one could make that line too long to be read.
+fn shortened(mut description: String) -> String {
+    const CHARACTERS_MAX: usize = 4096;
+    if let Some((end, _)) = description.char_indices().nth(CHARACTERS_MAX) {
+        description.replace_range(end.., "…");
+    }
+    description
 }
 
 /// The lines that are not blank, each with its number in the file.

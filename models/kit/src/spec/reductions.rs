@@ -23,8 +23,8 @@ pub trait ReductionClaims<S: Spec> {
     }
 
     /// The kind of a node, where not all are alike: with [`is_symmetric`](Self::is_symmetric), only nodes of
-    /// one kind are interchangeable. Participants are, for example, but not with their coordinator. Kinds never
-    /// descend from one node to the next, so that each kind is a contiguous range of names.
+    /// one kind are interchangeable. Participants are, for example, but not with their coordinator. Each kind must be
+    /// a contiguous range of names: if the kinds descend from one node to the next, a search uses no symmetry.
     fn kind(&self, node: NodeId) -> u8 {
         let _ = node;
         0

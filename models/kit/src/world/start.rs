@@ -33,6 +33,15 @@ const STARTS_MAX: usize = 4096;
 /// If there are more, walks pick among this many drawn ones.
 const DRAWN_STARTS: usize = 256;
 
+/// The requests and faults that a world [counts](Spent), in its prologue too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Counting {
+    /// Those with a limit, as in a search.
+    Limited,
+    /// All of them, as in a walk.
+    All,
+}
+
 impl<S: Spec> Rules<S> {
     /// The initial worlds. In the first of each [initial state](crate::spec::Environment::initial_states), all nodes are started, all
     /// records durable, all loopbacks delivered, and the prologue is done. See [`Waiver::FirstStart`] for those that follow.
@@ -41,13 +50,21 @@ impl<S: Spec> Rules<S> {
     /// Up to 256 drawn combinations follow it, for walks.
     #[must_use]
     pub fn initial_worlds(&self) -> Vec<World<S>> {
-        let mut worlds = self.usual_worlds();
+        self.all_worlds(self.counting())
+    }
+
+    const fn counting(&self) -> Counting {
+        if self.replays_walks { Counting::All } else { Counting::Limited }
+    }
+
+    fn all_worlds(&self, counting: Counting) -> Vec<World<S>> {
+        let mut worlds = self.usual_worlds(counting);
         if self.is_simulation || self.waives(Waiver::FirstStart) {
             return worlds;
         }
         let mut known: BTreeSet<_> = worlds.iter().map(World::fingerprint).collect();
         for origin in self.spec.extensions().environment.initial_states() {
-            for world in self.worlds_of_first_start(self.recovered(origin)) {
+            for world in self.worlds_of_first_start(self.recovered(origin, counting)) {
                 worlds.extend(known.insert(world.fingerprint()).then_some(world));
             }
         }
@@ -56,14 +73,18 @@ impl<S: Spec> Rules<S> {
 
     /// The initial world with this index. The further ones can be many, so they are computed only if needed.
     pub(crate) fn initial_world(&self, origin: usize) -> Option<World<S>> {
-        let usual = self.usual_worlds().into_iter().nth(origin);
-        let world = usual.or_else(|| self.initial_worlds().into_iter().nth(origin))?;
-        Some(if self.replays_walks { world.counting() } else { world })
+        let usual = self.usual_worlds(self.counting()).into_iter().nth(origin);
+        usual.or_else(|| self.initial_worlds().into_iter().nth(origin))
+    }
+
+    /// The first of [`starts_of_walks`](Self::starts_of_walks).
+    pub(crate) fn first_start_of_walks(&self) -> Option<World<S>> {
+        self.usual_worlds(Counting::All).into_iter().next()
     }
 
     /// The initial worlds in which a walk can begin, each with its index.
     pub(crate) fn starts_of_walks(&self) -> Vec<(usize, World<S>)> {
-        let worlds = self.initial_worlds().into_iter().enumerate();
+        let worlds = self.all_worlds(Counting::All).into_iter().enumerate();
         let starts: Vec<_> = worlds
             .filter(|(origin, world)| {
                 *origin == 0 || world.violated_property.is_none_or(|it| !SEARCH_LIMITS.contains(&it))
@@ -73,17 +94,17 @@ impl<S: Spec> Rules<S> {
         starts
     }
 
-    fn usual_worlds(&self) -> Vec<World<S>> {
+    fn usual_worlds(&self, counting: Counting) -> Vec<World<S>> {
         let mut worlds = Vec::new();
         for origin in self.spec.extensions().environment.initial_states() {
-            let mut world = self.recovered(origin);
+            let mut world = self.recovered(origin, counting);
             for id in world.ids() {
                 // A node whose start exceeds a bound stays as it has recovered.
                 if let Err(Refused::Bound(bound)) =
                     self.apply_event(&mut world, id, &Cause::Start, &Script::new())
                 {
                     announce_once(&format!(
-                        "NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\""
+                        "NOT JUDGED: a first start of {id}, which exceeds the bound \"{bound}\": that node begins unstarted"
                     ));
                 }
             }
@@ -155,13 +176,13 @@ impl<S: Spec> Rules<S> {
     }
 
     /// A world whose nodes have recovered from their disks, but have not started.
-    fn recovered(&self, origin: InitialState<S>) -> World<S> {
+    fn recovered(&self, origin: InitialState<S>, counting: Counting) -> World<S> {
         let mut disks = origin.disks.into_iter();
         let mut world = World {
             nodes: SmallVec::new(),
             network: Network::default(),
             spent: Spent::default(),
-            counted: None,
+            counted: (counting == Counting::All).then(Box::default),
             ghost_state: Arc::new(GhostState::new(origin.history)),
             violated_property: None,
             reason: None,
