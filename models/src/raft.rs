@@ -18,6 +18,7 @@
 // | `reads.rs`, `read_worlds.rs` | reads, leases and leadership transfers: properties and worlds |
 // | `member_properties.rs` | snapshots, notices and quorums agree with the members in the log |
 // | `read_quorums.rs` | the quorum behind each read, and the promises behind each lease |
+// | `reconfigured.rs` | a promise outlasts a restart with a shorter lease |
 // | `outages.rs` | states from which no leader would be elected, or no learner promoted |
 // | `lagging.rs` | a follower that needs a snapshot holds up neither compaction nor commits |
 // | `foreign.rs` | messages of another cluster with the same ids |
@@ -56,6 +57,7 @@ pub mod properties;
 mod read_quorums;
 mod read_worlds;
 pub mod reads;
+mod reconfigured;
 mod recovery;
 mod render;
 mod simulation;

@@ -197,8 +197,15 @@ pub(super) fn observe(
     }
     history.expire(&spec.config, now);
     check_state(history, seen.after)?;
+    check_next_token(history, seen.after, now)?;
     ensure(!history.is_overdue(&spec.config), WAITS)?;
     check_reasons(seen, history)
+}
+
+/// The canonical form moves the next serial past all known tokens. So only a trial before it shows a token that would be issued twice.
+fn check_next_token(history: &History, breaker: &Breaker, now: Time) -> Result<(), &'static str> {
+    let next = breaker.clone().acquire(now, |_| 0);
+    ensure(!next.is_ok_and(|token| history.knows(&token)), ENDS_ONCE)
 }
 
 /// The notices of one step, checked in their order.

@@ -18,6 +18,7 @@ pub fn protocol() -> Protocol {
         .cross_checked("all-faults")
         .world("three-replicas", "changes that arrive through different nodes", three_replicas)
         .world("patches", "replicas that retain no deltas, and compact their logs", patches)
+        .world("compaction", "crashes between the records that compact a log", compaction)
         .world("lost-disks", "emptied disks and backups", lost_disks)
         .world("tombstones", "a collection beside concurrent additions", tombstones)
         .world("confirmations", "a member confirms a tombstone, and crashes", confirmations)
@@ -62,6 +63,12 @@ pub(crate) fn patches(level: Level) -> (CrdtSpec, Limits) {
         config.max_log_entries = 1;
     });
     (spec, limits(2, by_level(level, 0, 1, 1), 0, by_level(level, 2, 2, 3)))
+}
+
+/// Only the first replica makes changes.
+fn compaction(level: Level) -> (CrdtSpec, Limits) {
+    let spec = CrdtSpec { ops: [vec![Op::Increment], Vec::new()], ..patches(level).0 };
+    (spec, limits(1, by_level(level, 1, 2, 2), 0, by_level(level, 2, 2, 3)))
 }
 
 fn lost_disks(level: Level) -> (CrdtSpec, Limits) {

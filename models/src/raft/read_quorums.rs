@@ -12,7 +12,7 @@ use quorate::time::Time;
 use super::members::is_quorum;
 use super::reads::{ReadHistory, is_timed};
 use super::trial::{Trial, peers, progress, store_of};
-use super::{Application, RaftSpec};
+use super::{Application, RaftSpec, reconfigured};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
 /// The leader has committed in its term, and each majority has replied since the read arrived or is bound by promises.
@@ -50,6 +50,9 @@ pub(super) fn observe<A: Application>(
         return Ok(());
     }
     ensure(!is_bound || keeps_promise(raft, now), PROMISES_BIND)?;
+    if is_bound && matches!(seen.event, Event::Started) {
+        ensure(reconfigured::keeps_promise(seen), PROMISES_BIND)?;
+    }
     let has_given_up = reads.given_up.contains(&raft.term());
     let is_new = is_new_situation(seen);
     ensure(!is_new || counts_from_heartbeat(raft, now), REPLIES_ARE_REAL)?;
@@ -268,7 +271,7 @@ fn record_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>, reads: &m
 }
 
 /// Tries election timeouts, and a candidate with the best log before and after them.
-fn keeps_promise<C: Payload>(raft: &Raft<C>, now: Time) -> bool {
+pub(super) fn keeps_promise<C: Payload>(raft: &Raft<C>, now: Time) -> bool {
     let term = Term(raft.term().0 + 1);
     let last = Position { term: raft.term(), index: Index(u64::MAX) };
     let requests = || {

@@ -85,6 +85,9 @@ pub(super) enum Call {
     DamagedSnapshot,
     /// The same for the last entry.
     DamagedEntry,
+    /// A release of the latest session. Fuzzers do not draw it, so their corpus retains its meaning.
+    #[arbitrary(skip)]
+    Release,
 }
 
 impl ReplicatedSpec {
@@ -163,6 +166,7 @@ impl Spec for ReplicatedSpec {
                     Some(CommandNumber { session, number: number.into(), acknowledged: acknowledged.into() }),
                 )
             }),
+            Call::Release => history.sessions.keys().next_back().copied().map(Request::ReleaseSession),
             Call::InFirstTerm => Some(write_in_term(id, raft::Term(1))),
             Call::Seal => Some(write_plain(id, Increment::Sealing(id))),
             Call::ReadPage(page) => Some(Request::ReadPage { id, page: page.into() }),

@@ -23,6 +23,7 @@ pub fn protocol() -> Protocol {
             .world("session-full", "more commands than a session retains", session_full)
             .world("session-expiry", "a session that expires between two attempts", session_expiry)
             .world("session-snapshot", "a retry that finds its response in a snapshot", session_snapshot)
+            .world("session-release", "a released session that a snapshot retains", session_release)
             .world("client-retries", "the shipped client at a node that crashes, and is full", client_retries)
             .world("client-session", "the shipped client with two numbered commands", client_session)
             .world("forward", "forwards that are lost, duplicated and reordered", forward)
@@ -115,6 +116,17 @@ fn session_snapshot(level: Level) -> Bounded {
     let spec = scripted(by_level(level, 1, 1, 2), &[(0, Open)], &calls, Goal::Restored)
         .configured(|config| (config.compact_after_bytes, config.raft.max_chunk_bytes) = (64, 16));
     (spec.bounded(3, 6, &[]).with_backups(level), limits(level, by_level(level, 1, 2, 2), 0))
+}
+
+/// The only place for a session is taken, so the second one needs the release of the first. Snapshots come between the two.
+fn session_release(level: Level) -> Bounded {
+    let calls = [(0, Call::Release), (0, Write), (0, Open), (0, numbered(0, 0))];
+    let spec = scripted(1, &[(0, Open)], &calls, Goal::Restored).configured(|config| {
+        config.max_level = 1;
+        config.sessions.max_sessions = 1;
+        config.compact_after_bytes = 32;
+    });
+    (spec.bounded(2, 9, &[]).with_backups(level), limits(level, 1, 0))
 }
 
 fn client_retries(level: Level) -> Bounded {

@@ -63,6 +63,8 @@ pub(super) enum Step {
     Open,
     /// An attempt of the first command in the latest session.
     Numbered,
+    /// The second command in that session, which acknowledges the first.
+    Acknowledging,
     Read,
     ReadLocal,
     Do(Event),
@@ -84,6 +86,7 @@ pub(super) enum Goal {
     EndedSession,
     ReplacedSuffix,
     RefusedRetry,
+    AcknowledgedRetry,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -136,6 +139,10 @@ impl DiskSpec {
             Step::Numbered => {
                 let number = CommandNumber { session: history.judge.session?, number: 0, acknowledged: 0 };
                 Request::Write { id, command: command(NUMBERED_VALUE, 0), number: Some(number) }
+            }
+            Step::Acknowledging => {
+                let number = CommandNumber { session: history.judge.session?, number: 1, acknowledged: 1 };
+                Request::Write { id, command: command(id.0, 0), number: Some(number) }
             }
             Step::Read => Request::Read { id, query: () },
             Step::ReadLocal => Request::ReadLocal { id, query: () },
@@ -235,6 +242,7 @@ impl Spec for DiskSpec {
             EndedSession => "a forward that has run finds its session ended",
             ReplacedSuffix => "a write is replaced before any entry takes its index",
             RefusedRetry => "the quota refuses the retry of a command that has run",
+            AcknowledgedRetry => "a restored node refuses a retry that its client has given up",
         });
         let always = [DATA, ONCE, RESPONSES, READS, STARTS, WRONG_STATE, READER, MARKER, JOBS, INVARIANTS];
         let observed = always.into_iter().chain(self.checks_recovery.then_some(RECOVERED));
@@ -325,6 +333,7 @@ impl Goal {
         };
         match self {
             Self::CoveredWrite => new.snapshots_restored > 0 && failures(Error::Unknown(Cause::TimedOut)) > 0,
+            Self::AcknowledgedRetry => new.snapshots_restored > 0 && failures(Error::Unknown(Cause::Acknowledged)) > 0,
             Self::EndedSession => failures(Error::Unknown(Cause::SessionExpired)) > 0,
             Self::ReplacedSuffix => failures(Error::NotApplied(Cause::Replaced)) > 1,
             Self::RefusedRetry => !judge.rows.is_empty() && failures(Error::Unknown(Cause::DiskFull(seen.node))) > 0,

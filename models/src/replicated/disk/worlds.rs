@@ -9,7 +9,7 @@ use quorate::replicated::{Request, SessionId, Timer};
 use super::host::Event::{self, Break, Isolate, Restart, Resume};
 use super::host::Outage::{Deletion, Kill, PowerCut, Swap};
 use super::host::Part::{self, Copier, Inbox, Store, Writer};
-use super::spec::Step::{self, Do, Numbered, Open, Read, ReadLocal, Write};
+use super::spec::Step::{self, Acknowledging, Do, Numbered, Open, Read, ReadLocal, Write};
 use super::spec::{DiskSpec, Goal};
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
@@ -34,6 +34,11 @@ pub(in crate::replicated) fn add_to(protocol: Protocol) -> Protocol {
     protocol
         .world("disk-restart", "a database across restarts, with retries in one batch", restart)
         .world("disk-marker", "markers across power cuts, also while entries are skipped", marker)
+        .world(
+            "disk-late-retry",
+            "an acknowledged command that arrives again, also after a marker",
+            late_retry,
+        )
         .world("disk-transfer", "a copy that is made during writes, and installed across a crash", transfer)
         .world("disk-second-copy", "the copy of a new leader during an installation", second_copy)
         .world("disk-majority", "a dead voter, and a copy for the one that the leader needs", majority)
@@ -91,6 +96,15 @@ fn marker(level: Level) -> Bounded {
         config.raft.max_append_entries = 1;
     });
     spec.with_faults(by_level(level, 1, 2, 2), &[(0, Restart(PowerCut))]).alone().bounded()
+}
+
+fn late_retry(level: Level) -> Bounded {
+    let prepared = [(0, ELECT), (0, Open), (0, Numbered), (0, hold(Writer))];
+    let steps = [(0, Acknowledging), (0, Write), (0, Numbered)];
+    let spec = DiskSpec::new(1, &prepared, &steps, &[Goal::AcknowledgedRetry]).with_markers();
+    spec.with_faults(by_level(level, 1, 2, 2), &[(0, Restart(Kill)), (0, Restart(PowerCut))])
+        .alone()
+        .bounded()
 }
 
 /// Node 0 leads and has a marker at its commit index. Node 2 has missed all entries, and is connected again.
