@@ -53,7 +53,7 @@ fn workload_of_three_nodes() {
         "service: page read",
         "service: snapshot restored",
     ];
-    Simulation::new(0..40).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
+    Simulation::new(0..100).time_limit(TIME_LIMIT).must_reach(paths).run(async |sim| {
         let round_trip = draw_links_up_to(sim, FARTHEST);
         let nodes = sim.nodes(3, move |boot| {
             let mut setup = setup(boot);

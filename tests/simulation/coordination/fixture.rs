@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Fault, Sim, SimNode, SimNodes};
 
-use crate::sites::{assert_ready_nodes_serve, draw_links};
+use crate::sites::{FAR, assert_ready_nodes_serve, draw_links_up_to};
 
 pub type Cluster = SimNodes<KeyspaceNode>;
 pub type Node = SimNode<KeyspaceNode>;
@@ -19,9 +19,18 @@ pub const PATIENCE: Duration = Duration::from_secs(150);
 
 /// Three nodes. In some seeds they are far apart, their sessions are short and narrow, and their history has only a few events.
 pub async fn cluster(sim: Sim) -> Cluster {
-    draw_links(sim);
+    let entries_a_second = 0;
+    cluster_carrying(sim, entries_a_second).await
+}
+
+/// As [`cluster`], for a steady load that must fit into Raft's window. A follower that lags needs spare capacity to catch up.
+pub async fn cluster_carrying(sim: Sim, entries_a_second: u128) -> Cluster {
+    let round_trip = draw_links_up_to(sim, FAR);
+    let window = usize::try_from((round_trip.as_millis() * entries_a_second).div_ceil(1000)).unwrap();
     let nodes = sim.nodes(NODES, move |boot| {
         let mut setup = boot.service_setup();
+        let raft = &mut setup.config.raft;
+        raft.max_inflight_messages = raft.max_inflight_messages.max(window);
         let sessions = &mut setup.config.sessions;
         sessions.max_responses = sim.vary("max_responses", sessions.max_responses, &[2, 4]);
         let shortest_ms = u32::try_from(setup.config.request_timeout.as_millis())? * 4 + 2000;

@@ -7,19 +7,21 @@ use quorate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_margins, assert_recovered, cluster, eventually, in_time};
+use super::fixture::{NODES, SECOND, assert_margins, assert_recovered, cluster_carrying, eventually, in_time};
 
 const SERVICE: &str = "shop";
 /// The weight of an instance counts its updates. It gets this one after the faults.
 const LAST_WEIGHT: u16 = 1000;
 /// No instance has this weight, so each is below it.
 const DEREGISTERED: u16 = u16::MAX;
+/// The load without any update. Each of three instances renews a lease of 1 s up to ten times in it, and the nodes append 20 entries of their own.
+const ENTRIES_A_SECOND: u128 = 3 * 10 + 20;
 
 #[test]
 #[cfg_attr(not(feature = "deep"), ignore = "slow: cargo simulate")]
 fn workload_of_the_registry() {
     Simulation::new(0..16).must_reach(["instance: lost", "instance: deregistered"]).run(async |sim| {
-        let nodes = cluster(sim).await;
+        let nodes = cluster_carrying(sim, ENTRIES_A_SECOND).await;
         let shop = Shop { sim, confirmed: RefCell::default(), observers_left: Cell::new(NODES) };
         let client = async |role: usize| {
             let work = async |node: &KeyspaceNode| {

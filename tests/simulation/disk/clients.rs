@@ -147,8 +147,10 @@ impl Clients {
         // From here on, the rows are those of the files.
         self.sim.inject(Fault::Blackout);
         self.sim.heal(Fault::Blackout);
-        // A write of unknown outcome that precedes this one has run, or never will.
-        self.nodes.retry(async |node| self.write(node).await).await;
+        // A forward that has timed out can arrive after a write at another node, but not after a later one of its own node.
+        for node in self.nodes.all() {
+            self.eventually(&node, async |node| self.write(node).await).await;
+        }
         let mut tables = Vec::new();
         for node in self.nodes.all() {
             tables.push(self.eventually(&node, async |node| self.read(node).await).await);

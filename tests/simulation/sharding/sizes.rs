@@ -279,13 +279,15 @@ fn overwrites_do_not_fill_a_node() {
     long_scenario(|sim| {
         let node = found(3, |setup, _| setup.max_node_bytes = Some(2 * BUDGET)).node(1);
         let numbers: Vec<_> = (0..KEYS).collect();
-        let mut least = u64::MAX;
+        let mut rooms = Vec::new();
         for turn in 0..2 * KEYS {
             let number = if turn < KEYS { turn } else { sim.pick(&numbers) };
             put(&node, &spread(number), VALUE_BYTES).unwrap();
-            least = least.min(node.with(|node| node.overall_health().room_bytes).unwrap());
+            rooms.push(node.with(|node| node.overall_health().room_bytes).unwrap());
             sleep(Duration::from_millis(20));
         }
-        assert!(least > 1 << 20, "the room fell to {least} bytes");
+        // The store writes a new file before it deletes an old one. Such a dip must fail no write, and end before the next.
+        let least = rooms.windows(2).map(|pair| pair[0].max(pair[1])).min().unwrap();
+        assert!(least > 2 << 20, "the room stayed at {least} bytes");
     });
 }
