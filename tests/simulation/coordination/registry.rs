@@ -7,7 +7,9 @@ use quorate::coordination::{Instance, LeaseTerms, RecipeError, Roster};
 use quorate::driver::coordination::KeyspaceNode;
 use quorate::testing::simulation::{Sim, Simulation};
 
-use super::fixture::{NODES, SECOND, assert_margins, assert_recovered, cluster_carrying, eventually, in_time};
+use super::fixture::{
+    NODES, SECOND, assert_margins, assert_recovered, cluster_carrying, eventually, in_time,
+};
 
 const SERVICE: &str = "shop";
 /// The weight of an instance counts its updates. It gets this one after the faults.
