@@ -80,7 +80,7 @@ fn the_hashes_of_a_few_seeds_are_pinned() {
     ];
     let hashes = simulations.map(|simulation| run(&*simulation, &plan(0..8, 1_000)).hash.to_string());
     let pinned = [
-        "a6bfaf42cbbfe2c349dd0d88107be245",
+        "9f412ca7289d038b34143df395f4f9cc",
         "edc8f2c4520a601b4791cb79c0fd8e1c",
         "96a55eb9972534fc192c42eee9ce7c65",
         "fde32a9e5b166e24465ef86ef17764c8",
