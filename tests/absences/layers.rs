@@ -46,6 +46,7 @@ const KIT: Layout = Layout {
             "panics",
             "per_thread",
             "planted",
+            "reservation",
             "usage",
         ],
         &["ghost_state", "history", "network"],

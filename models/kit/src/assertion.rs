@@ -13,6 +13,7 @@ use crate::gaps::{judged_alone, remedy};
 use crate::panics::take_property_panic;
 use crate::replay::Replayer;
 use crate::report::{Report, Verdict, Violation};
+use crate::reservation;
 use crate::skipped;
 use crate::spec::Waiver;
 
@@ -49,7 +50,7 @@ impl dyn Check + '_ {
         let report = Progress::printed(|progress| self.run(Level::Quick, options, progress));
         let report = judged_alone(report, self.waives(Waiver::UnmetPremises));
         self.assert_verdict(&report, options);
-        self.reservations(&report).for_each(|line| skipped::announce(&line));
+        self.reservations(&report).for_each(|line| reservation::announce(&line));
         report
     }
 
@@ -85,7 +86,7 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
         panic!("{failure}");
     }
     if let Some(line) = report.reservation() {
-        skipped::announce(&line);
+        reservation::announce(&line);
     }
 }
 

@@ -65,6 +65,7 @@ use crate::gaps::{add_gaps, judged_alone};
 use crate::numbering;
 use crate::replay::{Header, Replayer, WorldRef};
 use crate::report::{PropertyReport, Report, failed};
+use crate::reservation;
 use crate::skipped;
 use crate::spec::{Spec, Waiver};
 use crate::usage::Usage;
@@ -260,7 +261,7 @@ pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
     let rules = Arc::new(Rules::new(spec, limits));
     for claim in skipped::claims(&*rules, unjudged) {
-        skipped::announce(&skipped::text(claim));
+        reservation::announce(&skipped::text(claim));
     }
     let report = Progress::printed(|progress| {
         repeat_and_search(rules.clone(), explorer, &header, &RunOptions::default(), progress)

@@ -73,6 +73,7 @@ pub mod prelude;
 mod registry;
 mod replay;
 mod report;
+mod reservation;
 pub mod simulate;
 mod skipped;
 pub mod spec;

@@ -1,6 +1,6 @@
 //! Finds specs that number their requests by a count which a search does not keep.
 
-use crate::skipped;
+use crate::reservation;
 use crate::spec::Spec;
 use crate::walk::walk_from;
 use crate::world::{Limits, Rules, Spent, World, draws_from};
@@ -37,6 +37,6 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
 /// Prints a missing count as a reservation, for the calls whose verdict does not depend on it.
 pub(crate) fn announce<S: Spec>(spec: &S, limits: Limits) {
     if lacks_count(spec, limits) {
-        skipped::announce(&format!("NOT JUDGED: later requests. {UNCOUNTED}"));
+        reservation::announce(&format!("NOT JUDGED: later requests. {UNCOUNTED}"));
     }
 }

@@ -2,8 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
-use std::thread;
 
 use crate::basics::Kind;
 use crate::erased::AnyRules;
@@ -21,8 +19,6 @@ pub(crate) const BY_SIMULATION: &str =
 thread_local! {
     /// The claims that [`mention`] has named on this thread.
     static MENTIONED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
-    /// The lines that [`announce_once`] has printed on this thread.
-    static ANNOUNCED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// The claims of these kinds. A `LeadsTo` has the kind `Eventually`.
@@ -40,20 +36,6 @@ pub(crate) fn text((name, kind): (&str, Kind)) -> String {
         Kind::Always | Kind::Sometimes => {
             format!("NOT JUDGED: the `sometimes` \"{name}\" needs `assert_all_hold`, or a safety world")
         }
-    }
-}
-
-/// Prints a reservation of an assertion. It bypasses the test harness, which hides the output of a test that passes.
-pub(crate) fn announce(line: &str) {
-    let caller = thread::current();
-    // A closed stream must not fail the check.
-    let _ = writeln!(io::stderr(), "{}: {line}", caller.name().unwrap_or("a check"));
-}
-
-/// As [`announce`], for code that runs again and again.
-pub(crate) fn announce_once(line: &str) {
-    if ANNOUNCED.with_borrow_mut(|announced| announced.insert(line.to_owned())) {
-        announce(line);
     }
 }
 

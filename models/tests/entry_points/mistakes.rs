@@ -160,7 +160,7 @@ impl Machine for Counter {
                 self.count += 1;
             }
             (Oddity::SendsLongMessage, Input::Request(0)) => {
-                cx.send(NodeId(1), "x".repeat(LONG_MESSAGE_BYTES))
+                cx.send(NodeId(1), "x".repeat(LONG_MESSAGE_BYTES));
             }
             (Oddity::SendsLongMessage, Input::Message { .. }) => self.has_seen_fault = true,
             (Oddity::RepeatsInVain, Input::Start | Input::Timer(())) if self.me == NodeId(0) => {

@@ -7,6 +7,7 @@ use super::vacuity::gap_of_walks;
 use crate::basics::Kind;
 use crate::gaps::remedy;
 use crate::report::Verdict;
+use crate::reservation;
 use crate::simulate::{Rng, to_usize};
 use crate::skipped;
 use crate::spec::{Claim, Spec};
@@ -87,16 +88,19 @@ pub fn assert_walks_hold<S: Spec>(
 fn announce<S: Spec>(rules: &Rules<S>, summary: &WalkSummary, walks: u64) {
     for (name, met) in &summary.sometimes {
         let reservation = if *met == 0 { "NOT JUDGED: " } else { "" };
-        skipped::announce(&format!(
+        reservation::announce(&format!(
             "{reservation}the `sometimes` \"{name}\" was met by {met} of {walks} walks"
         ));
     }
     for (index, property) in rules.properties().iter().enumerate().skip(COMMON_PROPERTIES.len()) {
         if rules.is_premise_met(index) == Some(false) {
-            skipped::announce(&format!("NOT JUDGED: no walk has met the premise of \"{}\"", property.name));
+            reservation::announce(&format!(
+                "NOT JUDGED: no walk has met the premise of \"{}\"",
+                property.name
+            ));
         }
     }
     for claim in skipped::claims(rules, &[Kind::Eventually]) {
-        skipped::announce(&skipped::text(claim));
+        reservation::announce(&skipped::text(claim));
     }
 }

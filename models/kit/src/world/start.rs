@@ -19,7 +19,7 @@ use super::{Breach, CHOICES_ARE_FEW, Refused, Rules, Script, Spent, TOO_WIDE, Wi
 use crate::ghost_state::GhostState;
 use crate::network::Network;
 use crate::node::{Frozen, Node};
-use crate::skipped::announce_once;
+use crate::reservation::announce_once;
 use crate::spec::{InitialState, Spec, Waiver};
 
 /// The largest number of actions in a prologue.
