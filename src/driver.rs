@@ -36,7 +36,8 @@
 //! # Creating a store
 //! - A start on a missing or empty directory fails with [`StoreError::Missing`], and writes nothing. A leaderless member wraps that error in
 //!   [`StartError::NeedsRebuild`]. Check the mount before you rebuild it.
-//! - A second `create` fails with [`StoreError::Exists`], and changes nothing. So does a first one beside any file except `lost+found` and `.DS_Store`.
+//! - A second `create` fails with [`StoreError::Exists`], and changes nothing. So does a first one beside any file except `lost+found`, `.DS_Store`,
+//!   `System Volume Information` and `$RECYCLE.BIN`.
 //! - After a crash during `create`, either `start` succeeds or `create` can be repeated.
 //! - A generator of ids reports these errors as text, in `IdError::Io`.
 //! - `start` also runs a store that `open` has created. For a service, a keyspace or events, `open` draws the id of the cluster: pass

@@ -40,8 +40,8 @@ pub fn wait<T>(what: &str, mut happens: impl FnMut() -> Option<T>) -> T {
 /// Whether `directory` holds more than what a new volume has, or the Finder of macOS leaves. A missing one holds nothing.
 #[must_use]
 pub fn has_contents(directory: &Path) -> bool {
-    let is_ignored =
-        |entry: std::fs::DirEntry| matches!(entry.file_name().to_str(), Some("lost+found" | ".DS_Store"));
+    let ignored = ["lost+found", "System Volume Information", "$RECYCLE.BIN", ".DS_Store"];
+    let is_ignored = |entry: std::fs::DirEntry| ignored.iter().any(|name| entry.file_name() == *name);
     directory.read_dir().is_ok_and(|mut entries| entries.any(|entry| !entry.is_ok_and(is_ignored)))
 }
 

@@ -30,10 +30,10 @@ pub(in crate::driver) const DATABASE: &str = "quorate.redb";
 pub(in crate::driver) const UNFINISHED_DATABASE: &str = "quorate.redb.new";
 /// The file beside a database of format 2 that has the number of its last batch.
 pub(in crate::driver) const LAST_BATCH: &str = "last-batch";
-/// The root of a new volume has this directory.
-pub(in crate::driver) const LOST_AND_FOUND: &str = "lost+found";
-/// The Finder of macOS leaves this file in a directory that it still shows as empty.
-pub(in crate::driver) const FINDER_SETTINGS: &str = ".DS_Store";
+/// The names in a directory that its user takes for empty: in the root of a new volume on Linux and on Windows, or after a visit of
+/// the Finder of macOS.
+pub(in crate::driver) const SYSTEM_NAMES: [&str; 4] =
+    ["lost+found", "System Volume Information", "$RECYCLE.BIN", ".DS_Store"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::driver) enum Access {

@@ -219,7 +219,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
         let (directory, from) = simulated::Directory::of(process, from, Access::Write)?;
         directory.rename(from, &to.file_name().unwrap_or_default().to_string_lossy())
     });
-    change_when_free(|| fs::rename(from, to))
+    change_when_free(from, || fs::rename(from, to))
 }
 
 fn remove(path: &Path) -> io::Result<()> {
@@ -227,7 +227,7 @@ fn remove(path: &Path) -> io::Result<()> {
         let (directory, name) = simulated::Directory::of(process, path, Access::Write)?;
         directory.remove(name)
     });
-    change_when_free(|| fs::remove_file(path))
+    change_when_free(path, || fs::remove_file(path))
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

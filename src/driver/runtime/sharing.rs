@@ -3,9 +3,10 @@
 //! Indexers and backup tools open new files in that way for a moment, so the store waits for them. The store in turn holds the
 //! files that nobody may replace. On other systems this module does nothing.
 
+use core::fmt;
 use core::time::Duration;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::block_thread;
 
@@ -33,7 +34,7 @@ impl Hold {
 
         let mut options = std::fs::File::options();
         options.read(true).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE);
-        Ok(Self(Some(open_when_free(|| options.open(path))?)))
+        Ok(Self(Some(open_when_free(path, || options.open(path))?)))
     }
 
     #[cfg(not(windows))]
@@ -43,18 +44,26 @@ impl Hold {
 }
 
 /// Repeats the opening of a file while another program refuses to share it.
-pub(super) fn open_when_free<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    repeat_while(|error| has_code(error, &[SHARING_VIOLATION]), open)
+pub(super) fn open_when_free<T>(path: &Path, open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    repeat_while(path, |error| has_code(error, &[SHARING_VIOLATION]), open)
 }
 
 /// Repeats a rename or a deletion while another program has a file open.
-pub(super) fn change_when_free(change: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-    repeat_while(may_be_in_use, change)
+pub(in crate::driver) fn change_when_free(
+    path: &Path,
+    change: impl FnMut() -> io::Result<()>,
+) -> io::Result<()> {
+    repeat_while(path, may_be_in_use, change)
 }
 
-/// Whether a rename or a deletion may have failed because another program has a file open.
+/// Whether a single attempt to rename or delete may have failed because another program has a file open.
 pub(in crate::driver) fn may_be_in_use(error: &io::Error) -> bool {
     has_code(error, &[ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION])
+}
+
+/// Whether a call has waited in vain for another program. That says nothing about the content of the file.
+pub(in crate::driver) fn is_still_in_use(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(<dyn core::error::Error + Send + Sync>::is::<StillInUse>)
 }
 
 fn has_code(error: &io::Error, codes: &[i32]) -> bool {
@@ -62,14 +71,40 @@ fn has_code(error: &io::Error, codes: &[i32]) -> bool {
 }
 
 fn repeat_while<T>(
+    path: &Path,
     may_pass: fn(&io::Error) -> bool,
     mut attempt: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    for _ in 0..PAUSES {
+    let mut pauses = 0..PAUSES;
+    loop {
         match attempt() {
-            Err(error) if may_pass(&error) => block_thread(PAUSE),
+            Err(cause) if may_pass(&cause) => {
+                if pauses.next().is_none() {
+                    return Err(io::Error::new(cause.kind(), StillInUse { path: path.to_owned(), cause }));
+                }
+                block_thread(PAUSE);
+            }
             result => return result,
         }
     }
-    attempt()
 }
+
+/// The error of the system names neither the file nor a remedy.
+#[derive(Debug)]
+struct StillInUse {
+    path: PathBuf,
+    cause: io::Error,
+}
+
+impl fmt::Display for StillInUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, cause } = self;
+        write!(
+            f,
+            "{}: {cause}: if another program uses this directory, such as a backup tool or a scanner, exclude it there",
+            path.display()
+        )
+    }
+}
+
+impl core::error::Error for StillInUse {}

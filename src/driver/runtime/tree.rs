@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::directory::Access;
 use super::files::{self, File};
-use super::sharing::change_when_free;
+use super::sharing::{change_when_free, is_still_in_use, open_when_free};
 #[cfg(feature = "testing")]
 use super::simulated;
 
@@ -50,15 +50,23 @@ pub(in crate::driver) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// As [`remove`], but leaves the files that another program keeps open.
+pub(in crate::driver) fn remove_unless_in_use(path: &Path) -> io::Result<()> {
+    match remove_existing(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound || is_still_in_use(&error) => Ok(()),
+        removed => removed.map_err(at(path)),
+    }
+}
+
 fn remove_existing(path: &Path) -> io::Result<()> {
     if_simulated!(|process| simulated::tree::remove(&process, path));
-    change_when_free(|| fs::remove_dir_all(path))
+    change_when_free(path, || fs::remove_dir_all(path))
 }
 
 /// Renames a directory inside of its parent.
 pub(in crate::driver) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if_simulated!(|process| simulated::tree::rename(process, from, to).map_err(at(from)));
-    change_when_free(|| fs::rename(from, to)).map_err(at(from))
+    change_when_free(from, || fs::rename(from, to)).map_err(at(from))
 }
 
 pub(in crate::driver) fn create_file(path: &Path) -> io::Result<File> {
@@ -74,7 +82,8 @@ pub(in crate::driver) fn open_file(path: &Path) -> io::Result<File> {
 
 fn open_or_create(path: &Path) -> io::Result<File> {
     if_simulated!(|process| simulated::tree::open_or_create(process, path).map(File::Simulated));
-    fs::File::options().write(true).create(true).truncate(false).open(path).map(File::Real)
+    open_when_free(path, || fs::File::options().write(true).create(true).truncate(false).open(path))
+        .map(File::Real)
 }
 
 /// An exclusive lock on a file. Public types that hold one are unwind safe, also with the feature `testing`.

@@ -126,8 +126,9 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// Once its directory is moved or deleted, a write fails with [`StoreError::LostDirectory`].
 /// If only the newest segment is deleted or replaced, the store writes it anew before it acknowledges a batch, and when it is dropped.
 /// That waits for space and for a file descriptor without a limit. A write to a snapshot waits up to 30 s for a descriptor.
-/// On Windows, nobody can move or delete the head and the newest segment of an open store. If another program keeps the store from opening,
-/// renaming or deleting a file there, the store waits for up to 5 s. It misses a copy that replaces a segment in the instant of its creation.
+/// On Windows, nobody can move or delete the head and the newest segment of an open store. If another program keeps the store from opening
+/// or renaming a file there, each attempt waits for up to 5 s, and a write then fails. A dead file is deleted once its readers have left. The store
+/// misses a copy that replaces a segment in the instant of its creation.
 ///
 /// ```
 /// use quorate::driver::{Store, WalStore};
@@ -295,7 +296,7 @@ impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> WalStore<
     /// `directory` can read the store.
     ///
     /// # Errors
-    /// [`StoreError::Exists`] if the directory holds anything but `lost+found` and `.DS_Store`; it is then unchanged.
+    /// [`StoreError::Exists`] if the directory holds anything but what the system puts there, such as `lost+found`; it is then unchanged.
     /// [`StoreError::Apply`] and [`StoreError::Encode`] if a record is invalid. [`StoreError::Locked`] if another
     /// creation is running. [`StoreError::Io`] if the disk failed.
     pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {

@@ -2,17 +2,13 @@
 
 use std::fs::{self, File};
 use std::os::windows::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use quorate::driver::{Store, StoreError, WalStore};
-use quorate::durable::{DurableState, Identity, Record};
-use quorate::id::{ClusterId, LogId, NodeId};
-use tempfile::TempDir;
+use quorate::driver::Store;
 
-const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
-const LOG: LogId = LogId(0);
+use crate::fixture::Fixture;
 
 #[test]
 fn the_room_of_the_volume_is_measured() {
@@ -34,7 +30,7 @@ fn the_store_deletes_a_segment_that_it_has_held() {
     let mut fixture = Fixture::new();
     let first = fixture.newest_segment();
     fixture.fill_segment().unwrap();
-    fixture.store.write(&[Record::Discard { log: LOG, upto: fixture.last }]).unwrap();
+    fixture.discard();
     drop(fixture.store);
     assert!(!first.exists());
 }
@@ -58,7 +54,7 @@ fn a_reader_that_stays_fails_the_write_and_loses_nothing() {
     let mut fixture = Fixture::new();
     let reader = open_as_c_does(&fixture.path("next.log.new"));
     let error = fixture.fill_segment().unwrap_err().to_string();
-    assert!(error.contains("beginning a segment"), "{error}");
+    assert!(error.contains("beginning a segment") && error.contains("next.log.new"), "{error}");
     drop(reader);
     fixture.assert_whole();
 }
@@ -96,49 +92,4 @@ fn open_as_c_does(path: &Path) -> File {
         .share_mode(SHARE_READ_AND_WRITE)
         .open(path)
         .unwrap()
-}
-
-struct Fixture {
-    store: WalStore<(), String>,
-    /// The last acknowledged entry.
-    last: u64,
-    directory: TempDir,
-}
-
-impl Fixture {
-    fn new() -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        WalStore::<(), String>::create(directory.path(), IDENTITY, &[]).unwrap();
-        Self { store: WalStore::open(directory.path(), IDENTITY).unwrap(), last: 0, directory }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
-    fn newest_segment(&self) -> PathBuf {
-        let paths = fs::read_dir(&self.directory).unwrap().map(|entry| entry.unwrap().path());
-        paths.filter(|path| path.extension() == Some("log".as_ref())).max().unwrap()
-    }
-
-    fn append(&mut self) -> Result<(), StoreError> {
-        self.store.write(&[Record::append(LOG, self.last + 1, "x".repeat(500_000))])?;
-        self.last += 1;
-        Ok(())
-    }
-
-    /// Writes until the next segment has begun.
-    fn fill_segment(&mut self) -> Result<(), StoreError> {
-        let segment = self.newest_segment();
-        while self.newest_segment() == segment {
-            self.append()?;
-        }
-        Ok(())
-    }
-
-    fn assert_whole(self) {
-        drop(self.store);
-        let reopened = WalStore::<(), String>::open(self.directory.path(), IDENTITY).unwrap();
-        assert_eq!(reopened.last_entry(LOG).unwrap().map(|(index, _)| index), Some(self.last));
-    }
 }

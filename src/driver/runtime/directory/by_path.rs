@@ -81,7 +81,8 @@ impl Descriptor {
     pub(super) fn open_file(&self, name: &str, access: Access, _: &Permissions) -> io::Result<File> {
         let mut options = File::options();
         options.read(true).write(access != Access::Read).create(access == Access::Create);
-        open_when_free(|| options.open(self.0.join(name)))
+        let path = self.0.join(name);
+        open_when_free(&path, || options.open(&path))
     }
 
     pub(super) fn hold(&self, name: &str) -> io::Result<Hold> {
@@ -89,11 +90,12 @@ impl Descriptor {
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        change_when_free(|| fs::rename(self.0.join(from), self.0.join(to)))
+        let from = self.0.join(from);
+        change_when_free(&from, || fs::rename(&from, self.0.join(to)))
     }
 
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
-        change_when_free(|| fs::remove_file(self.0.join(name)))
+        fs::remove_file(self.0.join(name))
     }
 
     /// Nothing is synced: after a power cut, the names are as durable as the file system has made them.

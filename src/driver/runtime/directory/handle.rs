@@ -82,6 +82,7 @@ impl DirectoryHandle {
         dispatch!(self, directory => directory.rename(from, to))
     }
 
+    /// Does not wait for another program that has the file open.
     pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
         dispatch!(self, directory => directory.remove(name))
     }

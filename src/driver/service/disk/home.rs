@@ -75,7 +75,10 @@ impl Home {
         tree::sync_directory(&self.path)?;
         let older =
             numbers.into_iter().filter(|number| *number < current).map(|number| self.numbered(number));
-        [INCOMING, OUTGOING, BACKUP].into_iter().try_for_each(|name| tree::remove(&self.join(name)))?;
+        // Whatever remains of one is deleted before its next use.
+        for name in [INCOMING, OUTGOING, BACKUP] {
+            tree::remove_unless_in_use(&self.join(name))?;
+        }
         Ok((current, older.collect()))
     }
 

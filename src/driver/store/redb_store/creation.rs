@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::last_batch::{self, LastBatch};
 use super::{FILE, FORMAT, META, RedbStore, Tables, io};
 use crate::driver::runtime::directory::{
-    Access, DirectoryHandle, FINDER_SETTINGS, LOST_AND_FOUND, UNFINISHED_DATABASE as UNFINISHED,
+    Access, DirectoryHandle, SYSTEM_NAMES, UNFINISHED_DATABASE as UNFINISHED,
 };
 use crate::driver::store::StoreError;
 use crate::driver::store::directory::create_directory;
@@ -28,7 +28,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
     /// `directory` can read the store.
     ///
     /// # Errors
-    /// [`StoreError::Exists`] if the directory holds anything but `lost+found` and `.DS_Store`; it is then unchanged.
+    /// [`StoreError::Exists`] if the directory holds anything but what the system puts there, such as `lost+found`; it is then unchanged.
     /// [`StoreError::Apply`] and [`StoreError::Encode`] if a record is invalid. [`StoreError::Io`] if the disk failed, or another creation is
     /// running.
     pub fn create(directory: &Path, identity: Identity, records: &[Record<V, E>]) -> Result<(), StoreError> {
@@ -66,10 +66,7 @@ fn refuse_existing(directory: &DirectoryHandle) -> Result<(), StoreError> {
     let names = directory.list().map_err(|error| io(DOING, error))?;
     let interrupted = names.contains_key(UNFINISHED);
     let is_left_over = |name: &str| name == UNFINISHED || (interrupted && name == last_batch::FILE);
-    match names
-        .keys()
-        .find(|name| !is_left_over(name) && !matches!(name.as_str(), LOST_AND_FOUND | FINDER_SETTINGS))
-    {
+    match names.keys().find(|name| !is_left_over(name) && !SYSTEM_NAMES.contains(&name.as_str())) {
         Some(name) => Err(StoreError::Exists { path: directory.path().join(name) }),
         None => Ok(()),
     }

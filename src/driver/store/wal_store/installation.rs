@@ -23,9 +23,7 @@ use super::reading::repeated;
 use super::volume::{Access, Volume};
 use super::writing::{Checkpoint, NEXT_SEGMENT};
 use super::{Format, Sizes, Wal, failed};
-use crate::driver::runtime::directory::{
-    DATABASE, FINDER_SETTINGS, LAST_BATCH, LOST_AND_FOUND, UNFINISHED_DATABASE,
-};
+use crate::driver::runtime::directory::{DATABASE, LAST_BATCH, SYSTEM_NAMES, UNFINISHED_DATABASE};
 use crate::driver::store::StoreError;
 use crate::durable::{Identity, Record};
 
@@ -128,9 +126,9 @@ fn refuse_existing(volume: &dyn Volume) -> Result<(), StoreError> {
     // An older release may have begun to create a database here. The first opening deletes both of its files.
     let is_database_interrupted = names.contains_key(UNFINISHED_DATABASE);
     let is_allowed = |name: &str| match name {
-        LOST_AND_FOUND | FINDER_SETTINGS | UNFINISHED_DATABASE | head::UNFINISHED => true,
+        UNFINISHED_DATABASE | head::UNFINISHED => true,
         LAST_BATCH => is_database_interrupted,
-        _ => is_interrupted && is_data(name),
+        _ => SYSTEM_NAMES.contains(&name) || (is_interrupted && is_data(name)),
     };
     match names.keys().rfind(|name| !is_allowed(name)) {
         Some(name) => Err(StoreError::Exists { path: volume.path().join(name) }),

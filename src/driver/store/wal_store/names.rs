@@ -19,7 +19,7 @@ use super::{Wal, failed};
 use crate::driver::runtime::directory::Claim;
 use crate::driver::runtime::log::warn;
 use crate::driver::runtime::reached;
-use crate::driver::runtime::sharing::{Hold, may_be_in_use};
+use crate::driver::runtime::sharing::{Hold, is_still_in_use};
 use crate::driver::store::directory::check_claim;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
@@ -184,14 +184,14 @@ impl Renewal<'_> {
                 fill_file(&mut **file, bytes, self.length)
             };
             while let Err(error) = outwait(self.volume, is_shortage, &mut write) {
-                if !is_shortage(&error) {
+                if !is_shortage(&error) && !is_still_in_use(&error) {
                     return Err(error);
                 }
                 self.warn_of(&error);
             }
             self.check_claim()?;
             while let Err(error) = self.volume.rename(NEXT_SEGMENT, &name) {
-                if !may_be_in_use(&error) {
+                if !is_still_in_use(&error) {
                     return Err(error);
                 }
                 self.warn_of(&error);

@@ -158,6 +158,10 @@ impl Wal {
             wal.names.held_segment = held_segment;
             wal.names.is_writable = true;
             wal.names.last_frame = last_frame.start as u64;
+            // On Windows a reader may keep a file for long, which must not prevent the start.
+            if cfg!(windows) {
+                wal.reclaim();
+            }
             let dead = wal.take_dead_files().into_iter().map(FileId::name);
             let left_over = [NEXT_SEGMENT, LAST_BATCH, UNFINISHED_DATABASE].map(str::to_owned);
             for name in dead.chain(left_over).filter(|name| names.contains_key(name)) {

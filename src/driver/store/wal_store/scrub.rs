@@ -13,6 +13,7 @@ use super::index::{Extent, FileId, Span};
 use super::volume::{Access, is_out_of_descriptors};
 use super::{Wal, failed, head};
 use crate::driver::runtime::Stopwatch;
+use crate::driver::runtime::sharing::is_still_in_use;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
@@ -157,7 +158,7 @@ impl Wal {
         loop {
             match is_sound(self) {
                 Ok(verdict) => return Some(verdict),
-                Err(error) if is_out_of_descriptors(&error) => return None,
+                Err(error) if is_inconclusive(&error) => return None,
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {
                     return Some(false);
                 }
@@ -203,7 +204,7 @@ impl Wal {
                 let sound = self.entries(group, log, &extent, &bytes, first).position(|entry| entry.is_err());
                 sound.map(|sound| (log, first + sound as u64))
             }
-            Err(error) => (!is_out_of_descriptors(&error)).then_some((log, first)),
+            Err(error) => (!is_inconclusive(&error)).then_some((log, first)),
         };
         if unreadable.is_some() {
             // A copy from before the damage would hide it from the next load.
@@ -248,4 +249,9 @@ impl Wal {
         self.failed = false;
         Ok(())
     }
+}
+
+/// Whether a read has failed for a reason that says nothing about the file.
+fn is_inconclusive(error: &io::Error) -> bool {
+    is_out_of_descriptors(error) || is_still_in_use(error)
 }

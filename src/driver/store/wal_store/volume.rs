@@ -11,13 +11,16 @@ use std::sync::Arc;
 
 use crate::driver::runtime::directory::{Claim, DATABASE, DirectoryHandle};
 use crate::driver::runtime::files::File;
-use crate::driver::runtime::monitor::{Channel, block_on};
-use crate::driver::runtime::sharing::Hold;
+use crate::driver::runtime::monitor::{Channel, block_for};
+use crate::driver::runtime::sharing::{Hold, change_when_free, may_be_in_use};
 use crate::driver::runtime::{Joinable, block_thread, spawn_joinable};
 use crate::driver::store::StoreError;
 use crate::driver::store::directory::open_directory;
 
 pub(super) use crate::driver::runtime::directory::{Access, FileStatus};
+
+/// How often the deletion of a file that another program has open is repeated.
+const DELETION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A directory. Changes of its names are durable only after [`sync`](Self::sync).
 pub(super) trait Volume: Send + Sync {
@@ -111,7 +114,7 @@ impl Volume for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.handle.remove(name)
+        change_when_free(&self.path().join(name), || self.handle.remove(name))
     }
 
     fn remove_later(&mut self, name: &str) {
@@ -119,17 +122,13 @@ impl Volume for Directory {
             let names = Arc::new(Channel::<String>::new());
             let queued = Arc::clone(&names);
             let handle = self.handle.clone();
-            let work = move || {
-                while let Some(name) = block_on(queued.pop()) {
-                    delete(&handle, &name);
-                }
-            };
+            let work = move || delete_all(&handle, &queued);
             let thread = spawn_joinable("quorate-delete".to_owned(), Box::new(work));
             self.deleter = thread.ok().map(|thread| (names, thread));
         }
         match &self.deleter {
             Some((names, _)) => names.push(name.to_owned(), usize::MAX),
-            None => delete(&self.handle, name),
+            None => report_deletion(&self.handle, name, self.remove(name)),
         }
     }
 
@@ -159,8 +158,29 @@ impl Drop for Directory {
     }
 }
 
-fn delete(directory: &DirectoryHandle, name: &str) {
-    if let Err(error) = directory.remove(name)
+/// Deletes the files of `queue` until it is closed. A file that another program has open delays no other.
+fn delete_all(directory: &DirectoryHandle, queue: &Channel<String>) {
+    let mut remaining = Vec::new();
+    let mut is_closed = false;
+    while !is_closed {
+        let patience = if remaining.is_empty() { Duration::MAX } else { DELETION_INTERVAL };
+        match block_for(patience, queue.pop()) {
+            Some(Some(name)) => remaining.push(name),
+            Some(None) => is_closed = true,
+            None => {}
+        }
+        remaining.retain(|name| match directory.remove(name) {
+            Err(error) if may_be_in_use(&error) && !is_closed => true,
+            result => {
+                report_deletion(directory, name, result);
+                false
+            }
+        });
+    }
+}
+
+fn report_deletion(directory: &DirectoryHandle, name: &str, result: io::Result<()>) {
+    if let Err(error) = result
         && error.kind() != ErrorKind::NotFound
     {
         event!(
