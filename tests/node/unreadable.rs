@@ -84,3 +84,16 @@ fn a_message_need_not_read_back_as_the_same_bytes_or_value() {
     assert_eq!(reported(vec![in_any_order]).len(), 0);
     assert_eq!(reported(vec![f64::NAN]).len(), 0);
 }
+
+#[cfg(feature = "std")]
+#[test]
+fn the_warning_does_not_claim_that_nothing_was_sent() {
+    use quorate::driver::{LoopAction, MemoryStore, poll_with_store};
+
+    let mut node = WireNode::recover_with(options(ONE), (), |()| Ok(Sender(PhantomData))).unwrap();
+    let mut store = MemoryStore::default();
+    node.request(serde_json::Value::Bool(true), Time::ZERO);
+    let mut poll = || poll_with_store(&mut node, &mut store, || Time::ZERO).unwrap();
+    assert!(matches!(poll(), Some(LoopAction::Warn(text)) if text.contains("cannot be decoded")));
+    assert!(matches!(poll(), Some(LoopAction::Send { .. })));
+}

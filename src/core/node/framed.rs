@@ -54,7 +54,8 @@ pub enum WireAction<Mc: Machine> {
     ///
     /// With [`EncodeError::Unreadable`], this node cannot decode its own message, so a peer with the same types drops it.
     /// Postcard has no names or types: it cannot read `serde_json::Value`, serde's `tag` or `untagged`, or a field that
-    /// `skip_serializing_if` omits. The packets are still sent, because a peer with other types may read them.
+    /// `skip_serializing_if` omits. The packets are still sent, because a peer with other types may read them. Without such a field,
+    /// a few values read back as other values instead. Only [`wire::check`](crate::wire::check) finds those.
     Unsendable {
         /// The receiver.
         to: NodeId,

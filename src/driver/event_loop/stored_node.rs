@@ -9,6 +9,7 @@ use crate::id::{LogId, NodeId};
 use crate::machine::Machine;
 use crate::node::{WireAction, WireNode};
 use crate::time::Time;
+use crate::wire::EncodeError;
 
 /// What [`poll_with_store`] leaves to its event loop.
 #[allow(clippy::exhaustive_enums, reason = "a loop that skipped an action would break the machine")]
@@ -51,6 +52,10 @@ where
                 return Ok(Some(LoopAction::Send { to, packet, is_urgent }));
             }
             WireAction::Notify(notice) => return Ok(Some(LoopAction::Notify(notice))),
+            WireAction::Unsendable { to, error: EncodeError::Unreadable } => {
+                let remedy = "change its type or its serde attributes until it passes `wire::check`";
+                return Ok(Some(LoopAction::Warn(format!("a message to {to} cannot be decoded: {remedy}"))));
+            }
             WireAction::Unsendable { to, error } => {
                 return Ok(Some(LoopAction::Warn(format!("a message to {to} was not sent: {error}"))));
             }
