@@ -1,9 +1,9 @@
 //! The readiness of replicas in an event loop of the application.
 
-use quorate::id::{NodeId, RequestId};
+use quorate::id::{LogId, NodeId, RequestId};
 use quorate::raft::{self, Index};
 use quorate::replicated::readiness::{Condition, WatchedReplica};
-use quorate::replicated::{Config, Member, Request};
+use quorate::replicated::{Config, Halt, Member, Request};
 
 use crate::fixture::MTU;
 use crate::links::{CLUSTER, MILLISECOND, Path, SECOND, Sites};
@@ -12,7 +12,12 @@ use crate::service::Values;
 type Watched = Sites<WatchedReplica<Values>>;
 
 fn cluster(voters: usize) -> Watched {
-    let config = Config::new(raft::Config::new(CLUSTER, (0..voters as u64).map(NodeId)));
+    cluster_with(voters, |_| {})
+}
+
+fn cluster_with(voters: usize, configure: fn(&mut raft::Config)) -> Watched {
+    let mut config = Config::new(raft::Config::new(CLUSTER, (0..voters as u64).map(NodeId)));
+    configure(&mut config.raft);
     let seed = 1;
     Sites::new(voters, MTU, seed, move |me| Member { me, config: config.clone().into() })
 }
@@ -97,4 +102,18 @@ fn a_restarted_replica_is_ready_only_with_what_it_missed() {
     }
     assert!(knew_the_goal);
     assert!(sites.machine(follower).is_ready());
+}
+
+#[test]
+fn a_halted_replica_is_stopped() {
+    let mut sites = cluster_with(3, |raft| raft.max_cached_entries = 1);
+    sites.run(3 * SECOND);
+    (0..5).for_each(|_| write(&mut sites, 0));
+    sites.run(SECOND);
+    (0..3).for_each(|at| sites.crash(at));
+    sites.start(0);
+    sites.request(0, Request::Damaged { log: LogId(0), index: 2 });
+    sites.run(SECOND);
+    assert_eq!(sites.machine(0).replica().halt(), Some(Halt::Damaged(Index(2))));
+    assert_eq!(*sites.machine(0).condition(), Condition::Stopped);
 }

@@ -31,6 +31,7 @@ pub(crate) fn serve(
     let started = Instant::now();
     let now = || Time::ZERO.after(started.elapsed());
     let mut clients = BTreeMap::new();
+    let mut probers = Vec::new();
     let mut ids = (0..).map(RequestId);
     loop {
         while let Some(action) = poll_with_store(&mut node, &mut store, now)? {
@@ -47,6 +48,10 @@ pub(crate) fn serve(
                 LoopAction::Warn(warning) => eprintln!("{warning}"),
             }
         }
+        // Only now: the condition is that of the last step, and the timers that were due have just run.
+        for prober in probers.drain(..) {
+            let _ = socket.send_to(format!("{}\n", node.machine().condition()).as_bytes(), prober);
+        }
         // Take all datagrams that have arrived, so that one sync serves them.
         let patience = node.deadline().map_or(Duration::MAX, |deadline| deadline.since(now()));
         for (from, datagram) in inbox.recv_timeout(patience).into_iter().chain(inbox.try_iter().take(QUEUE)) {
@@ -54,8 +59,7 @@ pub(crate) fn serve(
                 Ok(_) => {}
                 // A datagram without a frame comes from a client.
                 Err(PacketError::Frame(FrameError::Magic)) if lines::is_probe(&datagram) => {
-                    let reply = format!("{}\n", node.machine().condition());
-                    let _ = socket.send_to(reply.as_bytes(), from);
+                    probers.push(from)
                 }
                 Err(PacketError::Frame(FrameError::Magic)) => {
                     let id = ids.next().ok_or("no id is left")?;
