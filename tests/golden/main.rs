@@ -24,6 +24,7 @@ mod record_map;
 mod replicated;
 #[cfg(feature = "rpc")]
 mod rpc;
+mod word_size;
 mod workflow;
 mod write_offs;
 
