@@ -18,9 +18,21 @@ const STEADY_INTERVAL: Duration = Duration::from_millis(125);
 const RECOVERY: Duration = Duration::from_secs(30);
 const JUDGED: Duration = Duration::from_secs(5);
 
+/// What becomes of the writes of a burst that exceed the capacity.
+#[derive(Clone, Copy)]
+pub enum Excess {
+    Refused,
+    /// Their client repeats them, so nearly all are served. At a lower capacity, that takes longer in proportion.
+    Repeated,
+}
+
 /// `write` sends one command of [`COMMAND_BYTES`].
-pub async fn assert_recovery<H: Daemon, F, T, E>(sim: Sim, nodes: &SimNodes<H>, write: fn(&H) -> F)
-where
+pub async fn assert_recovery<H: Daemon, F, T, E>(
+    sim: Sim,
+    nodes: &SimNodes<H>,
+    excess: Excess,
+    write: fn(&H) -> F,
+) where
     F: Future<Output = Result<T, E>> + Send + 'static,
     T: Debug,
     E: Debug,
@@ -31,7 +43,10 @@ where
     sim.note(format_args!("a burst of {writes} writes in {length:?}"));
     // Some seeds draw limits under which the nodes cannot fill the link.
     let interval = (2 * time_of_a_write(sim, nodes, write).await).clamp(STEADY_INTERVAL, 2 * STEADY_INTERVAL);
-    let recovered = length + RECOVERY;
+    let recovered = match excess {
+        Excess::Refused => length + RECOVERY,
+        Excess::Repeated => length + RECOVERY.mul_f64(interval.div_duration_f64(STEADY_INTERVAL)),
+    };
     let steady = (0..).map(|at| interval * at).take_while(|time| *time < recovered + JUDGED);
     let mut arrivals: Vec<_> = steady.chain((0..writes).map(|at| length * at / writes)).collect();
     arrivals.sort();

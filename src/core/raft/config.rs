@@ -77,7 +77,7 @@ pub struct Config {
     /// The largest chunk of a snapshot, in bytes. Each chunk is one request, one record and one message.
     pub max_chunk_bytes: usize,
     /// How many of the entries that a snapshot contains stay in the log. A follower that lacks no more than these needs no
-    /// snapshot.
+    /// snapshot. With fewer than [`Self::max_append_entries`], one whose long append fills its window may need snapshot after snapshot.
     pub trailing_entries: u64,
     /// The most unanswered [reads](super::Request::Read) of this node's application. Further ones are refused.
     pub max_pending_reads: usize,

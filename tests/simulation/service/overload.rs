@@ -6,7 +6,7 @@ use quorate::replicated::{Cause, Error, StateMachine};
 use quorate::testing::simulation::{Fault, Simulation};
 
 use super::fixture::{Counter, MILLISECOND, SECOND, SLOW, SLOW_TIME, elected, health, scripted};
-use crate::bursts::{COMMAND_BYTES, OVERLOADED, assert_recovery};
+use crate::bursts::{COMMAND_BYTES, Excess, OVERLOADED, assert_recovery};
 use crate::sites::SLOWEST;
 
 #[test]
@@ -14,7 +14,7 @@ use crate::sites::SLOWEST;
 fn workload_with_a_burst() {
     Simulation::new(0..12).must_reach([OVERLOADED]).run(async |sim| {
         let write = |service: &Service<Sink>| service.write("x".repeat(COMMAND_BYTES));
-        assert_recovery(sim, &sim.service(3), write).await;
+        assert_recovery(sim, &sim.service(3), Excess::Refused, write).await;
     });
 }
 
