@@ -17,10 +17,11 @@ impl Bank {
         let sim = self.sim;
         let Some(size) = sim.vary("burst", None, &[Some(30), Some(150)]) else { return };
 
-        // The drawn limits and links determine the capacity. One transfer at a time is within it.
+        // The drawn limits and links determine the capacity. One transfer at a time is within it. But its commits continue
+        // after its reply, and the smallest limits have no room for the next transfer meanwhile.
         let began = sim.now();
         self.transfer(transactions, &ALL).await.expect("before the burst");
-        let interval = SHORTEST_INTERVAL.max(sim.now() - began);
+        let interval = SHORTEST_INTERVAL.max((sim.now() - began) * 3 / 2);
         let end = RECOVERY + interval * JUDGED_TRANSFERS;
         let mut arrivals = vec![Duration::ZERO; size];
         arrivals.extend((1..).map(|number| interval * number).take_while(|at| *at < end));
