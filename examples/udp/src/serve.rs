@@ -59,7 +59,7 @@ pub(crate) fn serve(
                 Ok(_) => {}
                 // A datagram without a frame comes from a client.
                 Err(PacketError::Frame(FrameError::Magic)) if lines::is_probe(&datagram) => {
-                    probers.push(from)
+                    probers.push(from);
                 }
                 Err(PacketError::Frame(FrameError::Magic)) => {
                     let id = ids.next().ok_or("no id is left")?;
