@@ -66,6 +66,15 @@ fn an_announced_outage_limits_only_its_own_rounds() {
     }
 }
 
+#[test]
+fn a_pause_leaves_a_window_that_is_full_of_successes() {
+    let mut breaker = Breaker::new(Config::consecutive(1)).unwrap();
+    call(&mut breaker, Outcome::Succeeded, None, Time::ZERO);
+    call(&mut breaker, Outcome::Ignored, Some(SECOND), Time::ZERO);
+    call(&mut breaker, Outcome::Succeeded, None, Time::ZERO);
+    assert_eq!(call(&mut breaker, Outcome::Failed, None, Time::ZERO), Some(Change::Opened { wait: MINUTE }));
+}
+
 proptest! {
     #[test]
     fn the_latest_pause_in_the_window_limits_the_open_time(

@@ -273,6 +273,7 @@ impl Breaker {
             Outcome::Ignored | Outcome::Cancelled => return Ok(None),
         };
         if !failed && !slow && self.window.is_full_of_successes(&self.config) {
+            self.age_outage(1);
             return Ok(None);
         }
         Ok(self.count(Sample { failed, slow }, now, choose))
