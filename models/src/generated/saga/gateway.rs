@@ -169,6 +169,7 @@ impl World {
         self.late.extend(self.group.delivered.drain(..).filter(|(.., message)| is_forwarding(message)));
         self.group.network.extend(self.late.drain(..));
         self.settle();
+        self.list_all();
 
         let callers = &self.group.application;
         assert_eq!(
@@ -206,6 +207,14 @@ impl World {
             self.start(follower, 0);
             self.settle();
         }
+    }
+
+    /// A saga can end without a call, and a crash can lose the notice of that end. Only a list then shows it to the callers.
+    fn list_all(&mut self) {
+        let (leader, _) = self.leader_and_follower();
+        let id = self.next_id();
+        self.submit(leader, Command::List { id, filter: Filter::All, after: SagaId(0), limit: usize::MAX });
+        self.settle();
     }
 
     /// The followers receive a start, but the leader is deposed before it learns that.
