@@ -52,6 +52,15 @@ impl Fixture {
         self.store.write(&[Record::Discard { log: LOG, upto: self.last }]).unwrap();
     }
 
+    /// The indexes that one whole scrub reports.
+    pub fn unreadable_entries(&mut self) -> Vec<u64> {
+        let mut indexes = Vec::new();
+        while let Some(step) = self.store.scrub().unwrap().filter(|step| !step.is_last) {
+            indexes.extend(step.unreadable.map(|(_, index)| index));
+        }
+        indexes
+    }
+
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }

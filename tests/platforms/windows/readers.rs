@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::driver::WalStore;
 use quorate::driver::service::{Batch, DiskStateMachine, Fallible, Setup};
-use quorate::driver::{Store, WalStore};
 
 use crate::fixture::{Fixture, IDENTITY};
 
@@ -68,10 +68,13 @@ fn the_scrub_does_not_take_a_file_in_use_for_damage() {
     let mut fixture = Fixture::new();
     let first = fixture.newest_segment();
     fixture.fill_segment().unwrap();
-    let _reader = read(&first, SHARE_NOTHING);
-    while let Some(step) = fixture.store.scrub().unwrap().filter(|step| !step.is_last) {
-        assert_eq!(step.unreadable, None);
-    }
+    let reader = read(&first, SHARE_NOTHING);
+    assert_eq!(fixture.unreadable_entries(), []);
+
+    // The scrub does read that file.
+    drop(reader);
+    File::create(&first).unwrap();
+    assert_eq!(fixture.unreadable_entries().first(), Some(&1));
 }
 
 #[test]

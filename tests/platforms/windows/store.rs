@@ -12,7 +12,10 @@ use crate::fixture::Fixture;
 
 #[test]
 fn the_room_of_the_volume_is_measured() {
-    assert!(Fixture::new().store.free_bytes().is_some_and(|bytes| bytes > 0));
+    let fixture = Fixture::new();
+    let free = fixture.store.free_bytes().unwrap();
+    let total = fs4::total_space(fixture.directory.path()).unwrap();
+    assert!(0 < free && free < total, "{free} of {total} bytes are free");
 }
 
 #[test]
