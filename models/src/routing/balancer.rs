@@ -47,6 +47,9 @@ pub(super) const ALWAYS: &[&str] = &[
     TRAFFIC,
 ];
 
+/// The number that [`Outcome::Rejected`] documents.
+const REJECTIONS_THAT_WIN_NO_CALLS: u8 = 8;
+
 pub(super) fn sometimes() -> Property<RoutingSpec> {
     Property::sometimes("a call outlives its endpoint", |world| {
         let history = &world.history().balancer;
@@ -77,6 +80,8 @@ pub(super) struct History {
     failed_trials: BTreeSet<EndpointId>,
     /// The endpoints that have failed any call, and have not answered since.
     failed: BTreeSet<EndpointId>,
+    /// The rejections of each endpoint since its last success, if the strategy weighs loads.
+    rejections: BTreeMap<EndpointId, u8>,
     ended: Option<Token>,
     current: BTreeMap<Arc<str>, EndpointId>,
     highest_id: Option<EndpointId>,
@@ -153,6 +158,11 @@ impl History {
                 if held.is_some() && setup.has_late_retries {
                     self.follow_failures(token.endpoint(), *outcome, was_trial);
                 }
+                if held.is_some()
+                    && matches!(setup.config.strategy, Strategy::LeastConnections | Strategy::Hash)
+                {
+                    self.follow_rejections(token.endpoint(), *outcome);
+                }
                 self.ended = held.map(|at| self.tokens.remove(at).0).or(self.ended.take());
                 let was_ejected = |id| before.status().any(|of| of.id == id && of.is_ejected);
                 let mut others = status.iter().filter(|of| of.id != token.endpoint());
@@ -217,6 +227,15 @@ impl History {
         }
     }
 
+    fn follow_rejections(&mut self, id: EndpointId, outcome: Outcome) {
+        if outcome == Outcome::Rejected {
+            let count = self.rejections.entry(id).or_default();
+            *count = REJECTIONS_THAT_WIN_NO_CALLS.min(*count + 1);
+        } else if outcome == Outcome::Succeeded {
+            self.rejections.remove(&id);
+        }
+    }
+
     fn updated(&mut self, endpoints: &[Endpoint], status: &[EndpointStatus]) -> Result<(), &'static str> {
         (self.shares, self.updates) = ((self.picks == 0).then(BTreeMap::new), self.updates + 1);
         let current = status.iter().filter(|of| !of.is_draining);
@@ -271,6 +290,11 @@ impl History {
         // The remaining properties are those of the strategy among all candidates.
         if !config.slow_start.is_zero() || next_priority.is_some() {
             return Ok(());
+        }
+        // An endpoint that only rejects is idle, but need not relieve one that serves.
+        let serves = |of: &EndpointStatus| self.rejections.get(&of.id) != Some(&REJECTIONS_THAT_WIN_NO_CALLS);
+        if serves(picked) && !picked.is_failing {
+            candidates.retain(|of| serves(of));
         }
         let weight = |of: &EndpointStatus| u64::from(of.endpoint.weight);
         let (total, load): (u64, _) =
