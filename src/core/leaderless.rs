@@ -21,7 +21,7 @@
 //!   once, and an emptied disk is [excluded](Status::Excluded) until it is [rebuilt](Request::Rebuild).
 //!
 //! An older copy of a disk has the id of the original, and is not detected. Never restore one: rebuild an empty store.
-//! Rebuild every emptied store before you replace another disk: [`Request::Rebuild`] has the reason.
+//! Rebuild every emptied store before you replace a working disk: [`Request::Rebuild`] has the reason.
 //!
 //! # Example
 //! ```
