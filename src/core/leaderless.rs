@@ -21,7 +21,6 @@
 //!   once, and an emptied disk is [excluded](Status::Excluded) until it is [rebuilt](Request::Rebuild).
 //!
 //! An older copy of a disk has the id of the original, and is not detected. Never restore one: rebuild an empty store.
-//! Rebuild every emptied store before you replace a working disk: [`Request::Rebuild`] has the reason.
 //!
 //! # Example
 //! ```
@@ -141,6 +140,10 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             // Every message waits for this record, so no id or tag of this run can appear in another one.
             self.membership.run = self.membership.run.wrapping_add(1);
             self.persist_membership(cx);
+            if self.membership.standing == Standing::Excluded {
+                // An application that rebuilds on this notice may have crashed before it did.
+                cx.notify(Notice::Status(Status::Excluded));
+            }
             self.join(cx);
         }
         match input {
@@ -176,7 +179,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         match self.membership.standing {
             Standing::Counting => Status::Counting,
             Standing::Rebuilding => Status::Rebuilding,
-            Standing::New if self.joining.is_excluded => Status::Excluded,
+            Standing::Excluded => Status::Excluded,
             Standing::New => Status::Founding,
         }
     }
@@ -211,15 +214,11 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             return cx.notify_immediate(reject(Rejection::NotAMember));
         };
         match body {
-            Body::Join { quorums, receiver, replaces } => {
-                if quorums != self.membership.quorums {
-                    cx.notify_immediate(reject(Rejection::OtherQuorums));
-                } else if receiver == Some(self.membership.store) {
-                    self.register(slot, replaces, store, cx);
-                }
-                let (quorums, registered) = (self.membership.quorums.clone(), self.store_at(slot));
-                self.send(slot, Body::Known { quorums, asker: store, registered }, cx);
+            Body::Join { quorums, .. } if quorums != self.membership.quorums => {
+                cx.notify_immediate(reject(Rejection::OtherQuorums));
+                self.introduce(slot, store, cx);
             }
+            Body::Join { receiver, replaces, .. } => self.on_join(slot, store, receiver, replaces, cx),
             Body::Known { quorums, .. } if quorums != self.membership.quorums => {
                 cx.notify_immediate(reject(Rejection::OtherQuorums));
             }

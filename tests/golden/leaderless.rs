@@ -46,6 +46,9 @@ fn leaderless_messages_and_records() {
         Cell::Membership(Membership { quorums: quorums.clone(), store, run: 13, standing, stores })
     });
     same_values("leaderless-record", &[("memberships", cells)]);
+    let stores = vec![None, Some(other), None];
+    let excluded = Membership { quorums, store, run: 13, standing: Standing::Excluded, stores };
+    same_values("leaderless-record", &[("excluded", Cell::Membership(excluded))]);
     same_values(
         "leaderless-record",
         &[("identity", Cell::Identity(Identity { cluster: ClusterId(1), node: NodeId(2) }))],

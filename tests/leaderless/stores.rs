@@ -49,6 +49,96 @@ fn fewer_than_w_disks_can_be_rebuilt_at_once() {
 }
 
 #[test]
+fn two_lost_disks_can_be_rebuilt_one_after_the_other() {
+    let mut fixture = Fixture::new(5, |_| {});
+    fixture.write(A, 1, Some("x")).unwrap();
+    fixture.empty(B);
+    assert_eq!(rebuild(&mut fixture, &[A]), [Status::Counting]);
+    fixture.cluster.request(B, Request::Rebuild);
+    fixture.settle();
+    assert_eq!(fixture.get(B, 1), Ok(Some("x".into())));
+}
+
+/// Three members with R = 1 and W = 3, so that two disks may be lost at once. Key 1 has a value.
+fn read_one() -> Fixture {
+    let mut fixture = Fixture::new(3, |config| (config.quorums.read, config.quorums.write) = (1, 3));
+    fixture.write(A, 1, Some("x")).unwrap();
+    fixture
+}
+
+#[test]
+fn an_exclusion_outlasts_all_stores_that_knew_the_lost_one() {
+    let mut fixture = read_one();
+    fixture.empty(B);
+    for node in [C, A] {
+        assert_eq!(rebuild(&mut fixture, &[node]), [Status::Counting]);
+    }
+    fixture.cluster.crash(B, 0);
+    fixture.cluster.take_notices(B);
+    fixture.cluster.restart(B);
+    fixture.settle();
+    assert_eq!(fixture.cluster.take_notices(B), [Notice::Status(Status::Excluded)]);
+    assert_eq!(fixture.get(B, 1), Err(Error::NotCounting(Status::Excluded)));
+
+    fixture.cluster.request(B, Request::Rebuild);
+    assert_eq!(fixture.get(B, 1), Ok(Some("x".into())));
+}
+
+/// Otherwise the operator would go on to replace A, the only store that knows the predecessor of B.
+#[test]
+fn no_rebuild_ends_before_each_emptied_store_is_excluded() {
+    let mut fixture = read_one();
+    [B, C].into_iter().for_each(|node| fixture.empty(node));
+    fixture.cluster.request(C, Request::Rebuild);
+    for _ in 0..10 {
+        fixture.cluster.deliver_except(|from, to, _| (from, to) == (A, B));
+        fixture.cluster.expire_next();
+    }
+    assert_eq!(fixture.cluster.machine(C).status(), Status::Rebuilding);
+
+    fixture.settle();
+    assert_eq!(
+        [B, C].map(|node| fixture.cluster.machine(node).status()),
+        [Status::Excluded, Status::Counting]
+    );
+}
+
+/// A would count, and be the only store left to know a predecessor of B, although it has told B that it knows none.
+#[test]
+fn a_late_introduction_of_a_lost_store_confirms_nothing() {
+    let is_first_request = |body: &Body<u64, String>| matches!(body, Body::Join { receiver: None, .. });
+    let mut fixture = read_one();
+    [B, A].into_iter().for_each(|node| fixture.empty(node));
+    fixture.cluster.request(A, Request::Rebuild);
+    // B registers A, and only then answers A's first request.
+    let requests = fixture.cluster.network.intercept(|from, to, _| (from, to) == (A, B));
+    fixture.cluster.deliver_except(|from, to, it| (from, to) == (B, A) && !is_first_request(&it.body));
+    requests.into_iter().for_each(|(from, to, message)| fixture.cluster.deliver_to(to, from, message));
+    let late = fixture.cluster.network.intercept(|from, to, _| (from, to) == (B, A));
+    assert!(!late.is_empty());
+
+    fixture.empty(B);
+    fixture.cluster.deliver_except(|from, to, it| from == B && !(to == A && is_first_request(&it.body)));
+    late.into_iter().for_each(|(from, to, message)| fixture.cluster.deliver_to(to, from, message));
+    fixture.cluster.deliver_except(|from, to, _| from == B || to == B);
+    assert_eq!(fixture.cluster.machine(A).status(), Status::Rebuilding);
+
+    fixture.cluster.request(B, Request::Rebuild);
+    fixture.settle();
+    assert_eq!([A, B].map(|node| fixture.local(node, 1)), [Some("x"); 2]);
+}
+
+/// A and B ignore the requests of each other and of C until C's answers arrive.
+#[test]
+fn a_founding_without_losses_needs_no_timer() {
+    let mut fixture = Fixture::new(3, |_| {});
+    [A, B, C].into_iter().for_each(|node| fixture.empty(node));
+    while fixture.cluster.deliver_first(|from, _, it| from != C || !matches!(it.body, Body::Known { .. })) {}
+    fixture.cluster.deliver_all();
+    assert_eq!([A, B, C].map(|node| fixture.cluster.machine(node).status()), [Status::Counting; 3]);
+}
+
+#[test]
 fn a_rebuild_resumes_after_a_crash() {
     let mut fixture = Fixture::new(3, |_| {});
     fixture.write(A, 1, Some("x")).unwrap();

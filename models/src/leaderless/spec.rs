@@ -133,19 +133,6 @@ pub(super) fn is_replacement(disk: &ImageOf<LeaderlessSpec>) -> bool {
     membership(disk).is_some_and(|it| it.store.0 >= NEXT_STORE)
 }
 
-/// Whether no disk but that of `node` shows that some new store has a predecessor.
-fn is_last_witness(world: &World<LeaderlessSpec>, node: NodeId) -> bool {
-    let other_disks = || {
-        let others = world.ids().zip(world.nodes()).enumerate().filter(|(_, (id, _))| *id != node);
-        others.map(|(slot, (_, other))| (slot, other.disk()))
-    };
-    other_disks().filter(|(_, disk)| is_replacement(disk)).any(|(slot, disk)| {
-        let Some(new) = membership(disk).filter(|it| it.standing == Standing::New) else { return false };
-        let mut known = other_disks().filter_map(|(_, witness)| membership(witness)?.stores[slot]);
-        known.all(|store| store == new.store)
-    })
-}
-
 impl Spec for LeaderlessSpec {
     type Machine = Node;
     type History = History;
@@ -241,13 +228,11 @@ impl Environment<Self> for LeaderlessSpec {
         Some(FoundState::from_disk(self, node, disk, 0))
     }
 
-    /// Without rebuilds any number of disks may be lost, if one remains. Rebuilds need fewer than W lost at once, and a member
-    /// that remembers the predecessor of each store whose rebuild has not begun.
-    fn survives_wrong_start(&self, world: &World<Self>, node: NodeId, mistake: Mistake) -> bool {
+    /// Without rebuilds any number of disks may be lost, if one remains. Rebuilds need fewer than W lost at once.
+    fn survives_wrong_start(&self, world: &World<Self>, node: NodeId, _: Mistake) -> bool {
         let lost = world.ids().zip(world.nodes()).filter(|(id, it)| *id == node || !counts(it)).count();
         self.mistaken.contains(&node)
             && lost < if self.rebuilds { self.config.quorums.write } else { self.nodes() }
-            && !(matches!(mistake, Mistake::EmptyDisk) && is_last_witness(world, node))
     }
 
     fn can_expire(&self, _: NodeId, _: &Timer) -> bool {

@@ -39,6 +39,7 @@ pub fn protocol() -> Protocol {
         let (spec, limits) = rebuild(Level::Quick);
         (spec, Limits { in_flight: Some(by_level(level, 3, 3, 4)), crashes: Some(1), ..limits })
     })
+    .world("rotation", "all three disks are lost in turn, two at once", rotation)
     .standard("rebuild-majority", "a rebuild with majorities, and a read", rebuild_majority)
     .standard("whole", "two writes, two reads and a crash", whole)
     .standard("regular", "reads that do not wait for their repair see acknowledged writes", |level| {
@@ -136,6 +137,12 @@ fn rebuild(level: Level) -> Setup {
 fn rebuild_majority(level: Level) -> Setup {
     let spec = LeaderlessSpec { rebuilds: true, ..LeaderlessSpec::new(3, &[&[(0, Put)], &[(2, Get)]]) };
     with_wrong_starts(spec, &[0, 1], 3, 0, by_level(level, 1, 1, 2))
+}
+
+/// With W = N a rebuild can end while another emptied store waits, and then the last of the founders can be lost.
+fn rotation(_: Level) -> Setup {
+    let spec = LeaderlessSpec::new(3, &[]).with_quorums(1, 3, Linearizable);
+    with_wrong_starts(LeaderlessSpec { rebuilds: true, ..spec }, &[0, 1, 2], 2, 0, 3)
 }
 
 fn whole(level: Level) -> Setup {

@@ -110,6 +110,8 @@ pub enum Standing {
     Rebuilding,
     /// The store counts for quorums.
     Counting,
+    /// A member has named an earlier store of this node, and no rebuild has begun.
+    Excluded,
 }
 
 /// A message between members.
@@ -189,7 +191,7 @@ pub enum Body<K, V> {
         quorums: Quorums,
         /// The store that asked.
         asker: StoreId,
-        /// The store that is durably registered for the receiver.
+        /// The store that is durably registered for the receiver. It is the asker only if the request has named the sender's store.
         registered: Option<StoreId>,
     },
     /// Asks for the next entries of a rebuild.

@@ -39,9 +39,6 @@ pub enum Request<K, V> {
     ///
     /// All other members must be running, and N - W + 1 of them must count. So a cluster that has lost W disks at once cannot
     /// be rebuilt: it may have lost acknowledged writes. From [`Status::Rebuilding`] on, a rebuild resumes after a crash.
-    ///
-    /// A rebuild copies data, but not the ids of lost stores. So an emptied disk is excluded only while another member remembers its
-    /// predecessor. With a W of 3 or more, all others can be replaced in turn while it waits. It then counts without any data.
     Rebuild,
 }
 

@@ -3,6 +3,10 @@
 //! **Founding.** A new store counts once all other members have durably registered its id. A member registers only the first store
 //! of each node. An emptied disk has another id, so every member that knew the lost store excludes it.
 //!
+//! **Exclusion.** A rebuilt member never knew the lost store, and would take its successor for a founder. So an exclusion is durable,
+//! and a new store confirms no other until it is excluded or all members have answered it. No rebuild ends before that. With fewer
+//! than W disks lost, a member that knew the lost store remains, and its answer excludes the successor.
+//!
 //! **A rebuild has two phases.**
 //! 1. All other members replace the lost store's id. From then on they reject its messages, and open operations forget its replies.
 //! 2. The new store copies the data of N - W + 1 members that count.
@@ -10,8 +14,9 @@
 //! An operation that counted the lost store has ended before the second phase begins. So W - 1 of the N - 1 other members have its
 //! value by then, and one of them is copied. If the phases overlapped, a member could receive the value after it was copied.
 //!
-//! **Late messages.** A store registers only a sender that names it, so no message from before its creation has an effect. A
-//! replacement is a compare-and-swap, so a late request of an abandoned rebuild cannot undo a later one.
+//! **Late messages.** A store registers and confirms only a sender that names it. So no message from before its creation has an
+//! effect, and whoever it confirms knows it already. A replacement is a compare-and-swap, so a late request of an abandoned rebuild
+//! cannot undo a later one.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -24,8 +29,7 @@ use crate::quorum::SlotSet;
 /// The progress of a store that does not count yet. After a crash it begins again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Joining<K> {
-    pub(super) is_excluded: bool,
-    /// Whether the operator has requested a rebuild.
+    /// Whether the operator has requested a rebuild before any member has named an earlier store.
     may_replace: bool,
     /// The members that have registered this store.
     confirmed: SlotSet,
@@ -37,13 +41,7 @@ pub(super) struct Joining<K> {
 impl<K> Default for Joining<K> {
     fn default() -> Self {
         let none = SlotSet::EMPTY;
-        Self {
-            is_excluded: false,
-            may_replace: false,
-            confirmed: none,
-            cursors: BTreeMap::new(),
-            copied: none,
-        }
+        Self { may_replace: false, confirmed: none, cursors: BTreeMap::new(), copied: none }
     }
 }
 
@@ -68,15 +66,17 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     }
 
     pub(super) fn rebuild(&mut self, cx: &mut impl Context<Self>) {
-        if self.membership.standing == Standing::New {
-            self.joining.may_replace = true;
-            self.join(cx);
+        match self.membership.standing {
+            Standing::New => self.joining.may_replace = true,
+            Standing::Excluded => self.set_standing(Standing::Rebuilding, cx),
+            Standing::Rebuilding | Standing::Counting => return,
         }
+        self.join(cx);
     }
 
     /// Sends the requests that this store still needs answers to, or makes it count.
     pub(super) fn join(&mut self, cx: &mut impl Context<Self>) {
-        if self.counts() {
+        if matches!(self.membership.standing, Standing::Counting | Standing::Excluded) {
             return;
         }
         if !self.is_confirmed() {
@@ -92,6 +92,28 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
+    /// The store `asker` of the member at `slot` asks to be registered. It takes this node's store for `receiver`.
+    pub(super) fn on_join(
+        &mut self,
+        slot: usize,
+        asker: StoreId,
+        receiver: Option<StoreId>,
+        replaces: Option<StoreId>,
+        cx: &mut impl Context<Self>,
+    ) {
+        if receiver != Some(self.membership.store) {
+            self.introduce(slot, asker, cx);
+        } else if !self.awaits_answers() {
+            self.register(slot, replaces, asker, cx);
+            self.send_known(slot, asker, self.store_at(slot), cx);
+        }
+    }
+
+    /// Tells `asker` the id of this store, and of an earlier store of its own node. That confirms nothing.
+    pub(super) fn introduce(&self, slot: usize, asker: StoreId, cx: &mut impl Context<Self>) {
+        self.send_known(slot, asker, self.store_at(slot).filter(|it| *it != asker), cx);
+    }
+
     /// The store `store` of the member at `slot` has `registered` for this node.
     pub(super) fn on_known(
         &mut self,
@@ -100,7 +122,23 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         registered: Option<StoreId>,
         cx: &mut impl Context<Self>,
     ) {
+        let has_awaited = self.awaits_answers();
+        if self.membership.standing == Standing::New
+            && registered.is_some_and(|it| it != self.membership.store)
+        {
+            // Durable before the answer is registered: after a crash, the store would otherwise look like a founder.
+            let standing = if self.joining.may_replace { Standing::Rebuilding } else { Standing::Excluded };
+            self.set_standing(standing, cx);
+        }
         self.register(slot, None, store, cx);
+        if has_awaited && !self.awaits_answers() {
+            // The members repeat at once the requests that this store has ignored.
+            for other in self.others(SlotSet::EMPTY) {
+                if let Some(asker) = self.store_at(other) {
+                    self.introduce(other, asker, cx);
+                }
+            }
+        }
         if self.store_at(slot) != Some(store) || self.joining.confirmed.contains(slot) {
             return;
         }
@@ -111,12 +149,6 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             }
         } else if registered.is_none() || self.membership.standing == Standing::Rebuilding {
             self.send_join(slot, registered, cx);
-        } else if self.joining.may_replace {
-            // Durable before the request leaves: after a crash, the confirmations would otherwise look like a founding.
-            self.set_standing(Standing::Rebuilding, cx);
-            self.send_join(slot, registered, cx);
-        } else if !core::mem::replace(&mut self.joining.is_excluded, true) {
-            cx.notify(Notice::Status(self.status()));
         }
     }
 
@@ -145,6 +177,12 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
+    /// Whether a member that has not answered yet may know an earlier store of this node.
+    fn awaits_answers(&self) -> bool {
+        self.membership.standing == Standing::New
+            && self.others(SlotSet::EMPTY).any(|slot| self.store_at(slot).is_none())
+    }
+
     fn is_confirmed(&self) -> bool {
         self.others(self.joining.confirmed).next().is_none()
     }
@@ -164,6 +202,16 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     fn send_join(&self, slot: usize, replaces: Option<StoreId>, cx: &mut impl Context<Self>) {
         let quorums = self.membership.quorums.clone();
         self.send(slot, Body::Join { quorums, receiver: self.store_at(slot), replaces }, cx);
+    }
+
+    fn send_known(
+        &self,
+        slot: usize,
+        asker: StoreId,
+        registered: Option<StoreId>,
+        cx: &mut impl Context<Self>,
+    ) {
+        self.send(slot, Body::Known { quorums: self.membership.quorums.clone(), asker, registered }, cx);
     }
 
     fn send_copy(&self, slot: usize, cx: &mut impl Context<Self>) {
