@@ -15,8 +15,8 @@
 //! value by then, and one of them is copied. If the phases overlapped, a member could receive the value after it was copied.
 //!
 //! **Late messages.** A store registers and confirms only a sender that names it. So no message from before its creation has an
-//! effect, and whoever it confirms knows it already. A replacement is a compare-and-swap, so a late request of an abandoned rebuild
-//! cannot undo a later one.
+//! effect, and a store that it confirms knows it already. A replacement is a compare-and-swap, so a late request of an abandoned
+//! rebuild cannot undo a later one.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
