@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate::durable::Recover;
+use quorate::durable::{Record, Recover};
 use quorate::id::NodeId;
-use quorate::leaderless::{Body, Error, Launch, Notice, Rejection, Request, Status};
+use quorate::leaderless::{Body, Cell, Error, Launch, Notice, Rejection, Request, Standing, Status};
+use quorate::machine::{Effect, Input, Machine};
+use quorate::time::Time;
 
 use crate::fixture::{A, B, C, Fixture, Member};
 
@@ -82,6 +84,30 @@ fn an_exclusion_outlasts_all_stores_that_knew_the_lost_one() {
 
     fixture.cluster.request(B, Request::Rebuild);
     assert_eq!(fixture.get(B, 1), Ok(Some("x".into())));
+}
+
+/// A store that has registered an answer does not wait for another. So no crash may retain the answer without the exclusion.
+#[test]
+fn the_first_record_after_the_first_answer_has_the_exclusion() {
+    let mut fixture = read_one();
+    fixture.empty(B);
+    assert!(fixture.cluster.deliver_first(|_, to, _| to == A));
+    let (from, _, message) = fixture.cluster.network.intercept(|_, to, _| to == B).remove(0);
+    let (_, effects) = fixture.cluster.machine(B).stepped(Input::Message { from, message }, Time::ZERO, &[]);
+    let first = effects.iter().find_map(|effect| match effect {
+        Effect::Persist(Record::Put { value: Cell::Membership(it), .. }) => Some(it.standing),
+        _ => None,
+    });
+    assert_eq!(first, Some(Standing::Excluded));
+}
+
+#[test]
+fn an_excluded_store_confirms_a_member_that_never_answered_it() {
+    let mut fixture = read_one();
+    fixture.cluster.crash(C, 0);
+    fixture.empty(B);
+    fixture.settle();
+    assert_eq!(rebuild(&mut fixture, &[C]), [Status::Counting]);
 }
 
 /// Otherwise the operator would go on to replace A, the only store that knows the predecessor of B.
