@@ -50,6 +50,7 @@
 // | `message.rs` | messages and records |
 // | `request.rs` | requests, notices, errors |
 // | `operations.rs` | the two phases of reads and writes; read repair |
+// | `pace.rs` | when a rebuild repeats its request for a chunk |
 // | `room.rs` | keys, values and chunks must fit into messages |
 // | `stores.rs` | founding, emptied disks, rebuilds |
 // | `table.rs` | this member's copies, and their compacted log |
@@ -58,6 +59,7 @@ mod backlog;
 mod config;
 mod message;
 mod operations;
+mod pace;
 mod request;
 mod room;
 mod stores;

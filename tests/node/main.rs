@@ -12,6 +12,8 @@ mod memory;
 mod packets;
 mod polling;
 mod readiness;
+#[cfg(feature = "leaderless")]
+mod rebuilds;
 mod removals;
 mod replicas;
 mod service;

@@ -39,6 +39,10 @@ pub enum Request<K, V> {
     ///
     /// All other members must be running, and N - W + 1 of them must count. So a cluster that has lost W disks at once cannot
     /// be rebuilt: it may have lost acknowledged writes. From [`Status::Rebuilding`] on, a rebuild resumes after a crash.
+    ///
+    /// Each source sends one chunk for each round trip, in the order of the keys. A chunk has up to `max_entry_bytes`, and fits into
+    /// one message. The rebuild cannot end while higher keys are added faster than that. A link should carry a chunk
+    /// within half of `timeout`. Otherwise repeated chunks take half of it, or more.
     Rebuild,
 }
 
@@ -188,7 +192,7 @@ impl fmt::Display for Error {
                 f.write_str("this store is excluded, because the node had another one before: rebuild it")
             }
             Self::NotCounting(Status::Rebuilding) => f.write_str(
-                "this store is being rebuilt: wait, with all members running. If W of them do not count, it never ends",
+                "this store is being rebuilt: wait, with all members running, and rebuild any that is excluded. If W of them do not count, it never ends",
             ),
             Self::NotCounting(status) => write!(
                 f,

@@ -21,6 +21,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::pace::Pace;
 use super::{Body, Entry, Notice, Registers, Standing, StoreId};
 use crate::Payload;
 use crate::machine::Context;
@@ -36,12 +37,20 @@ pub(super) struct Joining<K> {
     /// The last key received from each member, and the members whose data has arrived completely.
     cursors: BTreeMap<usize, K>,
     copied: SlotSet,
+    /// The members that have been asked for their data.
+    paces: BTreeMap<usize, Pace>,
 }
 
 impl<K> Default for Joining<K> {
     fn default() -> Self {
         let none = SlotSet::EMPTY;
-        Self { may_replace: false, confirmed: none, cursors: BTreeMap::new(), copied: none }
+        Self {
+            may_replace: false,
+            confirmed: none,
+            cursors: BTreeMap::new(),
+            copied: none,
+            paces: BTreeMap::new(),
+        }
     }
 }
 
@@ -82,7 +91,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if !self.is_confirmed() {
             self.others(self.joining.confirmed).for_each(|slot| self.send_join(slot, None, cx));
         } else if self.membership.standing == Standing::Rebuilding && !self.has_copied_enough() {
-            self.others(self.joining.copied).for_each(|slot| self.send_copy(slot, cx));
+            self.others(self.joining.copied).for_each(|slot| self.ask_for_data(slot, cx));
         } else {
             self.joining = Joining::default();
             self.set_standing(Standing::Counting, cx);
@@ -169,6 +178,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             self.store(key, version, cx);
         }
         if !is_last {
+            if let Some(pace) = self.joining.paces.get_mut(&slot) {
+                pace.on_chunk(&self.config);
+            }
             return self.send_copy(slot, cx);
         }
         self.joining.copied.insert(slot);
@@ -212,6 +224,15 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         cx: &mut impl Context<Self>,
     ) {
         self.send(slot, Body::Known { quorums: self.membership.quorums.clone(), asker, registered }, cx);
+    }
+
+    /// Asks the member at `slot` for the first time, or again if its chunk is overdue.
+    fn ask_for_data(&mut self, slot: usize, cx: &mut impl Context<Self>) {
+        let is_first = !self.joining.paces.contains_key(&slot);
+        let pace = self.joining.paces.entry(slot).or_insert(Pace::FIRST);
+        if is_first || pace.on_expiry(&self.config) {
+            self.send_copy(slot, cx);
+        }
     }
 
     fn send_copy(&self, slot: usize, cx: &mut impl Context<Self>) {
