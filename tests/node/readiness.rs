@@ -1,9 +1,11 @@
 //! The readiness of replicas in an event loop of the application.
 
+use quorate::durable::{Image, Recover};
 use quorate::id::{LogId, NodeId, RequestId};
+use quorate::machine::Machine;
 use quorate::raft::{self, Index};
 use quorate::replicated::readiness::{Condition, WatchedReplica};
-use quorate::replicated::{Config, Halt, Member, Request};
+use quorate::replicated::{Config, Halt, Member, Message, Request};
 
 use crate::fixture::MTU;
 use crate::links::{CLUSTER, MILLISECOND, Path, SECOND, Sites};
@@ -102,6 +104,71 @@ fn a_restarted_replica_is_ready_only_with_what_it_missed() {
     }
     assert!(knew_the_goal);
     assert!(sites.machine(follower).is_ready());
+}
+
+/// The second run isolates the leader, so the term changes meanwhile.
+#[test]
+fn a_replica_that_returns_is_not_ready_once_it_hears_of_what_it_missed() {
+    let round_trip = 160;
+    for isolates_leader in [false, true] {
+        let (mut sites, leader, follower) = ready_cluster();
+        let (isolated, writer) = if isolates_leader { (leader, follower) } else { (follower, leader) };
+        sites.set_paths_of(isolated, Path { loss_per_mille: 1000, ..Path::NEAR });
+        sites.run(3 * SECOND);
+        (0..1000).for_each(|_| write(&mut sites, writer));
+        let missed = applied(&sites, writer);
+        sites.set_paths_of(isolated, Path::with_round_trip(round_trip));
+        let mut stale_millis = 0;
+        for _ in 0..10_000 {
+            sites.run(MILLISECOND);
+            stale_millis +=
+                u64::from(sites.machine(isolated).is_ready() && applied(&sites, isolated) < missed);
+        }
+        assert!(stale_millis <= 2 * round_trip, "ready with an old state for {stale_millis} ms");
+        assert!(sites.machine(isolated).is_ready() && applied(&sites, isolated) >= missed);
+    }
+}
+
+#[test]
+fn replicas_stay_ready_under_load_after_an_outage_of_all_links() {
+    let (mut sites, _, follower) = ready_cluster();
+    sites.set_paths(Path { loss_per_mille: 1000, ..Path::NEAR });
+    sites.run(5 * SECOND);
+    sites.set_paths(Path::with_round_trip(20));
+    let are_ready = |sites: &Watched| (0..3).all(|at| sites.machine(at).is_ready());
+    for _ in 0..300 {
+        if are_ready(&sites) {
+            break;
+        }
+        write(&mut sites, follower);
+    }
+    for _ in 0..300 {
+        assert!(are_ready(&sites));
+        write(&mut sites, follower);
+    }
+}
+
+#[test]
+fn a_replica_with_a_full_disk_is_not_ready_until_it_grows() {
+    let (mut sites, leader, follower) = ready_cluster();
+    sites.sites[follower].capacity = Some(3 << 20);
+    for key in 0..1800 {
+        let command = (key % 500, "x".repeat(6000));
+        sites.request(leader, Request::Write { id: RequestId(0), command, number: None });
+        sites.run(10 * MILLISECOND);
+    }
+    assert_eq!(*sites.machine(follower).condition(), Condition::DiskFull);
+    sites.sites[follower].capacity = Some(1 << 30);
+    sites.run(15 * SECOND);
+    assert!(sites.machine(follower).is_ready());
+}
+
+#[test]
+fn a_replica_admits_no_message_before_it_is_registered() {
+    let config = Config::new(raft::Config::new(CLUSTER, (0..3).map(NodeId)));
+    let member = Member { me: NodeId(0), config: config.into() };
+    let mut replica = WatchedReplica::<Values>::recover(member, &Image::default(), 0).unwrap();
+    assert!(!replica.admit_message(NodeId(1), None, &Message::Room(0)));
 }
 
 #[test]

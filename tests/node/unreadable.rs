@@ -50,6 +50,10 @@ fn reported<M: PartialEq + Serialize + DeserializeOwned>(messages: Vec<M>) -> Ve
                 _ => panic!("an unexpected action"),
             }
         }
+        // The receiver greets, so later messages go to a peer that the sender knows.
+        while let Some(WireAction::Send { packet, .. }) = receiver.poll(Time::ZERO) {
+            assert_eq!(sender.receive(None, &packet, Time::ZERO), Ok(TWO));
+        }
     }
     assert_eq!(reported, refused);
     reported

@@ -28,6 +28,10 @@ pub struct Watch {
     /// A committed index, and when the node learned of it. Under load, a node has never applied the very latest one.
     goal: Option<(Index, Time)>,
     is_current: bool,
+    /// Since when the node has known no leader.
+    alone_since: Option<Time>,
+    /// When it last found a leader after a long time without one.
+    returned: Option<Time>,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
@@ -181,6 +185,7 @@ impl Watch {
         self.commit = self.commit.max(raft.commit());
         health.commit = self.commit;
         health.last = raft.last().index;
+        self.follow_leader(raft, now);
         self.follow_goal(raft, health.status.applied, now);
         health.condition = self.condition(raft, loads, health.status.applied.index);
         health.cluster_identity = raft.cluster_identity();
@@ -227,11 +232,21 @@ impl Watch {
         }
     }
 
+    fn follow_leader<C: Payload>(&mut self, raft: &Raft<C>, now: Time) {
+        if raft.leader().is_none() {
+            self.alone_since.get_or_insert(now);
+        } else if self.alone_since.take().is_some_and(|since| now.since(since) > patience(raft)) {
+            self.returned = Some(now);
+        }
+    }
+
     fn follow_goal<C: Payload>(&mut self, raft: &Raft<C>, applied: raft::Position, now: Time) {
         let Some((goal, since)) = self.goal else {
             return self.goal = raft.leader().map(|_| (self.commit, now));
         };
-        let is_recent = now.since(since) <= patience(raft);
+        // What a node learns on its return may have been committed long ago.
+        let has_just_returned = self.returned.is_some_and(|at| now.since(at) <= patience(raft));
+        let is_recent = now.since(since) <= patience(raft) && !has_just_returned;
         // Before an entry of the current term is committed, the commit index may be far too low.
         let knows_commit = applied.term == raft.term() && (raft.is_leader() || !self.is_commit_hidden);
         if applied.index >= goal && knows_commit {

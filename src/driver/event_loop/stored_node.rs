@@ -27,6 +27,7 @@ pub enum LoopAction<Mc: Machine> {
     /// Notify the application.
     Notify(Mc::Notice),
     /// Show this to an operator: a message [cannot be sent](WireAction::Unsendable), or the store is damaged. The node continues.
+    /// Each such message causes a warning, so limit their rate in a log.
     Warn(String),
 }
 
