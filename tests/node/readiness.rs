@@ -1,5 +1,7 @@
 //! The readiness of replicas in an event loop of the application.
 
+use std::time::Duration;
+
 use quorate::durable::{Image, Recover};
 use quorate::id::{LogId, NodeId, RequestId};
 use quorate::machine::Machine;
@@ -17,16 +19,20 @@ fn cluster(voters: usize) -> Watched {
     cluster_with(voters, |_| {})
 }
 
-fn cluster_with(voters: usize, configure: fn(&mut raft::Config)) -> Watched {
+fn cluster_with(voters: usize, configure: fn(&mut Config)) -> Watched {
     let mut config = Config::new(raft::Config::new(CLUSTER, (0..voters as u64).map(NodeId)));
-    configure(&mut config.raft);
+    configure(&mut config);
     let seed = 1;
     Sites::new(voters, MTU, seed, move |me| Member { me, config: config.clone().into() })
 }
 
 /// Three ready nodes, their leader, and a follower.
 fn ready_cluster() -> (Watched, usize, usize) {
-    let mut sites = cluster(3);
+    ready_cluster_with(|_| {})
+}
+
+fn ready_cluster_with(configure: fn(&mut Config)) -> (Watched, usize, usize) {
+    let mut sites = cluster_with(3, configure);
     sites.run(3 * SECOND);
     assert!((0..3).all(|at| sites.machine(at).is_ready()));
     let leader = (0..3).find(|at| sites.machine(*at).replica().raft().is_leader()).unwrap();
@@ -106,27 +112,46 @@ fn a_restarted_replica_is_ready_only_with_what_it_missed() {
     assert!(sites.machine(follower).is_ready());
 }
 
-/// The second run isolates the leader, so the term changes meanwhile.
-#[test]
-fn a_replica_that_returns_is_not_ready_once_it_hears_of_what_it_missed() {
-    let round_trip = 160;
-    for isolates_leader in [false, true] {
-        let (mut sites, leader, follower) = ready_cluster();
-        let (isolated, writer) = if isolates_leader { (leader, follower) } else { (follower, leader) };
-        sites.set_paths_of(isolated, Path { loss_per_mille: 1000, ..Path::NEAR });
-        sites.run(3 * SECOND);
-        (0..1000).for_each(|_| write(&mut sites, writer));
-        let missed = applied(&sites, writer);
-        sites.set_paths_of(isolated, Path::with_round_trip(round_trip));
-        let mut stale_millis = 0;
-        for _ in 0..10_000 {
-            sites.run(MILLISECOND);
-            stale_millis +=
-                u64::from(sites.machine(isolated).is_ready() && applied(&sites, isolated) < missed);
-        }
-        assert!(stale_millis <= 2 * round_trip, "ready with an old state for {stale_millis} ms");
-        assert!(sites.machine(isolated).is_ready() && applied(&sites, isolated) >= missed);
+/// Isolates a node while another one writes, and lets it return over `path`. Appends follow heartbeats within a round trip or two.
+#[track_caller]
+fn assert_returns_unready(mut sites: Watched, isolated: usize, writer: usize, path: Path) {
+    sites.set_paths_of(isolated, Path { loss_per_mille: 1000, ..Path::NEAR });
+    sites.run(3 * SECOND);
+    for key in 0..800 {
+        let command = (key % 500, "x".repeat(500));
+        sites.request(writer, Request::Write { id: RequestId(0), command, number: None });
+        sites.run(10 * MILLISECOND);
     }
+    let missed = applied(&sites, writer);
+    sites.set_paths_of(isolated, path);
+    let mut stale = Duration::ZERO;
+    for _ in 0..10_000 {
+        sites.run(MILLISECOND);
+        if sites.machine(isolated).is_ready() && applied(&sites, isolated) < missed {
+            stale += MILLISECOND;
+        }
+    }
+    assert!(stale <= 4 * path.latency, "ready with an old state for {stale:?}");
+    assert!(sites.machine(isolated).is_ready() && applied(&sites, isolated) >= missed);
+}
+
+#[test]
+fn a_replica_that_returns_is_not_ready_once_it_learns_of_what_it_missed() {
+    let (sites, leader, follower) = ready_cluster();
+    assert_returns_unready(sites, follower, leader, Path::with_round_trip(160));
+    // Here the term changes meanwhile.
+    let (sites, leader, follower) = ready_cluster();
+    assert_returns_unready(sites, leader, follower, Path::with_round_trip(160));
+}
+
+#[test]
+fn a_replica_is_not_ready_without_the_entries_after_a_slow_snapshot() {
+    let (sites, leader, follower) = ready_cluster_with(|config| {
+        config.compact_after_bytes = 20_000;
+        config.raft.trailing_entries = 5;
+    });
+    let thin = Path { bottleneck: Some((100_000, 512)), ..Path::with_round_trip(40) };
+    assert_returns_unready(sites, follower, leader, thin);
 }
 
 #[test]
@@ -173,7 +198,7 @@ fn a_replica_admits_no_message_before_it_is_registered() {
 
 #[test]
 fn a_halted_replica_is_stopped() {
-    let mut sites = cluster_with(3, |raft| raft.max_cached_entries = 1);
+    let mut sites = cluster_with(3, |config| config.raft.max_cached_entries = 1);
     sites.run(3 * SECOND);
     (0..5).for_each(|_| write(&mut sites, 0));
     sites.run(SECOND);

@@ -104,8 +104,8 @@ pub enum Condition {
     /// service also has all that was committed before its start. One of sagas or transactions may still lack the first append after its start.
     ///
     /// Behind a saturated link those appends arrive late. A follower can then be ready while it lags, and while its reads time out.
-    /// The leader's health shows that [lag](MemberHealth::lag). After a partition, a follower can be ready from its leader's first
-    /// heartbeat until the first append, which takes about a round trip.
+    /// The leader's health shows that [lag](MemberHealth::lag). After a partition or a snapshot, a follower can be ready from its
+    /// leader's first heartbeat until the first append, which takes about a round trip.
     Ready,
     /// The first start of a cluster needs all of its nodes.
     #[non_exhaustive]

@@ -30,7 +30,7 @@ pub struct Watch {
     is_current: bool,
     /// Since when the node has known no leader.
     alone_since: Option<Time>,
-    /// When it last found a leader after a long time without one.
+    /// When it last found a leader after a long time without one, or was receiving or loading a snapshot.
     returned: Option<Time>,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
     strangers: BTreeSet<NodeId>,
@@ -185,7 +185,7 @@ impl Watch {
         self.commit = self.commit.max(raft.commit());
         health.commit = self.commit;
         health.last = raft.last().index;
-        self.follow_leader(raft, now);
+        self.follow_return(raft, loads, now);
         self.follow_goal(raft, health.status.applied, now);
         health.condition = self.condition(raft, loads, health.status.applied.index);
         health.cluster_identity = raft.cluster_identity();
@@ -232,7 +232,10 @@ impl Watch {
         }
     }
 
-    fn follow_leader<C: Payload>(&mut self, raft: &Raft<C>, now: Time) {
+    fn follow_return<C: Payload>(&mut self, raft: &Raft<C>, loads: Loads, now: Time) {
+        if raft.received_chunks().is_some() || loads.chunks.is_some() {
+            self.returned = Some(now);
+        }
         if raft.leader().is_none() {
             self.alone_since.get_or_insert(now);
         } else if self.alone_since.take().is_some_and(|since| now.since(since) > patience(raft)) {
