@@ -266,6 +266,13 @@ impl StoreError {
         cause.downcast_ref().is_some_and(wal_store::is_out_of_descriptors)
     }
 
+    /// Whether a file has stayed in use by another program.
+    #[cfg(feature = "sharding")]
+    pub(super) fn is_still_in_use(&self) -> bool {
+        let Self::Io { cause, .. } = self else { return false };
+        cause.downcast_ref().is_some_and(super::runtime::sharing::is_still_in_use)
+    }
+
     /// The message about damage, without a remedy.
     pub(super) fn finding(&self) -> String {
         match self {

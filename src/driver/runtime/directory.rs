@@ -196,6 +196,10 @@ fn explain_denial(error: io::Error, path: &Path) -> io::Error {
     if error.kind() != ErrorKind::PermissionDenied {
         return error;
     }
-    let remedy = "run as the owner of the store, or change its owner with `chown -R`. That user must also be able to enter each directory above it";
+    let remedy = if cfg!(windows) {
+        "run as a user who may change the files of the store"
+    } else {
+        "run as the owner of the store, or change its owner with `chown -R`. That user must also be able to enter each directory above it"
+    };
     io::Error::new(error.kind(), format!("{}: {error}: {remedy}", path.display()))
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::Rng;
 use super::directory::{Access, FileStatus, Permissions};
-use super::sharing::change_when_free;
+use super::sharing::{change_when_free, open_when_free, resize_when_free};
 #[cfg(feature = "testing")]
 use super::simulated;
 
@@ -28,7 +28,7 @@ impl File {
     }
 
     pub(in crate::driver) fn set_len(&self, length: u64) -> io::Result<()> {
-        dispatch!(self, file => file.set_len(length))
+        resize_when_free(|| dispatch!(self, file => file.set_len(length)))
     }
 
     pub(in crate::driver) fn sync_data(&self) -> io::Result<()> {
@@ -172,7 +172,7 @@ pub(in crate::driver) fn modified(path: &Path) -> Option<core::time::Duration> {
 
 pub(in crate::driver) fn open(path: &Path) -> io::Result<File> {
     if_simulated!(|process| simulated::File::open(process, path, Access::Read).map(File::Simulated));
-    fs::File::open(path).map(File::Real)
+    open_when_free(path, || fs::File::open(path)).map(File::Real)
 }
 
 /// A new file under a temporary name, which only its owner may read. It is removed unless it is published.

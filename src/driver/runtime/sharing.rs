@@ -14,6 +14,7 @@ use super::block_thread;
 const ACCESS_DENIED: i32 = 5;
 const SHARING_VIOLATION: i32 = 32;
 const LOCK_VIOLATION: i32 = 33;
+const USER_MAPPED_FILE: i32 = 1224;
 
 const PAUSE: Duration = Duration::from_millis(20);
 /// Five seconds together.
@@ -45,7 +46,7 @@ impl Hold {
 
 /// Repeats the opening of a file while another program refuses to share it.
 pub(super) fn open_when_free<T>(path: &Path, open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    repeat_while(path, |error| has_code(error, &[SHARING_VIOLATION]), open)
+    repeat_while(Some(path), |error| has_code(error, &[SHARING_VIOLATION]), open)
 }
 
 /// Repeats a rename or a deletion while another program has a file open.
@@ -53,7 +54,12 @@ pub(in crate::driver) fn change_when_free(
     path: &Path,
     change: impl FnMut() -> io::Result<()>,
 ) -> io::Result<()> {
-    repeat_while(path, may_be_in_use, change)
+    repeat_while(Some(path), may_be_in_use, change)
+}
+
+/// Repeats the shortening of an open file while another program has mapped it into its memory.
+pub(super) fn resize_when_free(resize: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    repeat_while(None, |error| has_code(error, &[USER_MAPPED_FILE]), resize)
 }
 
 /// Whether a single attempt to rename or delete may have failed because another program has a file open.
@@ -71,7 +77,7 @@ fn has_code(error: &io::Error, codes: &[i32]) -> bool {
 }
 
 fn repeat_while<T>(
-    path: &Path,
+    path: Option<&Path>,
     may_pass: fn(&io::Error) -> bool,
     mut attempt: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
@@ -80,7 +86,10 @@ fn repeat_while<T>(
         match attempt() {
             Err(cause) if may_pass(&cause) => {
                 if pauses.next().is_none() {
-                    return Err(io::Error::new(cause.kind(), StillInUse { path: path.to_owned(), cause }));
+                    return Err(io::Error::new(
+                        cause.kind(),
+                        StillInUse { path: path.map(Path::to_owned), cause },
+                    ));
                 }
                 block_thread(PAUSE);
             }
@@ -92,17 +101,19 @@ fn repeat_while<T>(
 /// The error of the system names neither the file nor a remedy.
 #[derive(Debug)]
 struct StillInUse {
-    path: PathBuf,
+    path: Option<PathBuf>,
     cause: io::Error,
 }
 
 impl fmt::Display for StillInUse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, cause } = self;
+        if let Some(path) = path {
+            write!(f, "{}: ", path.display())?;
+        }
         write!(
             f,
-            "{}: {cause}: if another program uses this directory, such as a backup tool or a scanner, exclude it there",
-            path.display()
+            "{cause}: if another program uses this directory, such as a backup tool or a scanner, exclude it there"
         )
     }
 }

@@ -79,7 +79,9 @@ impl Chores {
                 {
                     is_unsaved = true;
                 }
-                Err(Trouble::Store(error)) if error.lacks_descriptor() => is_unsaved = true,
+                Err(Trouble::Store(error)) if error.lacks_descriptor() || error.is_still_in_use() => {
+                    is_unsaved = true;
+                }
                 Err(Trouble::Store(error)) => return shared.stop(Some(NodeError::Store(error))),
             }
             self.prove_disk();
@@ -93,7 +95,7 @@ impl Chores {
     /// The next start would refuse a damaged file, so it is saved anew from memory.
     fn is_file_damaged(&self) -> bool {
         let Err(error) = self.file.read() else { return false };
-        if error.lacks_descriptor() {
+        if error.lacks_descriptor() || error.is_still_in_use() {
             return false;
         }
         event!(warn, "the layout is saved anew: {error}");

@@ -126,8 +126,8 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// Once its directory is moved or deleted, a write fails with [`StoreError::LostDirectory`].
 /// If only the newest segment is deleted or replaced, the store writes it anew before it acknowledges a batch, and when it is dropped.
 /// That waits for space and for a file descriptor without a limit. A write to a snapshot waits up to 30 s for a descriptor.
-/// On Windows, nobody can move or delete the head and the newest segment of an open store. If another program keeps the store from opening
-/// or renaming a file there, each attempt waits for up to 5 s, and a write then fails. A dead file is deleted once its readers have left. The store
+/// On Windows, nobody can move or delete the head and the newest segment of an open store. If another program keeps the store from opening,
+/// shortening or renaming a file there, each attempt waits for up to 5 s, and a write then fails. A dead file is deleted once its readers have left. The store
 /// misses a copy that replaces a segment in the instant of its creation.
 ///
 /// ```

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::driver::WalStore;
-use quorate::driver::service::{Batch, DiskStateMachine, Fallible, Setup};
+use quorate::driver::service::{Batch, DiskStateMachine, Fallible, Inspection, Setup};
 
 use crate::fixture::{Fixture, IDENTITY};
 
@@ -78,6 +78,37 @@ fn the_scrub_does_not_take_a_file_in_use_for_damage() {
 }
 
 #[test]
+fn an_inspection_does_not_take_a_file_in_use_for_damage() {
+    let mut fixture = Fixture::new();
+    let first = fixture.newest_segment();
+    fixture.fill_segment().unwrap();
+    drop(fixture.store);
+    let reader = read(&first, SHARE_NOTHING);
+    let error = Inspection::of(&fixture.directory).unwrap_err().to_string();
+    assert!(error.contains("another program"), "{error}");
+    drop(reader);
+    assert!(Inspection::of(&fixture.directory).unwrap().flaws.is_empty());
+}
+
+#[test]
+fn a_full_segment_waits_for_a_reader_that_maps_it() {
+    let mut fixture = Fixture::new();
+    let segment = fixture.newest_segment();
+    while fixture.newest_segment() == segment {
+        // SAFETY: the test never reads the mapped bytes.
+        let mapping = unsafe { memmap2::Mmap::map(&File::open(&segment).unwrap()) }.unwrap();
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                thread::sleep(BRIEF / 4);
+                drop(mapping);
+            });
+            fixture.append().unwrap();
+        });
+    }
+    fixture.assert_whole();
+}
+
+#[test]
 fn a_start_waits_for_readers_of_all_its_files() {
     let mut fixture = Fixture::new();
     fixture.fill_segment().unwrap();
@@ -106,6 +137,25 @@ fn a_backup_waits_for_readers_of_its_file_and_its_checkpoint() {
     node.backup(target.path().join("saved"), open_both).unwrap();
     assert!(has_readers);
     assert!(is_deleted_soon(&copy));
+    node.shutdown();
+    node.join().unwrap();
+}
+
+#[test]
+fn a_backup_waits_for_a_reader_that_shares_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    setup().create(directory.path()).unwrap();
+    let node = setup().start_on_disk::<Stamps>(directory.path(), ()).unwrap();
+    while node.write(()).wait().is_err() {}
+    let copy = directory.path().join("quorate.state/backup/stamp");
+    let mut has_reader = false;
+    let open_copy = |_, _| {
+        if !replace(&mut has_reader, true) {
+            read_briefly(&copy, SHARE_NOTHING);
+        }
+    };
+    node.backup_to(Vec::new(), open_copy).unwrap();
+    assert!(has_reader);
     node.shutdown();
     node.join().unwrap();
 }

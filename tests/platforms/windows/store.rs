@@ -16,6 +16,9 @@ fn the_room_of_the_volume_is_measured() {
     let free = fixture.store.free_bytes().unwrap();
     let total = fs4::total_space(fixture.directory.path()).unwrap();
     assert!(0 < free && free < total, "{free} of {total} bytes are free");
+    // Other programs may write meanwhile.
+    let available = fs4::available_space(fixture.directory.path()).unwrap();
+    assert!(free.abs_diff(available) < 1 << 30, "{free} bytes, and not {available}");
 }
 
 #[test]

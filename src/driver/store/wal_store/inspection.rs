@@ -13,6 +13,7 @@ use super::volume::{Access, Directory};
 use super::{ARCHIVE, Format, GroupView, PLAIN, Segment, Sizes, Wal, failed, installation, reading};
 use crate::driver::runtime::directory::HEAD;
 use crate::driver::runtime::files::modified;
+use crate::driver::runtime::sharing::Hold;
 use crate::driver::store::StoreError;
 use crate::durable::{DurableState, IDENTITY};
 use crate::id::{GroupId, LogId};
@@ -30,6 +31,8 @@ pub(in crate::driver) struct Remains {
     pub(in crate::driver) lost_batches: u64,
     /// The newest segment. If its checkpoint is damaged, `wal` ends with an earlier one.
     newest: FileId,
+    /// A file that another program keeps to itself would look damaged. No program can take one of these in that way.
+    _holds: Vec<Hold>,
 }
 
 /// The current snapshot of a replica.
@@ -44,6 +47,7 @@ impl Inspection {
     ///
     /// # Errors
     /// The node runs, the directory holds no [log store](super::WalStore), or the damage leaves nothing to read.
+    /// On Windows, another program refuses to share one of its files for 5 s.
     pub fn of(directory: impl AsRef<Path>) -> Result<Self, StoreError> {
         Remains::open(directory.as_ref()).map(|mut remains| remains.inspect())
     }
@@ -59,6 +63,8 @@ impl Remains {
         let names = volume.list().map_err(failed(DOING))?;
         let files: BTreeMap<_, _> =
             names.iter().filter_map(|(name, length)| Some((FileId::parse(name)?, *length))).collect();
+        let holds = files.keys().map(|id| volume.hold(&id.name())).collect::<Result<_, _>>();
+        let holds = holds.map_err(failed(DOING))?;
         let read = |id: FileId| {
             let bytes = reading::read(&*volume, Span { file: id, start: 0, end: files[&id] })?;
             let damaged = |found| StoreError::Damaged { path: volume.path().join(id.name()), found };
@@ -77,7 +83,8 @@ impl Remains {
         let file = volume.open(&id.name(), Access::Read).map_err(failed(DOING))?;
         let segment =
             Segment { id, file, checkpoint_bytes: 0, end: last_frame.end as u64, has_damaged_entries };
-        Ok(Self { wal: Wal::new(volume, head, Sizes::DEFAULT, index, segment, files), lost_batches, newest })
+        let wal = Wal::new(volume, head, Sizes::DEFAULT, index, segment, files);
+        Ok(Self { wal, lost_batches, newest, _holds: holds })
     }
 
     /// The values of a plain node.
