@@ -165,9 +165,10 @@ fn recover_in_place(
         .map_err(cannot(format_args!(
             "move the old store from {shown} to {shown_old} (do that by hand, and then rename {shown_new} to {shown})"
         )))?;
-    fs::rename(&new, &directory).and_then(|()| sync_directory(parent)).map_err(cannot(format_args!(
+    fs::rename(&new, &directory).map_err(cannot(format_args!(
         "move the recovered store from {shown_new} to {shown} (it is complete: rename it by hand, and run neither `recover` nor `init`)"
     )))?;
+    sync_directory(parent).map_err(cannot(format_args!("sync {}", parent.display())))?;
     print(format_args!("The old store is kept in {shown_old}. Never start a node from it."));
     Ok(report)
 }

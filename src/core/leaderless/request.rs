@@ -41,8 +41,9 @@ pub enum Request<K, V> {
     /// be rebuilt: it may have lost acknowledged writes. From [`Status::Rebuilding`] on, a rebuild resumes after a crash.
     ///
     /// Each source sends one chunk for each round trip, in the order of the keys. A chunk has up to `max_entry_bytes`, and fits into
-    /// one message. The rebuild cannot end while higher keys are added faster than that. A link should carry a chunk
-    /// within half of `timeout`. Otherwise repeated chunks take half of it, or more.
+    /// one message. The rebuild cannot end while higher keys are added faster than that. All other members send at once,
+    /// and this node's link should carry a chunk of each within half of `timeout`. On a thinner one, repeated chunks can crowd
+    /// out the data: raise `timeout` then.
     Rebuild,
 }
 

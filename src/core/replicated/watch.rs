@@ -247,9 +247,10 @@ impl Watch {
         let Some((goal, since)) = self.goal else {
             return self.goal = raft.leader().map(|_| (self.commit, now));
         };
-        // What a node learns on its return may have been committed long ago.
+        // What its log lacks on its return may have been committed long ago. A state that only trails its log is usual under load.
         let has_just_returned = self.returned.is_some_and(|at| now.since(at) <= patience(raft));
-        let is_recent = now.since(since) <= patience(raft) && !has_just_returned;
+        let lacks_old_entries = has_just_returned && self.commit > raft.last().index;
+        let is_recent = now.since(since) <= patience(raft) && !lacks_old_entries;
         // Before an entry of the current term is committed, the commit index may be far too low.
         let knows_commit = applied.term == raft.term() && (raft.is_leader() || !self.is_commit_hidden);
         if applied.index >= goal && knows_commit {

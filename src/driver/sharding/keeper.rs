@@ -79,9 +79,7 @@ impl Chores {
                 {
                     is_unsaved = true;
                 }
-                Err(Trouble::Store(error)) if error.lacks_descriptor() || error.is_still_in_use() => {
-                    is_unsaved = true;
-                }
+                Err(Trouble::Store(error)) if error.lacks_descriptor() => is_unsaved = true,
                 Err(Trouble::Store(error)) => return shared.stop(Some(NodeError::Store(error))),
             }
             self.prove_disk();
