@@ -147,7 +147,8 @@ fn a_backup_waits_for_a_reader_that_shares_nothing() {
     setup().create(directory.path()).unwrap();
     let node = setup().start_on_disk::<Stamps>(directory.path(), ()).unwrap();
     while node.write(()).wait().is_err() {}
-    let copy = directory.path().join("quorate.state/backup/stamp");
+    // The first progress is reported after the first file, so the reader takes the second.
+    let copy = directory.path().join("quorate.state/backup/table");
     let mut has_reader = false;
     let open_copy = |_, _| {
         if !replace(&mut has_reader, true) {
@@ -266,6 +267,7 @@ impl DiskStateMachine for Stamps {
     }
 
     fn checkpoint(file: &PathBuf, directory: &Path) -> Fallible {
+        fs::write(directory.join("table"), [1; 1000])?;
         Ok(fs::write(directory.join("stamp"), fs::read(file)?)?)
     }
 }
