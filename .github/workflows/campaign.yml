@@ -38,7 +38,7 @@ jobs:
     # A run by hand may ask for more than the budget.
     timeout-minutes: ${{ inputs.seeds && 350 || 90 }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal && rustup default stable
@@ -64,7 +64,7 @@ jobs:
         run: QUORATE_SEEDS=${{ steps.seeds.outputs.driver }} cargo simulate
       - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
         run: cargo verify check --engine stateright raft commit saga crdt breaker
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: traces
@@ -75,14 +75,14 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: ${{ inputs.fuzz_seconds && 350 || 90 }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component llvm-tools && rustup default stable
       # A campaign would fuzz without these tools, but this job must measure coverage.
       - run: source fuzz/shared.sh && require_llvm_tools
-      # The inputs that earlier nights have found. This is the workflow's only cache, so no build can evict it.
-      - uses: actions/cache/restore@v4
+      # The inputs that earlier nights have found.
+      - uses: actions/cache/restore@v5
         with:
           path: fuzz/grown
           key: corpora-${{ github.run_id }}-${{ github.run_attempt }}
@@ -105,13 +105,13 @@ jobs:
       # Replays the corpora of all targets, and fails if a module of the core has no coverage.
       - if: ${{ !cancelled() && steps.build.outcome == 'success' }}
         run: bash fuzz/measure
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v5
         if: ${{ always() && steps.build.outcome == 'success' }}
         with:
           path: fuzz/grown
           key: corpora-${{ github.run_id }}-${{ github.run_attempt }}
       # A cache expires after a week without use. This copy lasts longer, and can be downloaded.
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: ${{ always() && steps.build.outcome == 'success' }}
         with:
           name: fuzz-${{ github.run_attempt }}

@@ -1,4 +1,4 @@
-# An hour of fuzzing a week under the address sanitizer, and the pruning of its corpus. The core has no unsafe code, so the sanitizer
+# An hour of fuzzing a week under the address sanitizer. The core has no unsafe code, so the sanitizer
 # guards only the dependencies. The nightly campaign, which is much faster without it, is `campaign.yml`.
 name: ClusterFuzzLite batch fuzzing
 
@@ -33,24 +33,4 @@ jobs:
           fuzz-seconds: 3600
           mode: batch
           sanitizer: ${{ matrix.sanitizer }}
-          output-sarif: true
-
-  Pruning:
-    needs: BatchFuzzing
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    steps:
-      - name: Build fuzzers
-        id: build
-        uses: google/clusterfuzzlite/actions/build_fuzzers@v1
-        with:
-          language: rust
-      - name: Prune the corpus
-        id: run
-        uses: google/clusterfuzzlite/actions/run_fuzzers@v1
-        with:
-          language: rust
-          github-token: ${{ secrets.GITHUB_TOKEN }}
-          fuzz-seconds: 600
-          mode: prune
           output-sarif: true

@@ -1,4 +1,4 @@
-# Ten minutes of fuzzing for a pull request, divided among all targets: a few seconds each, which finds only shallow faults.
+# Ten minutes of fuzzing for a pull request, divided among the targets that `.clusterfuzzlite/build.sh` builds.
 # Longer runs: cflite_batch.yml and campaign.yml.
 name: ClusterFuzzLite PR fuzzing
 
@@ -7,7 +7,6 @@ on:
     paths:
       - "src/**"
       - "models/**"
-      - "examples/kv/**"
       - "fuzz/**"
       - ".clusterfuzzlite/**"
       - "Cargo.*"

@@ -17,19 +17,21 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cargo/registry
             target
           key: gate-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
           restore-keys: gate-${{ runner.os }}-
+      # The cache may contain the report of an earlier commit. If the gate failed early, we would upload that one.
+      - run: rm -f target/report.html
       - run: bash .ci/run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: report
@@ -45,18 +47,18 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal && rustup default stable
-      # The default features of quorate-tests turn on all features of quorate.
+      # The default features of quorate-driver-tests turn on all features of the driver. The simulation uses no real I/O.
       - run: >-
-          cargo test --locked --no-fail-fast --profile checks --features quorate-tests/deep
-          --package quorate --package quorate-tests --lib
-          --test compat --test coordination --test crdt --test driver --test events --test leaderless --test network
-          --test raft --test resilience --test routing --test sagas --test sharding --test shards --test store
-          --test transactions --test transactions_guide --test coordination_pure --test events_pure --test leaderless_pure
-      - if: runner.os == 'Windows'
+          cargo test --locked --no-fail-fast --profile checks --features quorate-driver-tests/deep
+          --package quorate --package quorate-driver-tests --lib
+          --test admission --test compat --test coordination --test crdt --test event_loop --test events --test leaderless
+          --test network --test node --test routing --test rpc --test sagas --test service --test sharding --test store
+          --test transactions --test transactions_guide
+      - if: ${{ !cancelled() && runner.os == 'Windows' }}
         run: cargo test --locked --manifest-path tests/platforms/Cargo.toml --features windows
 
   release:
@@ -67,7 +69,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
           # The last release is built from the history.
