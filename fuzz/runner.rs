@@ -11,7 +11,7 @@ mod bytes;
 #[path = "../examples/kv/src/command.rs"]
 mod command;
 #[cfg(feature = "store")]
-#[path = "../tests/store/recovery.rs"]
+#[path = "../tests/driver/store/recovery.rs"]
 mod recovery;
 #[cfg(feature = "kv")]
 #[path = "../examples/kv/src/resp.rs"]

@@ -1,6 +1,6 @@
 //! Distributed protocols as pure state machines: Raft consensus, atomic commit (two-phase commit, Paxos Commit, TCC),
-//! sagas, replicated data types (CRDTs), locks, event sourcing, admission control and routing. The code that you embed
-//! is the code that is model-checked.
+//! sagas, replicated data types (CRDTs) and circuit breakers. The code that you embed is the code that is
+//! model-checked.
 //!
 //! A [state machine](machine::Machine) takes one input (a message, a timer, a request) and returns its next state and
 //! an ordered list of effects (records to persist, messages to send, timers to set). It does no I/O and reads no
@@ -18,28 +18,28 @@
 )]
 //!
 //! # Find a module
+//! ## The five protocols, and the checker
 //! | for | see |
 //! |---|---|
 //! | consensus: leader election and log replication | [`raft`] |
 //! | a replicated service: your state machine, with linearizable reads and exactly-once retries | [`replicated`] |
-//! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | [`coordination`], [`driver::coordination`] (feature `coordination`) |
-//! | event sourcing, CQRS, outbox, publish-subscribe, queues | [`events`], [`driver::events`] (feature `events`) |
-//! | sharding: shard map, split, merge, live moves, rebalancing | [`sharding`], [`driver::sharding`] (feature `sharding`) |
-//! | many Raft groups in one process (multi-Raft) | [`driver::service::Host`] |
 //! | distributed transactions: two-phase commit (2PC) | [`commit`], [`driver::transactions`] |
 //! | non-blocking atomic commit: Paxos Commit | [`commit::paxos`] |
 //! | reservations that are all confirmed or all cancelled: try-confirm-cancel (TCC) | [`commit::tcc`] |
-//! | durable sagas of your own functions, with results, sleeps and signals | [`driver::sagas`] |
 //! | long-running transactions with compensation: sagas with an orchestrator | [`saga`] |
+//! | durable sagas of your own functions, with results, sleeps and signals | [`driver::sagas`] |
 //! | event-driven sagas without an orchestrator: choreography | [`saga::choreography`] |
-//! | high availability: replicate a durable state machine with Raft | [`on_raft`] |
-//! | a replicated transaction coordinator or saga orchestrator | [`commit_on_raft`], [`saga_on_raft`] |
 //! | local-first data that replicas change without coordination: CRDTs | [`crdt`] |
-//! | leaderless quorum replication: N, R and W, read repair, linearizable registers (ABD) | [`leaderless`], [`driver::leaderless`] (feature `leaderless`) |
 //! | causality: Lamport, vector and hybrid logical clocks | [`clock`] |
 //! | admission control: circuit breaker, bulkhead, rate limiter, retries, hedging, backpressure | [`resilience`] |
-//! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], [`driver::rpc`] |
-//! | consistent hashing, load balancing, health checks, failover, single-flight caching | [`routing`], [`driver::routing`] (feature `routing`) |
+//! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
+//!
+//! ## Running, replicating and testing them
+//! | for | see |
+//! |---|---|
+//! | many Raft groups in one process (multi-Raft) | [`driver::service::Host`] |
+//! | high availability: replicate a durable state machine with Raft | [`on_raft`] |
+//! | a replicated transaction coordinator or saga orchestrator | [`commit_on_raft`], [`saga_on_raft`] |
 //! | the contract of every state machine: inputs and effects | [`machine`] |
 //! | your own event loop, transport or store | [`node`] |
 //! | write-ahead ordering, group commit, timers | [`ledger`] |
@@ -54,7 +54,18 @@
 //! | the same for a state on disk, in SQLite or another embedded database | [`driver::service::DiskStateMachine`] |
 //! | a cluster in memory, for tests of your application | [`testing`] (feature `testing`) |
 //! | your application on the driver, under kills and partitions, from one seed | [`testing::simulation`] (features `testing` and `std`) |
-//! | model checking, deterministic simulation, fault injection | the package `quorate-check` |
+//!
+//! ## Further systems
+//! These are supported, but receive only fixes and no new features.
+//!
+//! | for | see |
+//! |---|---|
+//! | a keyspace with leases and watches; distributed locks, leader election, Snowflake ids, service discovery, jobs | [`coordination`], [`driver::coordination`] (feature `coordination`) |
+//! | event sourcing, CQRS, outbox, publish-subscribe, queues | [`events`], [`driver::events`] (feature `events`) |
+//! | sharding: shard map, split, merge, live moves, rebalancing | [`sharding`], [`driver::sharding`] (feature `sharding`) |
+//! | consistent hashing, load balancing, health checks, failover, single-flight caching | [`routing`], [`driver::routing`] (feature `routing`) |
+//! | leaderless quorum replication: N, R and W, read repair, linearizable registers (ABD) | [`leaderless`], [`driver::leaderless`] (feature `leaderless`) |
+//! | request-response (RPC): deadlines, cancellation, retries that run at most once | [`rpc`], [`driver::rpc`] |
 //!
 //! # Promises
 //! - **Total.** A step accepts every input in every state. Nothing that a peer, a disk or a caller supplies makes it
@@ -164,7 +175,7 @@
 //! - The foundation (`machine`, `ledger`, `node`, `clock`, `config`, `durable`, `either`, `retryable`, `time`, `id`, `quorum`, `payload`, `run`)
 //!   depends on no protocol. Only [`replicated`], the modules named `*on_raft`, and `coordination`, `events` and `sharding`
 //!   build on other families. No machine uses sockets, files, clocks or threads.
-//! - The tests in `tests/absences` enforce this.
+//! - The tests in `tests/core/absences` enforce this.
 //!
 //! # Features
 //! Features are additive: none changes existing behaviour.

@@ -1,4 +1,4 @@
-//! `cargo verify-first`: stateright explores small worlds of Raft, two-phase commit, sagas, CRDTs and the circuit breaker.
+//! `cargo run`: stateright explores small worlds of Raft, two-phase commit, sagas, CRDTs and the circuit breaker.
 //!
 //! This file is a second root of the modules of `lib.rs`, so the specs and worlds are those of `cargo verify`. A binary compiles only
 //! the code that `main` reaches, whereas the library must compile every spec and simulator.

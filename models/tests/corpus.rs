@@ -10,7 +10,7 @@ use quorate_models::{breaker, commit, raft, saga, tcc};
 
 /// Targets outside this package, with the test that replays their corpus.
 const EXTERNAL_TARGETS: [(&str, &str); 2] =
-    [("kv_requests", "examples/kv/tests/kills/parsing.rs"), ("wal_recovery", "tests/store/main.rs")];
+    [("kv_requests", "examples/kv/tests/kills/parsing.rs"), ("wal_recovery", "tests/driver/store/main.rs")];
 /// The step and recovery corpora that the tests of their tallies replay, and that are not replayed a second time.
 const TALLIED_STEPS: [(&str, Step); 7] = [
     ("raft_step", raft::fuzz::step),

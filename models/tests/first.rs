@@ -1,4 +1,4 @@
-//! What `cargo verify-first` says about `cargo verify` is true. It cannot ask the registry, which takes too long to build.
+//! What `cargo run` says about `cargo verify` is true. It cannot ask the registry, which takes too long to build.
 
 use quorate_check::check::Level;
 

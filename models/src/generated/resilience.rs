@@ -1,7 +1,7 @@
 //! Generated runs of admission control: random options and operations, with each result compared to that of a [reference].
 //!
 //! All durations of a run are small multiples of one *tick*, so events often coincide with limits. The tests of the shared breaker,
-//! policy and limiters in `tests/resilience` include `candidate.rs`, `draws.rs` and the references too.
+//! policy and limiters in `tests/driver/admission` include `candidate.rs`, `draws.rs` and the references too.
 
 mod breaker;
 mod caller;

@@ -11,7 +11,7 @@
 // | `disk/healing.rs` | a run without faults from any state |
 // | `disk/worlds.rs` | all worlds, and the bounds of each |
 //
-// `generated/replicated/disk.rs` and `tests/replicated/disk.rs` include the first five.
+// `generated/replicated/disk.rs` and `tests/core/replicated/disk.rs` include the first five.
 
 mod database;
 mod healing;

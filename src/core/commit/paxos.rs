@@ -19,7 +19,7 @@
 //!
 //! With one acceptor, on the leader's node, Paxos Commit *is* two-phase commit (the paper, section 5): the acceptor's
 //! record of all votes is the coordinator's decision, and the same messages cross the network
-//! (`tests/paxos_commit/costs.rs` counts them). It is slower by the cost of the messages within that node, so
+//! (`tests/core/commit/paxos/costs.rs` counts them). It is slower by the cost of the messages within that node, so
 //! [two-phase commit](crate::commit) is implemented separately.
 //!
 //! # The normal case

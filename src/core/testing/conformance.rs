@@ -1,7 +1,7 @@
 //! A conformance test suite for drivers: does your event loop carry out effects as the [contract](crate::machine) demands?
 //!
 //! Run the machine [`Probe`] on your driver, implement [`Driver`] to let the suite control it, and call [`check`]. The drivers
-//! on threads and on tokio pass (`tests/driver/conformance.rs` is an example to copy), and so does the simulated [`Cluster`]:
+//! on threads and on tokio pass (`tests/driver/event_loop/conformance.rs` is an example to copy), and so does the simulated [`Cluster`]:
 //!
 //! ```
 //! use quorate::testing::{Cluster, conformance};

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! `.ci/paths` generates `src/generated*`, `build.rs`, `combinations.txt` and the features in `Cargo.toml`. It does not
-//! record the types of parameters, results and fields: `tests/compat/programs.rs` covers some of them.
+//! record the types of parameters, results and fields: `tests/driver/compat/programs.rs` covers some of them.
 #![allow(dead_code, unused_imports, unused_macros, reason = "items are only named, and depend on features")]
 
 // In these macros, a generic type ends with its parameters and bounds: `members!(Wrapper<T> => new; [T] where T: Clone)`.

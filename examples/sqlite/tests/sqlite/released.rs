@@ -1,13 +1,16 @@
-//! The program continues from a directory and a backup of the bank of release 0.1.2.
+//! The program continues from a directory and a backup of the bank of an earlier release.
 //!
-//! Node 4 is a cluster of its own. Its database has a transfer of 100 to ada. Only its log and the backup have one of 30 from her to bob.
+//! In each archive, node 4 is a cluster of its own, with a transfer of 100 to ada and one of 30 from her to bob. In that of 0.1.2,
+//! which did not have `quorate-sqlite` yet, only the log and the backup have the second transfer.
 
-use example_support::run;
+use std::path::Path;
+
+use example_support::{run, unpack};
 use quorate::driver::service::{Batch, DiskStateMachine};
 use quorate::raft::Index;
 use sqlite_bank::bank::{Bank, Command, MIGRATIONS};
 
-use crate::processes::{Cluster, send};
+use crate::processes::{Cluster, output, send};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bank-0.1.2.tar.gz");
 
@@ -16,7 +19,41 @@ fn a_released_directory_and_backup_continue() {
     let cluster = Cluster::without_nodes();
     let root = cluster.root.path().display().to_string();
     run("tar", ["-xzf", ARCHIVE, "-C", &root]).unwrap();
-    cluster.operate(&["restore", &format!("{root}/backup")], 5).unwrap();
+    continue_from_the_directory_and_the_backup(&cluster);
+}
+
+#[test]
+fn a_directory_and_backup_of_the_package_continue() {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/c714d7c1/sqlite.tar.gz");
+    // Only that commit may write the archive: see `tests/driver/compat/fixture.rs`.
+    if !Path::new(archive).exists() && std::env::var_os("QUORATE_BLESS").is_some_and(|it| it == "c714d7c1") {
+        write_archive(archive);
+    }
+    let cluster = Cluster::without_nodes();
+    unpack("c714d7c1", "sqlite", cluster.root.path()).unwrap();
+    assert!(cluster.state(4, "1").join("sqlite.db").exists(), "the archive has the package's database");
+    continue_from_the_directory_and_the_backup(&cluster);
+}
+
+fn write_archive(archive: &str) {
+    let cluster = Cluster::without_nodes();
+    let root = cluster.root.path().display().to_string();
+    cluster.operate(&["init"], 4).unwrap();
+    cluster.start_node(4);
+    assert_eq!(cluster.balance(4, "bank"), 0);
+    for transfer in ["transfer bank ada 100 salary", "transfer ada bob 30 rent"] {
+        let is_done = || send(cluster.client_port(4), transfer).starts_with("ok").then_some(());
+        cluster.processes.wait("a transfer", is_done).unwrap();
+    }
+    output(&["backup", &format!("{root}/backup"), "--dir", &cluster.directory(4)]).unwrap();
+    cluster.processes.kill([4]);
+    run("tar", ["--owner=0", "--group=0", "--numeric-owner", "-czf", archive, "-C", &root, "4", "backup"])
+        .unwrap();
+}
+
+fn continue_from_the_directory_and_the_backup(cluster: &Cluster) {
+    let backup = cluster.root.path().join("backup").display().to_string();
+    cluster.operate(&["restore", &backup], 5).unwrap();
     for node in [4, 5] {
         cluster.start_node(node);
         assert_eq!(["ada", "bob"].map(|name| cluster.balance(node, name)), [70, 30]);

@@ -1,4 +1,4 @@
-//! Replicas that exchange encoded messages through one queue. The tests in `tests/crdt` include this file too.
+//! Replicas that exchange encoded messages through one queue. The tests in `tests/core/crdt` include this file too.
 
 use std::collections::VecDeque;
 

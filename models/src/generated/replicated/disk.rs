@@ -3,7 +3,7 @@
 
 // | file | concern |
 // |---|---|
-// | `disk/fixture.rs` | hosts in a cluster; `tests/replicated/disk.rs` includes it for its scenarios |
+// | `disk/fixture.rs` | hosts in a cluster; `tests/core/replicated/disk.rs` includes it for its scenarios |
 // | `disk/simulation.rs` | random faults, replacements, restores and recoveries |
 // | `disk/jobs.rs` | the times and the sizes of batches, markers and copies |
 // | `disk/files.rs` | files that an operator has changed, and rebuilds that fail |

@@ -1,4 +1,4 @@
-//! Three replicas edit a list while some of them collect it. `tests/crdt/list_garbage.rs` includes this file too.
+//! Three replicas edit a list while some of them collect it. `tests/core/crdt/list_garbage.rs` includes this file too.
 
 use std::collections::BTreeSet;
 

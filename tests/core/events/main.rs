@@ -1,0 +1,4 @@
+//! The event store and the broker as pure machines.
+
+mod broker;
+mod store;

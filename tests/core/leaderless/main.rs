@@ -1,0 +1,6 @@
+//! Leaderless registers as pure machines.
+
+mod fixture;
+mod limits;
+mod registers;
+mod stores;

@@ -1,0 +1,25 @@
+//! The pollable node, in virtual time on a network and disks in memory.
+#![allow(missing_docs, unreachable_pub, reason = "a test")]
+
+#[cfg(feature = "crdt")]
+mod distant_crdts;
+mod failovers;
+mod families;
+mod fixture;
+mod lagging;
+mod lines;
+mod links;
+mod memory;
+mod packets;
+mod polling;
+mod readiness;
+#[cfg(feature = "leaderless")]
+mod rebuilds;
+mod removals;
+mod replicas;
+mod sender;
+mod service;
+mod slow_followers;
+#[path = "../../support/tier.rs"]
+mod tier;
+mod unreadable;

@@ -1,0 +1,46 @@
+//! Admission control on threads, tasks and HTTP, by example and against references. `tests/loom` checks the sharing.
+#![allow(missing_docs, reason = "a test")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a driver under test runs on real time and threads"
+)]
+
+#[cfg(feature = "tower")]
+#[path = "../../support/dice.rs"]
+mod dice;
+#[cfg(feature = "tower")]
+mod generated;
+#[cfg(feature = "tower")]
+mod healthy;
+#[cfg(feature = "tower")]
+mod overload;
+#[cfg(feature = "tower")]
+mod reactions;
+#[cfg(feature = "tower")]
+mod reference;
+#[cfg(feature = "tower")]
+mod shared_breaker;
+#[cfg(feature = "tower")]
+mod tasks;
+#[cfg(all(feature = "metrics", feature = "tracing"))]
+mod telemetry;
+mod threads;
+#[path = "../../support/tier.rs"]
+mod tier;
+#[path = "../../core/resilience/units.rs"]
+mod units;
+#[cfg(feature = "http")]
+mod web;
+
+use units::{ms, quota};
+
+/// A policy with a breaker that opens after 3 consecutive failures, and a queue of 8.
+fn shared(max_calls: u32) -> quorate::driver::admission::SharedPolicy {
+    use quorate::resilience::{breaker, bulkhead, policy};
+
+    let bulkhead = bulkhead::Config { max_calls, max_waiting: 8 };
+    let config =
+        policy::Config { breaker: Some(breaker::Config::consecutive(3)), bulkhead, ..Default::default() };
+    quorate::driver::admission::SharedPolicy::new("db", config).unwrap()
+}

@@ -1,0 +1,9 @@
+//! CRDT replicas on the driver. `tests/core/crdt` tests the data types and their anti-entropy.
+#![allow(missing_docs, unreachable_pub, reason = "a test")]
+
+#[cfg(feature = "derive")]
+mod adapter;
+mod driver;
+#[allow(dead_code, reason = "the tests of the core use the other parts")]
+#[path = "../../../models/src/generated/crdt/network.rs"]
+mod network;

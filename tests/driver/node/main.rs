@@ -1,0 +1,13 @@
+//! The pollable node in a user's own event loop, with the driver's stores and with driver nodes as its peers.
+#![allow(missing_docs, unreachable_pub, reason = "a test")]
+
+#[allow(dead_code, reason = "the tests of the core use the other parts")]
+#[path = "../../core/node/fixture.rs"]
+mod fixture;
+#[path = "../../core/node/lines.rs"]
+mod lines;
+#[path = "../../core/node/sender.rs"]
+mod sender;
+mod unreadable;
+mod with_driver;
+mod with_store;

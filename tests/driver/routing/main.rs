@@ -1,0 +1,19 @@
+//! The adapters of routing: the cache, and the balancer as a tower service.
+#![allow(missing_docs, clippy::unwrap_used, clippy::disallowed_types, reason = "a test")]
+
+#[cfg(feature = "tokio")]
+mod cache;
+#[path = "../../core/routing/endpoints.rs"]
+mod endpoints;
+#[cfg(feature = "http")]
+mod outages;
+#[cfg(feature = "http")]
+mod restarts;
+#[cfg(feature = "tower")]
+mod service;
+#[cfg(feature = "http")]
+mod stacks;
+#[cfg(feature = "http")]
+mod web;
+
+use endpoints::weighted;

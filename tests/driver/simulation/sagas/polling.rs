@@ -1,0 +1,224 @@
+//! Steps that answer "not yet", their wakes, and steps that start other sagas.
+
+use std::time::Duration;
+
+use quorate::driver::sagas::{Error, Failure, Filter, Refusal, Saga, Sagas, Setup, Status, Step, StepStatus};
+use quorate::saga::Cause;
+use quorate::testing::simulation::{Sim, Simulation};
+
+use super::cluster::open_all;
+use super::fixture::{HOUR, Log, done, eventually, needs_operator, ok, outcome, refusal};
+use super::{DIRECTORY, SECOND, crash, once};
+
+#[allow(dead_code, reason = "the doctest of the guide runs its main")]
+mod guide {
+    include!("guide_children.rs");
+
+    pub(super) fn definitions() -> (Saga<Trip>, Saga<String>) {
+        (trip(), stay())
+    }
+}
+
+/// Never succeeds. The input is the pause.
+fn poll(step: Step<Duration>) -> Result<(), Failure> {
+    Err(Failure::not_yet(step.input))
+}
+
+/// The calls of the first step of the saga `key`, after `time`.
+fn calls_after(sim: Sim, time: Duration, sagas: &Sagas, key: &str) -> u32 {
+    sim.block_on(sim.sleep(time));
+    ok(sagas.get(key)).steps()[0].calls
+}
+
+#[test]
+fn a_pause_costs_nothing_and_lies_between_the_backoffs() {
+    once(|sim| {
+        let saga = Saga::new("s").blocking_pivot("poll", poll).concurrency(1).policy(|policy| {
+            policy.max_attempts = 1;
+            policy.backoff = 10 * SECOND;
+        });
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        let cases = [("short", Duration::ZERO, 7), ("usual", 20 * SECOND, 4), ("long", Duration::MAX, 3)];
+        for (key, pause, _) in cases {
+            ok(sagas.start(&saga, key, &pause));
+        }
+        sim.block_on(sim.sleep(65 * SECOND));
+        for (key, _, calls) in cases {
+            let step = ok(sagas.get(key)).steps().remove(0);
+            assert_eq!(
+                (step.status, step.calls, step.last_error),
+                (StepStatus::Waiting, calls, None),
+                "{key}"
+            );
+        }
+        let statistics = sagas.step_statistics().remove(0);
+        assert_eq!((statistics.failed_attempts, statistics.retrying), (0, Some(0)));
+        assert_eq!(refusal(sagas.cancel("usual")), Refusal::PastPivot);
+    });
+}
+
+#[test]
+fn a_pause_survives_a_crash_and_ends_with_the_deadline() {
+    once(|sim| {
+        let log = Log::default();
+        let saga = Saga::new("s").deadline(10 * SECOND).blocking_step("poll", poll, log.undo());
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        ok(sagas.start(&saga, "a", &HOUR));
+        assert_eq!(calls_after(sim, SECOND, &sagas, "a"), 1);
+        crash(sagas);
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        assert_eq!(calls_after(sim, SECOND, &sagas, "a"), 1);
+        assert_eq!(ok(sagas.wait("a")).cause(), Some(Cause::DeadlineExceeded));
+        assert!(sim.now() < 11 * SECOND);
+        assert_eq!(log.lines(), ["undo None"]);
+    });
+}
+
+#[test]
+fn a_cancel_during_a_poll_waits_for_no_pause() {
+    once(|sim| {
+        let cancel_and_poll = |step: Step<Duration>| {
+            step.sagas()?.cancel(step.key()).wait()?;
+            poll(step)
+        };
+        let saga = Saga::new("s").blocking_step("poll", cancel_and_poll, |_, _| Ok(()));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.run(&saga, "a", &HOUR)).status(), Status::Compensated);
+        assert!(sim.now() < SECOND, "{:?}", sim.now());
+    });
+}
+
+#[test]
+fn an_empty_reason_is_still_an_error() {
+    once(|_| {
+        let saga = Saga::new("s").blocking_pivot("a", |_| Err::<(), _>(Failure::refused("")));
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        let report = ok(sagas.run(&saga, "a", &()));
+        assert_eq!(report.error("a"), Some(""));
+        assert_eq!(report.steps()[0].last_error.as_deref(), Some(""));
+    });
+}
+
+#[test]
+fn a_pause_of_a_compensation_clears_only_its_own_error() {
+    once(|sim| {
+        let undo = |step: Step<Duration>, _| match step.call_number() {
+            2 => Err("a reset".into()),
+            _ => poll(step),
+        };
+        let polls = Saga::new("polls").deadline(SECOND).blocking_step("a", poll, undo);
+        let fails = Saga::new("fails").blocking_step("a", |_| Err("sold out".into()), undo);
+        let fails = fails.policy(|policy| policy.backoff = 4 * SECOND).deadline(SECOND);
+        let sagas = Setup::new().with(&polls).with(&fails).open(DIRECTORY).unwrap();
+        for (saga, key, error) in [(&polls, "polls", None), (&fails, "fails", Some("sold out"))] {
+            ok(sagas.start(saga, key, &HOUR));
+            assert_eq!(calls_after(sim, 10 * SECOND, &sagas, key), 3);
+            assert_eq!(ok(sagas.get(key)).error("a"), error);
+        }
+    });
+}
+
+#[test]
+fn each_node_wakes_a_step_and_nothing_else() {
+    once(|sim| {
+        let saga = Saga::new("s").blocking_step_without_undo("poll", poll);
+        let saga = saga.sleep("nap", HOUR).after(&[]).signal::<()>("go", HOUR).after(&[]);
+        let nodes = open_all(&saga, |_, setup| setup.config.sagas_per_block = 1);
+        ok(nodes[0].start(&saga, "a", &HOUR));
+        for (node, calls) in nodes.iter().zip(2..) {
+            ok(node.wake("a", "poll"));
+            assert_eq!(calls_after(sim, SECOND, node, "a"), calls);
+        }
+        for name in ["nap", "go", "pol"] {
+            assert_eq!(refusal(nodes[1].wake("a", name)), Refusal::UnknownStep);
+        }
+        assert_eq!(refusal(nodes[1].wake("b", "poll")), Refusal::UnknownKey);
+        let ended = ok(nodes[1].cancel("a"));
+        assert_eq!(ok(nodes[1].wake("a", "poll")).state(), ended.state());
+    });
+}
+
+#[test]
+fn a_step_that_runs_at_most_once_cannot_poll() {
+    once(|_| {
+        let saga = Saga::new("s").blocking_pivot("poll", poll).at_most_once();
+        let sagas = Setup::new().with(&saga).open(DIRECTORY).unwrap();
+        let stuck = needs_operator(sagas.run(&saga, "a", &SECOND));
+        assert!(stuck.error("poll").unwrap().contains("at most once"), "{stuck}");
+        assert_eq!(ok(sagas.wake("a", "poll")).state(), stuck.state());
+    });
+}
+
+/// Each saga also fails now and then, and none ever succeeds.
+#[test]
+fn steps_that_poll_cause_no_yield() {
+    once(|sim| {
+        let saga = Saga::new("s").blocking_pivot("poll", |step: Step<Duration>| {
+            if step.call_number() % 4 == 1 { Err("a reset".into()) } else { poll(step) }
+        });
+        let nodes = open_all(&saga, |_, _| ());
+        let leader = nodes[0].leader();
+        for key in ["a", "b", "c"] {
+            ok(nodes[0].start(&saga, key, &(4 * SECOND)));
+        }
+        assert!(calls_after(sim, 45 * SECOND, &nodes[0], "a") > 12);
+        assert_eq!(nodes[0].leader(), leader);
+    });
+}
+
+#[test]
+fn a_step_awaits_a_saga_and_does_not_keep_its_node_running() {
+    once(|_| {
+        let (sender, handles) = std::sync::mpsc::channel();
+        let child = Saga::<()>::new("child").blocking_pivot("a", done);
+        let setup = Setup::new().with(&child);
+        let parent = Saga::<()>::new("parent").blocking_pivot("a", move |step| {
+            sender.send(step.sagas()?)?;
+            Ok(step.sagas()?.run(&child, "child", &()).wait()?.status())
+        });
+        let sagas = setup.with(&parent).open(DIRECTORY).unwrap();
+        assert_eq!(ok(sagas.run(&parent, "parent", &())).result::<Status>("a").unwrap(), Status::Completed);
+        let weak = handles.try_recv().unwrap();
+        ok(weak.get("child"));
+        drop(sagas);
+        assert!(matches!(outcome(weak.get("child")), Err(Error::Stopped)));
+        eventually(|| Setup::new().with(&parent).open(DIRECTORY).ok());
+    });
+}
+
+#[test]
+fn the_guide_shows_the_tested_children() {
+    assert!(include_str!("../../../../docs/guides/sagas.md").contains(include_str!("guide_children.rs")));
+}
+
+#[test]
+#[cfg_attr(not(feature = "deep"), ignore = "slow: cargo test-deep")]
+fn children_end_as_their_parents_do_under_faults() {
+    const TRIPS: usize = 12;
+
+    Simulation::new(0..6).default_limits().run(async |sim| {
+        let nodes = sim.nodes(3, |boot| {
+            let (trip, stay) = guide::definitions();
+            let setup =
+                Setup::new().with(&trip).with(&stay).replicated(boot.cluster(), boot.me(), boot.members());
+            if boot.is_first() {
+                setup.create(boot.directory())?;
+            }
+            Ok(setup.start(boot.directory())?)
+        });
+        let (trip, _) = guide::definitions();
+        let travel = async |number: usize| {
+            sim.delay(20 * SECOND).await;
+            let (city, end) = [("Oslo", Status::Completed), ("Atlantis", Status::Compensated)][number % 2];
+            let cities = vec!["Rome".to_owned(), city.to_owned()];
+            let parent = nodes.retry(async |it| it.run(&trip, &number.to_string(), &cities).await).await;
+            assert_eq!(parent.status(), end, "{parent}");
+        };
+        sim.with_faults(sim.concurrently(TRIPS, travel)).await;
+        let all = nodes.retry(async |it| it.list(Filter::All, None, usize::MAX).await).await;
+        assert_eq!(all.len(), 3 * TRIPS);
+        for end in [Status::Completed, Status::Compensated] {
+            assert_eq!(all.iter().filter(|saga| saga.status() == end).count(), all.len() / 2, "{all:?}");
+        }
+    });
+}

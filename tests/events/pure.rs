@@ -1,4 +1,0 @@
-//! The event store and the broker as pure machines. They need no real time, so `cargo test-quick` runs them.
-
-mod broker;
-mod store;

@@ -1,8 +1,0 @@
-//! Leaderless replication on real sockets and disks. `pure.rs` has the scenarios in memory.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "tests of the driver use sockets and files"
-)]
-
-mod driver;
