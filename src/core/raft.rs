@@ -22,14 +22,15 @@
 //! thesis").
 //!
 //! # Which effects wait for the disk
-//! An effect leaves immediately, or only after the records before it are durable
+//! An effect leaves immediately, or only after the records before it are durable, which means fsynced
 //! ([`Release`](crate::machine::Release)).
-//! - **Immediate**: a leader's appends, commits, heartbeats and snapshots, so that its disk and its followers work in parallel
-//!   (thesis, 10.2.1); also replies to heartbeats, reads, transfers and refusals.
+//! - **Immediate**: a leader's appends, commits, heartbeats and snapshots, so that its disk and its followers
+//!   work in parallel (thesis, 10.2.1); also replies to heartbeats, reads, transfers and refusals.
 //! - **After persist**: votes, acknowledgements and committed notices.
 //!
-//! So a leader must not count its own entries before they are on its disk. It sends an acknowledgement *to itself*,
-//! which arrives once the entries before it are durable.
+//! A leader thus sends entries that its own disk may not have yet, and must not count itself towards their
+//! quorum until it does. So it sends an acknowledgement *to itself*, which arrives once the entries are
+//! durable.
 //!
 //! # Example
 //! A step is a pure function. The only voter of a cluster times out, and asks its driver to persist its vote:
@@ -168,25 +169,28 @@ pub const LOG: LogId = LogId(0);
 pub struct Raft<C> {
     me: NodeId,
     config: Shared<Config>,
-    /// The voters that the cluster was created with. They count until the log or a snapshot contains members.
+    /// The voters that the cluster was created with. They are the membership as long as neither the log nor
+    /// the snapshot contains one.
     first_members: Shared<Membership>,
-    /// Whether this node's identity has been emitted to disk.
+    /// Whether we have emitted the record that names this node and its cluster as the owner of the disk.
     identity_persisted: bool,
-    /// The stores of this node and of the other voters, as emitted to disk. `None` before the first step.
+    /// The ids of our own store (disk) and of the other founding voters' stores, as last persisted (see
+    /// `stores.rs`). `None` before the first step.
     stores: Option<Arc<Stores>>,
     term: Term,
     vote: Option<NodeId>,
     role: Role,
     #[cfg_attr(feature = "serde", serde(skip))]
     failed_campaigns: FailedCampaigns,
-    /// Set when the disk of this node hangs while the node is the leader; cleared when the disk finishes a write or a read. While
-    /// it is set, the node does not campaign.
+    /// Set when we step down as leader because our disk hangs, and cleared when the disk next completes a
+    /// write or a read. While it is set, we do not campaign.
     disk_hangs: bool,
     log: Log<C>,
     commit: Index,
     /// The highest index handed to the application to apply. Invariant: `applying <= commit`.
     applying: Index,
-    /// The first index of the disk read in progress for the application, if there is one.
+    /// If we are reading committed entries from disk in order to deliver them to the application, the first
+    /// index of that read.
     pending_apply_read: Option<Index>,
     gathered: Gathered<C>,
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -194,17 +198,21 @@ pub struct Raft<C> {
     reads: Reads,
     promise: Promise,
     handover: Handover,
-    /// The successive transfers to preferred voters that have failed.
+    /// Counts consecutive failed attempts to transfer the leadership to a voter with a higher priority, for
+    /// backoff.
     #[cfg_attr(feature = "serde", serde(skip))]
     failed_transfers: FailedCampaigns,
     snapshots: Snapshots,
-    /// What the next step persists first: set by recovery if there is a snapshot.
+    /// Cleanup that a crash may have interrupted. Recovery sets this if there is a snapshot, and the next
+    /// step carries it out (see `snapshot/recovery.rs`).
     log_repair: Option<LogRepair>,
-    /// Whether a candidate with an older log has asked for the vote that this node does not know it has. Cleared when a
-    /// leader is known.
+    /// Set if we are not eligible to campaign, know no leader, and were asked for a vote by a candidate with
+    /// an older log. The election may be stuck without us, so we campaign anyway (see `observe_candidate`).
+    /// Cleared when a leader is known.
     blocks_election: bool,
     lineage: Lineage,
-    /// Whether this node has given up a pre-vote for that of a lower id, in this term and since its start.
+    /// Whether we have already abandoned a pre-vote in this term in favour of a node with a lower id (see
+    /// `yield_round`). Not persisted.
     has_yielded: bool,
     #[cfg_attr(feature = "serde", serde(skip))]
     layer: layer::Layer,
@@ -247,7 +255,7 @@ impl<C: Payload> Raft<C> {
         Ok(raft)
     }
 
-    /// A node before anything is recovered.
+    /// A node in its initial state, which `create` and `recover` then complete.
     fn blank(member: Member) -> Result<Self, ConfigError> {
         member.config.validate(member.me)?;
         let first_members = Membership::of_voters(&member.config.voters);
@@ -282,7 +290,8 @@ impl<C: Payload> Raft<C> {
     }
 
     fn on_message(&mut self, from: NodeId, message: Message<C>, cx: &mut impl Context<Self>) {
-        // A message from the node to itself arrives only after a write to its disk, so the disk works again.
+        // A message from ourselves is only delivered once our earlier writes are durable, so it shows that
+        // the disk no longer hangs.
         self.disk_hangs &= from != self.me;
         match message {
             Message::Register { store, receiver, voters } => {
@@ -293,6 +302,8 @@ impl<C: Payload> Raft<C> {
                     self.on_register_reply(from, by, refused, cx);
                 }
             }
+            // Until registration is complete, we might be a voter whose disk was wiped and that has forgotten
+            // its votes and entries. So we take no part in Raft (see `stores.rs`).
             _ if !self.is_registered() => {}
             _ if self.is_for_other_store(&message) => self.reject_leader(from, cx),
             Message::PreVote { term, last } => self.on_pre_vote(from, term, last, cx),
@@ -323,11 +334,13 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Handles a reply. It counts only if its sender is a member. A request is answered in any case, since this node may not
-    /// know the latest members yet (paper, section 6).
+    /// Handles a reply to one of our requests, and ignores it unless the sender is a member. Requests get no
+    /// such check, because they may come from a new member that we don't know about yet (paper, section 6).
     #[inline]
     fn on_reply(&mut self, from: NodeId, reply: Message<C>, cx: &mut impl Context<Self>) {
         let Some(slot) = self.membership().slot_of(from) else { return };
+        // A reply from a store other than the recorded one must not count towards a quorum. The member's disk
+        // was replaced, so it may have forgotten its votes and entries.
         if reply.store().is_some_and(|store| self.recorded_store(slot, from) != Some(store)) {
             if let Role::Leader(leader) = &mut self.role
                 && leader.record_other_store(slot)
@@ -336,7 +349,8 @@ impl<C: Payload> Raft<C> {
             }
             return;
         }
-        // A member that has missed its removal may have campaigned in vain. Its term must not depose the leader.
+        // A removed member that missed its removal may have raised its term by campaigning. Ignore its reply,
+        // because adopting that term would depose us for no reason.
         if reply.term() > self.term && self.is_leader() && self.config.check_quorum && self.is_removed(slot) {
             return;
         }
@@ -386,8 +400,9 @@ impl<C: Payload> Machine for Raft<C> {
     type Entry = Entry<C>;
     type Notice = Notice<C>;
 
-    /// Votes, heartbeats and their replies are urgent: if they wait behind entries on a slow link, followers depose a leader
-    /// that works. So are reads and transfers, which would time out.
+    /// Votes, heartbeats and their replies are urgent. If they queued behind entries on a slow link,
+    /// followers would time out and depose a working leader. The messages for reads and leadership transfers
+    /// are urgent because those would time out too.
     fn is_urgent(message: &Message<C>) -> bool {
         matches!(
             message,
@@ -421,7 +436,8 @@ impl<C: Payload> Machine for Raft<C> {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        // Before anything else is persisted: recovery refuses records without an identity.
+        // The identity must be the first record on the disk, because recovery rejects a disk that has other
+        // records but no identity.
         self.persist_identity(cx);
         self.repair_log(cx);
         if self.lineage.has_effects() {
@@ -538,5 +554,6 @@ impl<C: Payload> Raft<C> {
 
 /// Notifies the application that an invalid message, or invalid input from the driver, was dropped.
 fn reject<C: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Raft<C>>) {
+    // The notice is only a diagnostic and promises nothing, so it need not wait for an fsync.
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

@@ -1,8 +1,9 @@
 //! Log replication at a follower: checks an append from the leader and adopts its entries (paper, 5.3 and figure 2),
 //! and handles heartbeats and new commit indices.
 //!
-//! A commit message names an entry's term as well as its index, because it may arrive after the follower's disk was
-//! replaced by an older copy. Equal terms show that the logs are equal up to that entry.
+//! A `Commit` message names the term of the committed entry as well as its index. The leader only sends it
+//! for an entry that the follower has acknowledged, but the follower's disk may since have been replaced by
+//! an older copy with a different entry there. If the terms are equal, the logs are equal up to that entry.
 
 use core::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
 
-/// The leader that sent an append or a heartbeat, and what every reply to it contains.
+/// The sender of an append, a heartbeat or a snapshot chunk, and the fields that our reply to it needs.
 #[derive(Clone, Copy)]
 pub(super) struct LeaderSession {
     pub(super) id: NodeId,
@@ -45,13 +46,17 @@ impl<C: Payload> Raft<C> {
         let Some(end) = self.follow_sender(leader, prev, &entries, stale, cx) else { return };
         let (prev, entries) = match self.skip_compacted(prev, entries) {
             Ok(Some(rest)) => rest,
-            // All of these entries are committed here, so the leader has the same.
+            // Our snapshot covers all of these entries. They are committed, so they must match the leader's.
             Ok(None) => return cx.send(from, leader.reply(Outcome::Matched(end))),
             Err(reason) => return reject(from, reason, cx),
         };
+        // Consistency check (paper, 5.3): accept the entries only if we have the leader's entry before them.
+        // By induction, our log then equals the leader's up to there.
         if self.log.term_at(prev.index) != Some(prev.term) {
             return self.reply_mismatch(leader, prev, false, cx);
         }
+        // Truncate only from the first entry that actually differs. A late or duplicated append must not
+        // remove later entries, which we may have acknowledged.
         match self.first_missing(prev, &entries) {
             Some((first, _)) if first <= self.commit => {
                 return reject(from, Rejection::ContradictsCommitted, cx);
@@ -62,13 +67,17 @@ impl<C: Payload> Raft<C> {
             }
             None => {}
         }
+        // `send` holds the acknowledgement back until the entries are durable, because the leader counts it
+        // towards a commit. We commit no further than `end`, because our entries after it may be left over
+        // from an older leader.
         cx.send(from, leader.reply(Outcome::Matched(end)));
         self.commit_up_to(commit.min(end), cx);
         self.log.evict(&self.config);
     }
 
-    /// Replies at once, although a new term may not be durable yet: the reply only says that this node had voted for no
-    /// later leader when it sent it.
+    /// Handles a heartbeat. The reply does not wait for an fsync, even if the heartbeat's term is new and not
+    /// durable yet. It acknowledges no entries, and only says that we had not voted in a later term when we
+    /// sent it.
     pub(super) fn on_heartbeat(
         &mut self,
         leader: LeaderSession,
@@ -79,7 +88,8 @@ impl<C: Payload> Raft<C> {
     ) {
         let (store, priority) = (leader.store, self.config.priority);
         let reply = |term, round, promise| Message::HeartbeatReply { term, store, round, promise, priority };
-        // The sender may lead this node's term by now, and would take the round for one of that term.
+        // The reply to a heartbeat from an old term carries round 0. Its sender may since have become the
+        // leader of our current term, and would mistake the old round number for one of that term.
         let stale = reply(self.term, 0, Duration::ZERO);
         if self.follow_sender(leader, acknowledged, &[], stale, cx).is_none() {
             return;
@@ -92,8 +102,9 @@ impl<C: Payload> Raft<C> {
         self.commit_up_to(commit.min(acknowledged.index), cx);
     }
 
-    /// Handles a new commit index. The message may be late, and this node's disk may have lost entries since. So it counts
-    /// only if the log contains the committed entry: then the logs are equal up to it.
+    /// Handles a leader's announcement of a new commit index. The message may be late, and our disk may have
+    /// lost entries since it was sent. So we accept it only if we have the committed entry, which implies
+    /// that our log equals the leader's up to there.
     pub(super) fn on_commit(
         &mut self,
         from: NodeId,
@@ -108,8 +119,9 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Follows the leader that sent an append or a heartbeat. Returns the index of the last of `entries`, or `None` if the
-    /// message must be ignored. `stale` is the reply to a leader of an earlier term.
+    /// Validates a message from a leader, becomes its follower, and restarts the election timer. Returns the
+    /// index of the last of `entries`, or `None` if the message must be ignored. If the sender's term is
+    /// older than ours, replies with `stale`.
     #[inline]
     pub(super) fn follow_sender(
         &mut self,
@@ -121,7 +133,8 @@ impl<C: Payload> Raft<C> {
     ) -> Option<Index> {
         let LeaderSession { id: from, term, .. } = leader;
         if term < self.term && from != self.me {
-            // Tell a leader that was cut off that a later term has begun.
+            // Tell the deposed leader about our newer term, so that it steps down. The reply acknowledges
+            // nothing, so it need not wait for an fsync.
             cx.send_immediate(from, stale);
             return None;
         }
@@ -146,8 +159,9 @@ impl<C: Payload> Raft<C> {
         end
     }
 
-    /// Replies that the logs differ, with a hint that lets the leader skip a whole term at a time (paper, 5.3; thesis,
-    /// 3.5). If this node had `acknowledged` the entry at `prev`, its disk has lost it.
+    /// Replies that we don't have the entry `prev`, with a hint that lets the leader skip a whole term at a
+    /// time (paper, 5.3; thesis, 3.5). `acknowledged` means that we had acknowledged that entry earlier, so
+    /// our disk has lost it.
     fn reply_mismatch(
         &mut self,
         leader: LeaderSession,
@@ -161,11 +175,14 @@ impl<C: Payload> Raft<C> {
         let hint = self.log.find_conflict_by_term(prev.index, prev.term);
         let outcome =
             if acknowledged { Outcome::Lost { hint } } else { Outcome::Conflict { at: prev.index, hint } };
+        // The reply acknowledges nothing and only makes the leader resend entries, so it need not wait for an
+        // fsync.
         cx.send_immediate(leader.id, leader.reply(outcome));
     }
 
-    /// Leaves out entries that a snapshot has replaced here; `None` if all of them were. They are committed, so the append
-    /// must have the same last one.
+    /// Strips from an append the entries that we have already compacted into a snapshot. Returns the new
+    /// `prev` and the remaining entries, or `None` if none remain. The compacted entries are committed, so it
+    /// is an error if the append disagrees about the term of the last one.
     #[inline]
     fn skip_compacted(
         &self,
@@ -185,8 +202,8 @@ impl<C: Payload> Raft<C> {
         if is_same { Ok(rest()) } else { Err(Rejection::ContradictsCommitted) }
     }
 
-    /// The first of `entries` that is not in the log, and the number of `entries` before it; `None` if all are in the
-    /// log.
+    /// Finds the first of `entries` that is missing from our log or conflicts with it. Returns its log index
+    /// and its offset in `entries`, or `None` if we have them all.
     fn first_missing(&self, prev: Position, entries: &[Entry<C>]) -> Option<(Index, usize)> {
         let mut index = prev.index;
         for (skipped, entry) in entries.iter().enumerate() {

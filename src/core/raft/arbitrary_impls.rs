@@ -1,5 +1,5 @@
-//! Nodes and inputs made from arbitrary bytes, for fuzzing. Every node is in a reachable state: it got there step by
-//! step.
+//! Generates Raft nodes and inputs from arbitrary bytes, for fuzzing. A node is built by recovering from a
+//! generated disk and then stepping it with generated inputs, so its state is always a reachable one.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -51,10 +51,11 @@ impl Member {
         ];
         for limit in limits {
             let small = u.int_in_range(0..=12)?;
-            // Most limits are reached soon; some keep their large default.
+            // Usually pick a small limit, so that short runs reach it. Sometimes keep the large default.
             *limit = if small == 0 { *limit } else { small };
         }
-        // Without further bytes, so that the inputs of earlier corpora keep their meaning.
+        // Derive the remaining settings from the ones above. Reading more fuzzer bytes here would change the
+        // meaning of every input in the existing corpus.
         config.max_gathered_entries = config.max_append_entries;
         config.max_chunk_bytes = config.max_append_bytes;
         config.trailing_entries = config.max_append_entries as u64 % 3;
@@ -96,7 +97,7 @@ impl Member {
             let entry = Entry { term: Term(term), payload };
             records.push(Record::append(LOG, index, entry));
         }
-        // Every record is valid after those before it.
+        // Applying cannot fail, because the entries were generated with consecutive indices.
         let _ = records.into_iter().try_for_each(|record| disk.apply(record));
         Ok((disk, applied))
     }
@@ -106,7 +107,7 @@ impl Member {
     }
 }
 
-/// Always valid members.
+/// Generates only valid memberships. If the generated list is invalid, falls back to a single voter.
 impl<'a> Arbitrary<'a> for Membership {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let mut members: Vec<MemberInfo> = u.arbitrary()?;
@@ -250,7 +251,8 @@ impl<C: Payload> Raft<C> {
         })
     }
 
-    /// A chunk of a snapshot, which often begins one, or follows what has arrived of it.
+    /// Generates a snapshot chunk. The few choices of size, hash and number make it likely that the chunk
+    /// starts or continues a transfer.
     fn any_sent_chunk(&self, u: &mut Unstructured<'_>) -> Result<SentChunk> {
         let snapshot = SnapshotInfo {
             last: self.any_position(u)?,
@@ -269,7 +271,8 @@ impl<C: Payload> Raft<C> {
         let term = self.any_term(u)?;
         let session = u64::from(u.ratio(1, 16)?);
         let store = if u.ratio(1, 32)? { u.arbitrary()? } else { self.store_of_member(from) };
-        // The node itself draws 0 if nothing chooses.
+        // Registration messages use the store ids 0 and 1, so that they often match. A node generates the id
+        // 0 for itself if all its random choices are 0, as in `DiscardEffects`.
         let new_store = |u: &mut Unstructured<'_>| Ok(StoreId(u.int_in_range(0..=1)?));
         Ok(match u.int_in_range(0..=15)? {
             0 => Message::PreVote { term, last: self.any_position(u)? },
@@ -324,7 +327,7 @@ impl<C: Payload> Raft<C> {
         })
     }
 
-    /// The store that counts for `node`.
+    /// The store id that we have on record for `node`. Its replies are ignored unless they carry this id.
     fn store_of_member(&self, node: NodeId) -> StoreId {
         match self.log.memberships().latest() {
             Some(members) => members.get(node).map_or_else(StoreId::default, |member| member.store),

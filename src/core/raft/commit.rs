@@ -11,7 +11,8 @@ impl<C: Payload> Raft<C> {
             return false;
         }
         let Some(index) = self.quorum_match() else { return false };
-        // An entry of an earlier term is never committed by counting replicas (figure 8).
+        // Only commit an entry of our own term by counting replicas. An entry of an earlier term can still be
+        // overwritten even if a majority has it (paper, 5.4.2 and figure 8).
         if index <= self.commit || self.log.term_at(index) != Some(self.term) {
             return false;
         }
@@ -36,22 +37,25 @@ impl<C: Payload> Raft<C> {
         self.notify_committed(cx);
     }
 
-    /// Reads committed entries again if the last read delivered none. That happens when a late reply from an earlier
-    /// leadership counts as its reply. Leaders and followers call this with every heartbeat.
+    /// Retries the delivery of committed entries if it has stalled. That happens if our last disk read
+    /// returned nothing usable, for example because the late result of a read from an earlier leadership was
+    /// taken for its result. Leaders and followers call this with every heartbeat.
     pub(super) fn repeat_empty_read(&mut self, cx: &mut impl Context<Self>) {
         if self.applying < self.commit && self.pending_apply_read.is_none() && !self.is_restoring() {
             self.notify_committed(cx);
         }
     }
 
-    /// Sends the peer at `slot` a new commit index, as far as it has acknowledged the entries. It can be lost: then the
-    /// next heartbeat repeats it.
+    /// Sends the peer at `slot` the new commit index, capped at what the peer has acknowledged. There is no
+    /// retry, because the next heartbeat carries the index too. The entry is already durable on a quorum, so
+    /// the message need not wait for our fsync.
     pub(super) fn announce_commit(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let commit = self.commit;
         let uninformed = self.peer_mut(slot).filter(|(_, progress)| progress.commit_sent < commit);
         let Some(matched) = uninformed.map(|(_, progress)| progress.matched) else { return };
         let (term, index) = (self.term, self.commit.min(matched));
-        // A snapshot may have replaced the entry. Then the peer is far behind, and an append will have the commit index.
+        // If the peer's last entry has been compacted, we no longer know its term. Skip the message: the peer
+        // is far behind, and a later append will carry the commit index.
         let Some(term_there) = self.log.term_at(index) else { return };
         if let Some((to, progress)) = self.peer_mut(slot)
             && index > progress.commit_sent
@@ -62,9 +66,9 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Delivers committed entries to the application, in order, as many at a time as fit one append message. Entries that
-    /// are no longer in memory are first read from disk. Delivers nothing until the application has restored a snapshot that
-    /// replaced the next entry.
+    /// Delivers committed entries to the application in order, in batches of the same size as append
+    /// messages. Entries that are no longer in memory are first read from disk. Delivers nothing while the
+    /// application has to restore a snapshot, or while delivery is paused.
     pub(super) fn notify_committed(&mut self, cx: &mut impl Context<Self>) {
         self.commit_identity(cx);
         if self.is_restoring() || self.layer.is_delivery_paused {
@@ -86,6 +90,8 @@ impl<C: Payload> Raft<C> {
 
     fn deliver(&mut self, first: Index, entries: Entries<C>, cx: &mut impl Context<Self>) {
         self.applying = Index(self.applying.0.saturating_add(entries.len() as u64));
+        // `notify` waits until the entries are on our own disk. Otherwise the application could durably apply
+        // an entry that our log then loses in a crash, and recovery would fail.
         cx.notify(Notice::Committed { first, entries });
     }
 
@@ -110,7 +116,8 @@ impl<C: Payload> Raft<C> {
         let committed = usize::try_from(self.commit.0.saturating_sub(self.applying.0)).unwrap_or(usize::MAX);
         let entries: Entries<C> = entries.iter().take(committed).cloned().collect();
         if entries.is_empty() {
-            // The driver returned nothing usable. The next heartbeat or commit reads again; reading at once could loop for ever.
+            // The driver returned nothing usable. Leave the retry to the next heartbeat or commit, because
+            // retrying here could loop forever.
             return reject(self.me, Rejection::UnexpectedLoad, cx);
         }
         self.deliver(from, entries, cx);

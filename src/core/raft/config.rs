@@ -9,12 +9,14 @@ use crate::id::{ClusterId, NodeId};
 use crate::quorum::{MAX_NODES, majority};
 use crate::time::Delay;
 
-/// An upper bound for the encoding of an entry without its command, and for that of a message without its entries.
+/// Upper bounds for the encoded size of an entry apart from its command, and of a message apart from its
+/// entries.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 64;
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
-/// An upper bound for the encoding of a message with a chunk, without the bytes of the chunk and without the members.
+/// An upper bound for the encoded size of an `InstallSnapshot` message, apart from the chunk's data and the
+/// list of members.
 const CHUNK_OVERHEAD_BYTES: usize = 192;
-/// The least room that a message must leave for a command or a chunk.
+/// The least space that a message must leave for a command or a chunk, after all overheads.
 const ROOM_MIN_BYTES: usize = 256;
 
 /// A node and its configuration.
@@ -103,7 +105,8 @@ pub struct Config {
     /// counts as [`Self::max_chunk_bytes`].
     #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
     pub trailing_bytes: usize,
-    /// Whether proposals also gather while earlier entries are uncommitted. A host sets it while many of its groups are busy.
+    /// Whether the leader keeps batching proposals until all earlier entries are committed, which trades
+    /// latency for fewer messages. A host of many Raft groups sets this while many of them are busy.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) is_paced: bool,
@@ -217,7 +220,8 @@ impl Config {
         Ok(())
     }
 
-    /// The longest message under these limits. A leader would repeat a message for ever that its transport drops as too long.
+    /// The longest message that these limits allow. The transport must be able to carry it, because a leader
+    /// would retransmit a dropped message forever.
     pub(crate) fn message_bytes(&self) -> usize {
         let payload = self.max_command_bytes.max(self.max_append_bytes).max(self.max_chunk_bytes);
         payload.saturating_add(self.overhead_bytes())
@@ -227,20 +231,22 @@ impl Config {
         self.max_append_entries.saturating_mul(ENTRY_OVERHEAD_BYTES).saturating_add(MESSAGE_OVERHEAD_BYTES)
     }
 
-    /// The longest encoded list of members. The list travels beside each chunk of a snapshot.
+    /// The size limit for the encoded list of members. The list is sent with each snapshot chunk, so it must
+    /// fit into the space that a chunk leaves in a message.
     pub(super) fn max_members_bytes(&self) -> usize {
         let chunk = self.max_chunk_bytes.saturating_add(CHUNK_OVERHEAD_BYTES);
         self.transport_bytes.map_or(usize::MAX, |bytes| bytes.saturating_sub(chunk))
     }
 
-    /// Lowers the limits that have their defaults until each message fits into `max_bytes`. Refuses other limits that are too high.
+    /// Lowers the limits that still have their default values, so that every message fits into `max_bytes`.
+    /// Fails if a limit that the user has set is too high.
     pub(crate) fn fit_to_messages(&mut self, max_bytes: usize) -> Result<(), ConfigError> {
         self.transport_bytes = Some(max_bytes);
         if self.message_bytes() <= max_bytes {
             return Ok(());
         }
         let defaults = Self::new(self.cluster, []);
-        // The headers of entries get an eighth of a message.
+        // Choose the number of entries so that their per-entry overhead takes at most an eighth of a message.
         if self.max_append_entries == defaults.max_append_entries {
             let entries = max_bytes.saturating_sub(MESSAGE_OVERHEAD_BYTES) / 8 / ENTRY_OVERHEAD_BYTES;
             self.max_append_entries = entries.clamp(1, defaults.max_append_entries);
@@ -253,7 +259,7 @@ impl Config {
             "max_append_entries",
             "is {entries}, which needs messages of {needed} bytes, but they have {max_bytes}: lower it, or allow longer messages"
         );
-        // Commands and chunks get the rest.
+        // The rest of a message is available for commands or a snapshot chunk.
         let room = max_bytes - overhead;
         for (limit, default, field) in [
             (&mut self.max_command_bytes, defaults.max_command_bytes, "max_command_bytes"),
@@ -269,7 +275,8 @@ impl Config {
                 "is {limit}, but messages of {max_bytes} bytes have room for {room}: lower it, or allow longer messages"
             );
         }
-        // A transport with short messages has small buffers, and a burst would overflow them.
+        // A transport with short messages probably has small buffers too, which a burst would overflow. So
+        // allow only eight full messages in flight.
         if self.max_inflight_bytes == defaults.max_inflight_bytes {
             self.max_inflight_bytes = room.saturating_mul(8).min(defaults.max_inflight_bytes);
         }

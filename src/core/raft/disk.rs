@@ -1,8 +1,9 @@
 //! A leader steps down when its own disk hangs.
 //!
-//! Otherwise it would stay leader: it still sends heartbeats, and its followers commit the entries. But its notices to
-//! the application wait for its disk, so no proposal is acknowledged. If a follower needs entries that are no longer in memory, it
-//! does not even receive them. A disk that is only slow deposes no leader.
+//! Nothing else would depose it, because it still sends heartbeats and its followers still commit entries.
+//! But the cluster would be unusable. The leader's notices to the application wait for its disk, so no
+//! proposal is acknowledged, and a follower that needs entries which are no longer in memory does not receive
+//! them. A slow disk is tolerated, as long as it completes an operation within each `disk_timeout`.
 
 use core::mem::replace;
 
@@ -12,8 +13,8 @@ use crate::quorum::SlotSet;
 use crate::time::Delay;
 
 impl<C: Payload> Raft<C> {
-    /// Whether a peer waits for a read from the leader's own disk, or the disk lacks entries of which a majority of the voters, not
-    /// counting this leader, holds some.
+    /// Whether our disk is holding up the cluster: either a peer waits for us to read from it, or a quorum of
+    /// other voters has stored entries that it has not.
     pub(super) fn is_disk_lagging(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if leader.awaits_read() {
@@ -27,8 +28,8 @@ impl<C: Payload> Raft<C> {
         self.membership().is_quorum(ahead)
     }
 
-    /// Runs the disk timer while the disk lags. The timer starts when the disk is first seen to lag, and again after each
-    /// finished write.
+    /// Starts or cancels the disk timer, so that it runs while our disk lags. `finished` means that the disk
+    /// has just completed a write or a read, which restarts the timer.
     pub(super) fn watch_disk(&mut self, finished: bool, cx: &mut impl Context<Self>) {
         let lags = self.is_disk_lagging();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -41,7 +42,7 @@ impl<C: Payload> Raft<C> {
     }
 
     pub(super) fn on_disk_timeout(&mut self, cx: &mut impl Context<Self>) {
-        // No other node can replace the only voter.
+        // If we are a quorum by ourselves, no other node could take over, so stay leader.
         if self.is_disk_lagging() && !self.membership().is_quorum(self.own_vote()) {
             self.disk_hangs = true;
             self.become_follower(self.term, None, cx);

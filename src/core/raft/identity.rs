@@ -1,19 +1,24 @@
-//! Cluster identity: clusters that were formed separately reject each other, although their cluster ids and node ids are
-//! equal. They meet when an address is reused, or when a node is started on a directory of another cluster.
+//! Cluster identity: makes separately formed clusters reject each other's messages, even if their configured
+//! cluster ids and node ids are equal. Such clusters meet when an address is reused, or when a node is
+//! started on a directory of another cluster. The *identity* is a random number that all nodes of one cluster
+//! share.
 //!
-//! There are two checks. Both only drop messages, which is always safe.
-//! - **A leader addresses a store.** The upper half of the session in an append, a heartbeat or a snapshot is that of the
-//!   receiver's store id. Every leader of the receiver's cluster knows this id, and no other does. Each step checks it.
-//! - **A sender shows its [`Origin`]**: its store, and the identity of its cluster. The transport carries the origin beside
-//!   the message, and calls [`Machine::admit_message`](crate::machine::Machine::admit_message). This covers all messages.
+//! There are two checks. Both only drop messages, which is always safe in Raft.
+//! - **A leader addresses the receiver's store.** In an append, a heartbeat or a snapshot chunk, the upper
+//!   half of the `session` field is the upper half of the receiver's store id (see `stores.rs`). Only leaders
+//!   of the receiver's own cluster know that id. `step` checks it.
+//! - **A sender shows its [`Origin`]**: its store id, and the identity of its cluster. The transport carries
+//!   the origin beside the message, and calls
+//!   [`Machine::admit_message`](crate::machine::Machine::admit_message). This covers all messages.
 //!
-//! | a node of | gets the identity |
-//! |---|---|
-//! | a new cluster | at the end of registration, from the store ids of the voters |
-//! | a cluster without one | from a committed entry, which the leader appends once all members show an origin |
-//! | either, if it joins or lags | from a sender that is certainly a member, or with a snapshot |
+//! The founding voters of a new cluster derive the identity from their store ids at the end of registration.
+//! A cluster that was formed without an identity gets one from a log entry, which the leader appends once all
+//! members have shown an origin. A node that joins or lags adopts the identity from a sender that is provably
+//! a member, or along with a snapshot.
 //!
-//! Nodes of an earlier release have no origin. A node with an identity admits only those that reply with a recorded store.
+//! Nodes of an earlier release send no origin. A node that has an identity admits such a sender only after it
+//! has replied with its recorded store id. To prompt that reply, the node sends a *challenge*: a
+//! `RequestVote` for term 0.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -26,23 +31,28 @@ use crate::id::NodeId;
 use crate::machine::{Context, Origin};
 use crate::quorum::MAX_NODES;
 
-/// The bits of a session in a message that name the receiver's store. All are 0 if the sender names none.
+/// The bits of a message's `session` field that hold the upper half of the receiver's store id. They are all
+/// 0 if the leader does not know that id.
 pub(super) const STORE_BITS: u64 = u64::MAX << 32;
 
-/// The identity of a node's cluster, and what the node knows about the origins of senders.
+/// The identity of our cluster, and the state for admitting senders. `admit_message` cannot emit effects, so
+/// it leaves them here for the next step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Lineage {
     identity: Option<u64>,
-    /// The identity that was emitted to disk. The next step emits a different one before its other records.
+    /// The identity that we last persisted. If `identity` differs, the next step persists it before anything
+    /// that depends on the admitted message.
     pub(super) emitted: Option<u64>,
-    /// Whether the latest admitted message of a member had an origin.
+    /// For each member, whether its latest admitted message had an origin. False means that it runs an
+    /// earlier release.
     has_origin: BTreeMap<NodeId, bool>,
-    /// The senders that were reported. Each is reported once.
+    /// The rejected senders that we have already reported to the application, so that each is reported only
+    /// once.
     reported: BTreeSet<NodeId>,
-    /// The refusal that the next step reports.
+    /// A rejected sender that the next step reports to the application.
     to_report: Option<(NodeId, Rejection)>,
-    /// The refused sender that the next step challenges.
+    /// A rejected sender that the next step challenges to prove its membership (see the module header).
     to_challenge: Option<NodeId>,
 }
 
@@ -59,7 +69,8 @@ impl Lineage {
 
     fn adopt(&mut self, identity: u64) {
         if self.identity.replace(identity).is_none() {
-            // Until now, senders without an origin were admitted without proof.
+            // While we had no identity, we admitted senders without an origin unchecked. Forget them, so that
+            // they have to prove their membership now.
             self.has_origin.clear();
         }
     }
@@ -91,7 +102,8 @@ impl<C: Payload> Raft<C> {
         self.lineage.identity
     }
 
-    /// Whether a message may be stepped. `message` is `None` for a message of a machine around this one.
+    /// Whether a message from `from` may be passed to `step`. `message` is `None` if it is not a Raft
+    /// message, but belongs to a machine that embeds this one.
     pub(crate) fn admit_sender(
         &mut self,
         from: NodeId,
@@ -106,9 +118,11 @@ impl<C: Payload> Raft<C> {
             {
                 true
             }
-            // The step checks these itself, and replies to them.
+            // Let these through, because `step` checks their store ids itself, and must be able to reply with
+            // a rejection.
             (Some(Message::Register { .. } | Message::RegisterReply { .. }), _) => return true,
             _ if !self.is_registered() => return false,
+            // `step` drops this message, and tells the leader about the mismatch (see `reject_leader`).
             (Some(message), _) if self.is_for_other_store(message) => return true,
             (_, Some(origin)) => self.admit_origin(origin, recorded, message),
             (_, None) => {
@@ -127,11 +141,13 @@ impl<C: Payload> Raft<C> {
             let members = alloc::sync::Arc::clone(self.membership());
             self.lineage.has_origin.retain(|node, _| members.slot_of(*node).is_some());
         }
-        // A challenge has delivered its origin. Only a node of an earlier release must reply to it.
+        // A `RequestVote` for term 0 is a challenge. All we needed from it was its origin, which was handled
+        // above, so drop it. Only nodes of an earlier release, which lack this code, reply to it.
         !matches!(message, Some(Message::RequestVote { term: Term(0), .. }))
     }
 
-    /// Whether a sender with this origin is admitted. Adopts its identity if that is certainly the right one.
+    /// Whether to admit a sender with this origin. That is the case if it is *proven* to belong to our
+    /// cluster, or if that is at least *plausible*. May also adopt the sender's cluster identity.
     fn admit_origin(
         &mut self,
         origin: Origin,
@@ -145,20 +161,25 @@ impl<C: Payload> Raft<C> {
         let (addressee, own_bits) = (message.and_then(Message::addressee), self.own_store().0 & STORE_BITS);
         let is_recorded = recorded == Some(StoreId(origin.store));
         let is_empty = self.last().index.0 == 0;
-        // Default store ids prove nothing. Nor does the address, if an operator has added a store with another cluster's log.
+        // A match of store ids proves nothing if they are the default 0. Being addressed by our store id is
+        // not proof either if we have a log and a different identity, because an operator may have added our
+        // store to the wrong cluster.
         let is_addressed = own_bits != 0 && addressee == Some(own_bits);
         let is_proven = (is_recorded && origin.store != 0)
             || (is_addressed && (own.is_none() || origin.cluster.is_none() || is_empty))
             || self.log.memberships().identity().is_some_and(|(_, logged)| origin.cluster == Some(logged));
         let is_plausible = if own.is_some() {
-            // A member that lacks the entry with the identity cannot be elected, but it must be able to reply.
+            // A member that has not yet received the identity entry shows no identity. We don't admit its
+            // requests, since it cannot be elected anyway. But we must admit its replies, or it could never
+            // catch up.
             is_recorded && origin.cluster.is_none() && message.is_some_and(Message::is_reply)
         } else {
             (is_recorded || recorded.is_none())
                 && addressee.is_none_or(|bits| bits == own_bits)
                 && !self.waits_to_join()
         };
-        // Voters derive different identities if a disk was emptied during their registration. Then the leader's counts.
+        // Founding voters can derive different identities if a disk was wiped during registration. So a
+        // proven leader's identity replaces ours.
         let leads = addressee.is_some() && message.is_some_and(|message| message.term() >= self.term);
         let replaces_log = leads && matches!(message, Some(Message::InstallSnapshot { .. }));
         if let Some(identity) = origin.cluster
@@ -181,7 +202,8 @@ impl<C: Payload> Raft<C> {
         recorded: Option<StoreId>,
         message: Option<&Message<C>>,
     ) {
-        // A node that waits to join cannot recognise its own cluster before a leader has addressed it.
+        // While we wait to join, we cannot recognise our future cluster until its leader addresses our store.
+        // The sender may well be a member, so drop the message without reporting it.
         if self.waits_to_join() && message.and_then(Message::addressee).is_none() {
             return;
         }
@@ -195,7 +217,7 @@ impl<C: Payload> Raft<C> {
             .report(from, if is_other_store { Rejection::OtherStore } else { Rejection::OtherCluster });
     }
 
-    /// Emits the effects of earlier decisions: admission itself has none.
+    /// Emits the effects that `admit_sender` has queued, because it has no context to emit them itself.
     #[cold]
     pub(super) fn emit_lineage(&mut self, cx: &mut impl Context<Self>) {
         if self.lineage.emitted != self.lineage.identity
@@ -208,7 +230,9 @@ impl<C: Payload> Raft<C> {
             reject(from, reason, cx);
         }
         if let Some(to) = self.lineage.to_challenge.take() {
-            // Term 0 elects nobody. A member that lags learns the identity, and one without an origin replies with its store.
+            // The challenge is a vote request for term 0, which changes no state and so need not wait for an
+            // fsync. A lagging member learns our identity from the origin that travels with it. A member of
+            // an earlier release replies with its store id, which proves its membership.
             cx.send_immediate(
                 to,
                 Message::RequestVote { term: Term(0), last: Position::default(), transfer: false },
@@ -216,7 +240,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The bits of a session that address the store of the member at `slot`.
+    /// The upper half of the store id of the member at `slot`, to be combined with the `session` field of a
+    /// message to it.
     pub(super) fn address_of(&self, slot: usize) -> u64 {
         let member = self.membership().members().get(slot);
         member
@@ -228,7 +253,9 @@ impl<C: Payload> Raft<C> {
         message.addressee().is_some_and(|bits| bits != 0 && bits != self.own_store().0 & STORE_BITS)
     }
 
-    /// Rejects a leader that addresses another store. The reply names this one, so that the leader reports it too.
+    /// Rejects a message from a leader that expects a different store on this node. The reply carries our
+    /// store id, so that the leader reports the mismatch too. It has term 0 and acknowledges nothing, so it
+    /// need not wait for an fsync.
     pub(super) fn reject_leader(&mut self, from: NodeId, cx: &mut impl Context<Self>) {
         self.lineage.report(from, Rejection::OtherCluster);
         self.emit_lineage(cx);
@@ -243,7 +270,8 @@ impl<C: Payload> Raft<C> {
         node == self.me || self.lineage.has_origin.get(&node) == Some(&true)
     }
 
-    /// Derives the identity of a new cluster from the random store ids of its voters, if all of them support identities.
+    /// Derives the identity of a new cluster by combining the random store ids of its voters. Does nothing if
+    /// a voter has shown no origin, because it runs an earlier release that knows no identities.
     pub(super) fn derive_identity(&mut self, cx: &mut impl Context<Self>) {
         let identity = self.config.voters.iter().try_fold(0_u64, |mixed, voter| {
             let store = self.registered_store(*voter).filter(|_| self.shows_origin(*voter))?;
@@ -255,9 +283,11 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Appends an identity if the cluster has none, and all members can read the entry. Returns whether it did.
+    /// Appends an entry with a random identity, if the cluster has none and every member runs a release that
+    /// can decode that entry. Returns whether it did.
     ///
-    /// A leader has every committed entry, or has received the identity with a snapshot. So at most one is ever committed.
+    /// At most one identity is ever committed, because a later leader would know of it: it has every
+    /// committed entry in its log, or has received the identity along with a snapshot.
     pub(super) fn propose_identity(&mut self, cx: &mut impl Context<Self>) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.config.election_timeout.max;
@@ -275,14 +305,16 @@ impl<C: Payload> Raft<C> {
             });
         if is_due {
             let identity = (u64::from(cx.choose(u32::MAX)) << 32) | u64::from(cx.choose(u32::MAX));
-            // Gathered proposals keep the indices that were predicted for them.
+            // Append the gathered proposals first, so that they keep the indices that `next_proposed` has
+            // predicted for them.
             self.append_gathered(cx);
             self.append_as_leader(EntryPayload::Identity(identity), cx);
         }
         is_due
     }
 
-    /// Persists the identity in the log once it is committed, before a snapshot can replace the entry.
+    /// Once the identity entry is committed, adopts the identity and persists it in its own cell. Snapshots
+    /// do not contain it, so it would otherwise be lost when the entry is compacted.
     pub(super) fn commit_identity(&mut self, cx: &mut impl Context<Self>) {
         if let Some((index, identity)) = self.log.memberships().identity()
             && index <= self.commit

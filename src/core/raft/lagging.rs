@@ -1,4 +1,5 @@
-//! Followers that lag behind their leader. Each reply shows the leader how far one has come, and each file draws one conclusion.
+//! How a leader deals with followers that lag behind. Each reply shows the leader how far a follower has got,
+//! and each submodule uses that to detect or handle one situation.
 
 // | file | concern |
 // |---|---|
@@ -23,7 +24,8 @@ pub(super) use losses::GapReports;
 pub(crate) use retention::BUDGET_FACTOR;
 pub(crate) use retention::SnapshotReason;
 
-/// What a peer has acknowledged: its last entry, and its chunks if it receives a snapshot.
+/// A peer's acknowledged progress: its last matching entry, and the number of stored chunks if it is
+/// receiving a snapshot.
 #[derive(Clone, Copy)]
 pub(super) struct Acknowledged {
     entry: Index,
@@ -38,7 +40,8 @@ impl Progress {
 }
 
 impl<C: Payload> Raft<C> {
-    /// The leader has handled `outcome`, the reply of the peer at `slot`.
+    /// Updates what we know about the lag of the peer at `slot`, after its reply `outcome` has been handled.
+    /// `before` is its progress before that reply.
     pub(super) fn observe_outcome(
         &mut self,
         slot: usize,

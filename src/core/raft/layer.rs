@@ -1,13 +1,15 @@
-//! What a replica with its state on disk changes in its Raft node. No other user of Raft does.
+//! Hooks for a replica whose state lives in a database on disk (see `replicated/disk.rs`). No other user of
+//! Raft needs them.
 
 #[cfg(feature = "wire")]
 use super::{Mode, Payload, Raft, Role};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Layer {
-    /// Whether the state is on disk. A snapshot may then replace one of the same index, since there are two kinds.
+    /// Whether the application's state is on disk. Such a replica has snapshots with and without a copy of
+    /// the database, so a new snapshot may replace one that ends at the same index.
     pub(super) is_on_disk: bool,
-    /// Whether committed entries stay in the log, because the database has not applied the earlier ones.
+    /// Whether we hold back committed entries, because the database is still busy applying earlier ones.
     pub(super) is_delivery_paused: bool,
 }
 
@@ -17,17 +19,21 @@ impl<C: Payload> Raft<C> {
         self.layer.is_on_disk = true;
     }
 
-    /// The identity of the cluster, once its record is emitted. Admission adopts one without a step, and so without a record.
+    /// The cluster identity that we last persisted. `cluster_identity` can be ahead of it, because
+    /// `admit_message` adopts an identity but only the next step persists it.
     pub(crate) const fn emitted_identity(&self) -> Option<u64> {
         self.lineage.emitted
     }
 
-    /// Returns whether delivery was paused. After a pause, [`Request::Restored`](super::Request::Restored) continues it.
+    /// Pauses or unpauses the delivery of committed entries, and returns the previous setting. After
+    /// unpausing, the caller sends [`Request::Restored`](super::Request::Restored) to deliver the entries
+    /// that were held back.
     pub(crate) const fn pause_delivery(&mut self, is_paused: bool) -> bool {
         core::mem::replace(&mut self.layer.is_delivery_paused, is_paused)
     }
 
-    /// The followers that wait for a snapshot were sent nothing until `now`. So that time does not count as a stall.
+    /// Restarts the stall timer of the followers that wait for a snapshot. The replica has withheld their
+    /// chunks until `now`, while it copied its database, so their lack of progress was not their fault.
     pub(crate) fn end_withholding(&mut self, now: crate::time::Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in leader.progress.iter_mut().filter(|peer| matches!(peer.mode, Mode::Snapshot(_))) {

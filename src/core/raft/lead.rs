@@ -1,13 +1,15 @@
 //! Log replication at the leader: sends entries and heartbeats to followers, and handles their replies (paper, 5.3).
 //!
-//! **Heartbeats are separate from appends.** A heartbeat names only entries that its receiver has acknowledged, and the
-//! reply does not wait for the disk. So heartbeats may overtake appends, and a slow disk deposes no leader. Another
-//! timer finds lost appends by a tail probe. With one timer, a step would send a peer two messages, which a world with
-//! few messages in flight would withhold.
+//! **Heartbeats are separate from appends.** A heartbeat names only an entry that its receiver has
+//! acknowledged, and the reply does not wait for an fsync. So heartbeats may overtake appends, and a
+//! follower's slow disk does not cost the leader its quorum. Lost appends are detected by a *tail probe*, an
+//! empty append that asks about the last entry sent. Probes have their own timer (see `on_probe_timeout`).
 //!
-//! **A follower proves that its disk lost entries.** A conflict that contradicts an acknowledgement may be a late
-//! message. But a follower without the entry that a heartbeat names has lost it, because a leader's log only grows.
-//! Each loss begins a new replication session, in which older acknowledgements do not count.
+//! **Heartbeats detect a follower whose disk has lost entries.** A rejected append that contradicts an
+//! acknowledgement proves nothing, because it may be a late reply. But a heartbeat names an entry that the
+//! follower has already acknowledged, and we never ask it to truncate that entry. If the entry is missing,
+//! the follower has lost it. We then start a new replication *session* with that follower, and ignore
+//! acknowledgements from earlier sessions.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -34,28 +36,33 @@ pub struct Leader {
     /// The replication progress of each member, by slot. For the leader itself, `matched` is the last index on its own
     /// disk.
     pub progress: Vec<Progress>,
-    /// The leader's own slot, which most steps need; `None` once it is no longer a member.
+    /// Our own slot in the membership, cached because most steps need it. `None` once we are no longer a
+    /// member.
     own_slot: Option<usize>,
     /// The members that replied since the last quorum check.
     recently_active: SlotSet,
-    /// The bytes of the commands after the last [finished](Raft::finished) one. Commands that were evicted from memory before
-    /// the election are not counted.
+    /// The bytes of the gathered commands, and of those after the last [finished](Raft::finished) entry.
+    /// `max_uncommitted_bytes` limits this. Entries that were evicted from memory before our election are not
+    /// counted.
     pub(super) unfinished_bytes: usize,
-    /// The last index and the bytes of the counted commands that each eviction has removed from memory since the election.
-    /// An eviction of 0 bytes is left out.
+    /// For each cache eviction that removed unfinished entries, the last evicted index and their bytes. We
+    /// need these sizes to reduce `unfinished_bytes` when the entries finish.
     evicted_unfinished: VecDeque<(Index, usize)>,
     /// The disk read in progress for a peer: its slot, and the first index of the read.
     pending_peer_read: Option<(usize, Index)>,
-    /// The same for a chunk of the snapshot: the slot, and the number of the chunk.
+    /// The snapshot chunk that a peer is waiting for us to read: the peer's slot, and the number of the
+    /// chunk.
     pub(super) pending_chunk_read: Option<(usize, u64)>,
-    /// The last index when the round of catching up began: the goal of a learner that waits for a vote. `None` if there is no such learner.
+    /// The index that a learner must reach in the current catch-up round before it is promoted (see
+    /// `promote_learners`). `None` if no learner is waiting.
     pub(super) last_at_probe: Option<Index>,
-    /// The first replication session of a member that is added: later than any of a member that was dropped. So late replies
-    /// of that member do not count if it is added again in the same term.
+    /// The session number that a newly added member starts with. It is higher than the session of any member
+    /// that was dropped, so that late replies are ignored if that member is added again in the same term.
     first_session: u64,
     /// Whether the disk timer is set.
     pub(super) watches_disk: bool,
-    /// The members that replied from another store than the recorded one. Each is reported once.
+    /// The members that replied with a store id other than the recorded one. We remember them so that each is
+    /// reported only once.
     pub(crate) other_stores: SlotSet,
     /// The round of the heartbeats that are sent now.
     pub round: u64,
@@ -63,7 +70,8 @@ pub struct Leader {
     /// When `last_at_probe` was set.
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) goal_set_at: Time,
-    /// The growth of the log while the next snapshot has had to wait for followers.
+    /// The bytes appended while a lagging follower has been delaying our next snapshot (see
+    /// `lagging/retention.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) retained_bytes: u64,
@@ -74,7 +82,7 @@ impl Leader {
         self.own_slot
     }
 
-    /// The members that replied since the last call, and the leader's `own` slot.
+    /// Returns the members that have replied since the last call, plus our `own` slot, and resets the set.
     pub(super) fn take_recently_active(&mut self, own: SlotSet) -> SlotSet {
         let mut heard = core::mem::take(&mut self.recently_active);
         own.iter().for_each(|slot| heard.insert(slot));
@@ -88,8 +96,9 @@ impl Leader {
         is_new
     }
 
-    /// Subtracts the entries up to `index`, which are now finished. `cached_bytes` are the bytes of those in memory. Those
-    /// of an eviction are subtracted together, once all of them are finished.
+    /// Subtracts the entries up to `index`, which are now finished, from `unfinished_bytes`. `cached_bytes`
+    /// is the size of those still in memory. For evicted entries we only know the total of each eviction, so
+    /// we subtract it when its last entry finishes.
     fn reduce_unfinished_bytes(&mut self, index: Index, cached_bytes: usize) {
         let mut bytes = cached_bytes;
         while let Some((at, evicted)) = self.evicted_unfinished.front().copied()
@@ -111,7 +120,8 @@ impl Leader {
         self.pending_peer_read.is_some() || self.pending_chunk_read.is_some()
     }
 
-    /// All slots that this state refers to, other than by `progress`.
+    /// All slots that this state refers to, apart from the indices of `progress`. The invariant check
+    /// verifies that they are members.
     pub(super) fn referenced_slots(&self) -> SlotSet {
         let mut slots = self.recently_active.union(self.other_stores);
         self.pending_peer_read.iter().for_each(|(slot, _)| slots.insert(*slot));
@@ -119,7 +129,8 @@ impl Leader {
         slots
     }
 
-    /// Gives each member its new slot. `own` is that of the leader, and `next` the index of the entry that changes the members.
+    /// Moves all per-member state to the slots of the membership `after`. `own` is our new slot, and `next`
+    /// is the index of the membership entry, where probing starts for added members.
     pub(super) fn change_members(
         &mut self,
         before: &Membership,
@@ -225,13 +236,15 @@ impl<C: Payload> Raft<C> {
         self.acknowledge_own_log(cx);
     }
 
-    /// Sends an acknowledgement from the leader to itself. It arrives once its whole log is durable (thesis, 10.2.1).
+    /// Sends ourselves an acknowledgement of our whole log. It arrives once the log is durable, so our own
+    /// copy counts towards a commit only after its fsync (thesis, 10.2.1).
     pub(super) fn acknowledge_own_log(&self, cx: &mut impl Context<Self>) {
         let (term, store, outcome) = (self.term, self.own_store(), Outcome::Matched(self.last().index));
         cx.send(self.me, Message::AppendEntriesReply { term, session: 0, store, outcome });
     }
 
-    /// Evicts entries if they exceed the cache. Remembers the bytes of unfinished ones until they are finished.
+    /// Evicts entries from memory if the cache exceeds its limits. Records the size of any unfinished entries
+    /// among them, which `reduce_unfinished_bytes` needs later.
     pub(super) fn evict(&mut self) {
         if self.log.is_within_limits(&self.config) {
             return;
@@ -248,11 +261,12 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The last entry that is committed and also on the leader's own disk, as far as it was appended in this term. The entries
-    /// after it are limited. Otherwise a leader whose disk hangs would accept proposals without end, since its followers commit
-    /// them.
+    /// The last *finished* index: it is committed, and also on our own disk if we appended it in this term.
+    /// The limits on uncommitted proposals count all entries after it. If they counted from the commit index,
+    /// a leader whose disk hangs would accept proposals without bound, because its followers can commit them.
     pub(super) fn finished(&self) -> Index {
-        // The leader's own `next` begins behind the entries of earlier terms.
+        // Use our own `next` and not `matched`, which starts at 0. `next` starts after the entries of earlier
+        // terms, so those need not wait for our disk.
         self.own_progress().map_or(self.commit, |own| self.commit.min(before(own.next)))
     }
 
@@ -262,7 +276,8 @@ impl<C: Payload> Raft<C> {
         leader.own_slot.and_then(|slot| leader.progress.get(slot))
     }
 
-    /// No longer counts the entries that have been finished since `earlier` was the last one.
+    /// Subtracts the newly finished entries from `unfinished_bytes`. `earlier` is the previous value of
+    /// `finished`.
     pub(super) fn release_finished(&mut self, earlier: Index) {
         let finished = self.finished();
         if finished > earlier
@@ -291,11 +306,12 @@ impl<C: Payload> Raft<C> {
         self.repeat_empty_read(cx);
     }
 
-    /// Sends every peer the entries that it lacks. If there are none to send, but an append is unanswered, it or the answer
-    /// may be lost: a tail probe asks for the last entry sent. Entries are repeated only if the peer lacks them.
+    /// Sends every peer the entries that it lacks. If there are none to send but an append is unanswered, the
+    /// append or its reply may have been lost, so we send a tail probe. We resend entries only if the reply
+    /// shows that they are missing.
     ///
-    /// This has a timer of its own, so that no step sends a peer two messages. Otherwise a check with few messages in
-    /// flight would withhold such a step.
+    /// Probes don't use the heartbeat timer, so that one step does not send a peer both a heartbeat and a
+    /// probe. A model check that allows few messages in flight could never take such a step.
     pub(super) fn on_probe_timeout(&mut self, cx: &mut impl Context<Self>) {
         if !self.is_leader() {
             return;
@@ -348,8 +364,8 @@ impl<C: Payload> Raft<C> {
         (is_peer && progress.can_send(&self.config)).then_some(progress.next)
     }
 
-    /// Sends an append without entries behind the last entry sent. Its reply reveals whether appends were lost. A peer that
-    /// receives a snapshot is asked for its last chunk instead.
+    /// Sends a tail probe: an empty append after the last entry sent, whose reply reveals whether appends
+    /// were lost. A peer that is receiving a snapshot is asked about its last chunk instead.
     fn send_tail_probe(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let start = self.log.start().index;
         let Some((_, progress)) = self.peer_mut(slot) else { return };
@@ -357,17 +373,20 @@ impl<C: Payload> Raft<C> {
         match progress.mode {
             Mode::Snapshot(Transfer { sent: true, .. }) => self.ask_for_chunk(slot, cx),
             Mode::Snapshot(_) => {}
-            // A snapshot has replaced the entry since, so no append can ask for it.
+            // The last entry that we sent has since been compacted, so we cannot name it in an append. Send
+            // the snapshot instead.
             _ if before < start => self.read_chunk_for_peer(slot, cx),
             _ => self.send_append(slot, before, Batch::new(), cx),
         }
     }
 
-    /// Sends a heartbeat. It names only what the peer has acknowledged, so it may overtake appends.
+    /// Sends a heartbeat. It refers only to entries that the peer has acknowledged, so it is valid even if it
+    /// overtakes appends. It need not wait for an fsync, because our term is already durable.
     pub(super) fn send_heartbeat(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let Role::Leader(Leader { round, .. }) = self.role else { return };
         let Some(index) = self.peer_mut(slot).map(|(_, progress)| progress.matched) else { return };
-        // If a snapshot has replaced the entry, the heartbeat names none.
+        // If the acknowledged entry has been compacted, we no longer know its term. Name index 0 instead,
+        // which matches every log.
         let acknowledged =
             self.log.term_at(index).map_or_else(Position::default, |term| Position { term, index });
         let (term, commit, eager_commit) =
@@ -431,21 +450,22 @@ impl<C: Payload> Raft<C> {
                 self.send_append(slot, before(from), batch, cx);
             }
         }
-        // If the read returned nothing, the next timeout repeats it.
+        // If the read returned nothing, leave the retry to the probe timer. Retrying here could loop forever.
         if !entries.is_empty() {
             self.send_entries_after(slot, cx);
         }
     }
 
-    /// Sends entries to every peer, beginning after `slot`: so a peer that never catches up does not starve the others of
-    /// reads.
+    /// Sends entries to every peer, in round-robin order starting after `slot`. Only one disk read is in
+    /// flight at a time, so a peer that never catches up would otherwise starve the others of reads.
     pub(super) fn send_entries_after(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         for slot in (slot + 1..self.members_len()).chain(0..=slot) {
             self.send_entries(slot, cx);
         }
     }
 
-    /// Handles what every reply shows: the follower's term, and that it is alive. This says nothing about its log.
+    /// Handles what any reply tells us: we step down if its term is newer, and otherwise note for
+    /// check-quorum that the peer is alive.
     fn observe_reply(&mut self, slot: usize, term: Term, cx: &mut impl Context<Self>) {
         self.observe_term(term, cx);
         if let Role::Leader(leader) = &mut self.role
@@ -493,10 +513,12 @@ impl<C: Payload> Raft<C> {
         if term != self.term {
             return;
         }
-        // An acknowledgement from before the peer lost entries is no longer true.
+        // Ignore a reply from an earlier session. The peer has lost entries since, so what it acknowledged
+        // then may be gone.
         let progress = leader.progress.get(slot).filter(|progress| progress.session == session);
         let Some((next, known)) = progress.map(|it| (it.next, it.acknowledged())) else { return };
-        // To itself, a leader acknowledges its whole log, and nothing else.
+        // A genuine message from ourselves comes from `acknowledge_own_log`, and covers at least what our
+        // disk has already confirmed. Ignore anything else.
         if from == self.me && !matches!(outcome, Outcome::Matched(index) if index >= before(next)) {
             return;
         }
@@ -523,7 +545,9 @@ impl<C: Payload> Raft<C> {
         self.watch_disk(self.own_slot() == Some(slot), cx);
         let advanced = self.advance_commit(cx);
         self.release_finished(finished);
-        // The next change of members is an append of its own. No step sends a peer two.
+        // Append the gathered proposals now, unless `continue_change` below is about to append a membership
+        // entry. One step would then send each peer two appends, which we avoid for the sake of model checks
+        // (see `on_probe_timeout`).
         let is_due = !self.gathered.is_empty() && !self.is_change_due() && !self.is_busy();
         let appended = is_due && self.append_gathered(cx);
         let slots = if advanced || appended { 0..self.members_len() } else { slot..slot + 1 };
@@ -538,7 +562,8 @@ impl<C: Payload> Raft<C> {
         }
         if advanced {
             self.continue_change(cx);
-            // Reads wait for the first commit of the term, and new members have other quorums.
+            // The commit may unblock pending reads: they wait for the first commit of our term, and a new
+            // membership changes which replies form a quorum.
             if !self.reads.is_empty() {
                 self.confirm_reads(cx);
                 self.send_reads(cx);
@@ -547,8 +572,8 @@ impl<C: Payload> Raft<C> {
         self.continue_transfer(slot, cx);
     }
 
-    /// The peer's disk has lost acknowledged entries. Committed entries stay committed: the leader has them, and
-    /// repairs the peer's log.
+    /// The peer's disk has lost acknowledged entries, so we resend them. Committed entries stay committed,
+    /// because we have them. The notice is only a diagnostic, and need not wait for an fsync.
     #[cold]
     fn on_lost(&mut self, slot: usize, from: NodeId, hint: Position, cx: &mut impl Context<Self>) {
         let left = self.log.find_conflict_by_term(hint.index, hint.term).index;
@@ -562,14 +587,15 @@ impl<C: Payload> Raft<C> {
 
     #[cold]
     fn on_conflict(&mut self, slot: usize, at: Index, hint: Position, cx: &mut impl Context<Self>) {
-        // No entry of the peer after the hint can match. Before it, no entry of this leader with a later term than the
-        // hint's can.
+        // The peer's entries after `hint` cannot match ours. Neither can our entries whose term is later than
+        // the hint's. So skip back to our last entry that passes both tests.
         let fits = self.log.find_conflict_by_term(hint.index, hint.term).index;
         if let Some(progress) = self.progress_mut(slot)
             && progress.handle_conflict(at, fits)
             && !self.send_entries(slot, cx)
         {
-            // The entries must first be read from disk. The reply may show that the logs match.
+            // We could not send entries yet, because they must first be read from disk. Probe meanwhile,
+            // since the reply may already show that the logs match here.
             self.send_tail_probe(slot, cx);
         }
     }

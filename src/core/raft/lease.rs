@@ -1,11 +1,14 @@
-//! Lease reads: a leader answers reads at once while no other leader can be elected (thesis, 6.4.1).
+//! Lease reads: a leader answers reads without a round trip, as long as no other leader can be elected
+//! (thesis, 6.4.1).
 //!
 //! With each reply to a heartbeat, a node *promises* neither to vote nor to campaign for some time. The leader counts that
 //! time from when it sent the heartbeat, and subtracts [`max_clock_error`](super::Config::max_clock_error). It has a *lease*
 //! while the promises of a quorum last.
 //!
-//! - A promise ends by the clock. Neither a timer, which may expire early, nor a new term ends it.
-//! - The duration is durable before it is first promised. A restarted node waits for that long, whatever its configuration is.
+//! - A promise ends only when the clock says so. A timer does not end it, because timers may fire early, and
+//!   neither does a new term.
+//! - A node persists the duration before it first promises it. After a restart it waits for the persisted
+//!   duration, even if its configuration has changed.
 //! - A leadership transfer overrides promises, so the leader gives up its lease first: see `transfer.rs`.
 
 use alloc::collections::VecDeque;
@@ -16,16 +19,17 @@ use crate::durable::Record;
 use crate::machine::Context;
 use crate::time::Time;
 
-/// The most rounds whose times a leader retains. A reply to an earlier round extends no lease.
+/// The most heartbeat rounds whose send times a leader remembers. A reply to an older round does not extend
+/// the lease.
 const MAX_ROUNDS: usize = 64;
 
-/// What a node has promised to leaders.
+/// A follower's promise to its leaders not to vote or campaign.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Promise {
-    /// The end of all promises.
+    /// When the last of our promises expires.
     until: Time,
-    /// The duration that was emitted to disk.
+    /// The promise duration that we last wrote to disk. The write may still be in flight.
     pub(super) emitted: Duration,
     /// The duration that is known to be on disk.
     durable: Duration,
@@ -36,7 +40,8 @@ impl Promise {
         Self { until: Time::ZERO, emitted: duration, durable: duration }
     }
 
-    /// The node may have promised just before it stopped, and its clock may have another origin now.
+    /// Assumes that we made a promise just before the restart. We cannot know when it expires, because the
+    /// clock restarts too, so we honour the full duration from `now`.
     pub(super) fn on_start(&mut self, now: Time) {
         self.extend(now, self.durable);
     }
@@ -50,29 +55,33 @@ impl Promise {
     }
 
     fn extend(&mut self, now: Time, duration: Duration) {
-        // Without leases, a clock that steps back must have no effect.
+        // With leases off, leave `until` at zero. If it were set to `now`, a clock that steps back would make
+        // a promise appear that we never made.
         if !duration.is_zero() {
             self.until = self.until.max(now.after(duration));
         }
     }
 }
 
-/// What a leader needs for its lease, apart from the promise of each peer.
+/// The leader's state for its lease. The expiry of each peer's promise is in `Progress::promised_until`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Lease {
-    /// Recent rounds, ascending, each with a time. No heartbeat of that round or a later one was sent before that time.
+    /// Recent heartbeat rounds in ascending order, each with the time at which it began. No heartbeat of that
+    /// round or a later one was sent earlier, so a promise can safely be counted from that time.
     rounds: VecDeque<(u64, Time)>,
     /// Whether the leader has given up leases for the rest of its term.
     pub(super) is_revoked: bool,
 }
 
 impl<C: Payload> Raft<C> {
-    /// Makes the promise for the reply to a heartbeat, and returns its duration.
+    /// Promises not to vote or campaign for a while, in reply to a heartbeat. Returns the duration, which
+    /// never exceeds the one on disk, so that the promise survives a crash.
     pub(super) fn renew_promise(&mut self, cx: &mut impl Context<Self>) -> Duration {
         let (now, wanted, promise) = (cx.now(), self.config.lease, &mut self.promise);
-        // A shorter duration replaces a longer one only once it covers the rest of the earlier promises.
+        // Persist the configured duration if it has changed. If it has become shorter, wait until it covers
+        // what remains of our earlier promises. Otherwise a restart could make us break one of them.
         if promise.emitted != wanted && promise.until <= now.after(wanted) {
             promise.emitted = wanted;
             cx.persist(Record::Put { cell: PROMISE, value: Cell::Promise(wanted) });
@@ -83,7 +92,7 @@ impl<C: Payload> Raft<C> {
         duration
     }
 
-    /// With leases on, begins a round for the heartbeats that are sent `now`.
+    /// If leases are on, begins a new heartbeat round and records `now` as its send time.
     pub(super) fn record_heartbeat_time(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         let rounds = &mut leader.lease.rounds;
@@ -101,7 +110,8 @@ impl<C: Payload> Raft<C> {
     /// Records the promise with which the peer at `slot` has replied to `round`.
     pub(super) fn record_promise(&mut self, slot: usize, round: u64, promise: Duration) {
         let Role::Leader(leader) = &mut self.role else { return };
-        // The bound on the clock error holds only for the duration of this node's own lease.
+        // Use at most our own `lease` of the peer's promise, because `max_clock_error` only bounds the drift
+        // over that duration.
         let usable = promise.min(self.config.lease).saturating_sub(self.config.max_clock_error);
         if !usable.is_zero()
             && let Some((_, sent)) = leader.lease.rounds.iter().rfind(|(first, _)| *first <= round)
@@ -111,7 +121,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether this node's commit index is certainly the highest: it has a lease, or is the only voter.
+    /// Whether we can answer a read without a round of heartbeats, because no other leader can exist: we hold
+    /// a lease, or we are the only voter.
     pub(super) fn may_read_locally(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         !leader.lease.is_revoked

@@ -1,11 +1,13 @@
-//! The replicated log. Recent entries are cached in memory; of older ones, only the terms are.
+//! The replicated log. Recent entries are cached in memory. For older entries, only their terms are kept in
+//! memory.
 //!
 //! When the cache is full, the oldest entries are evicted, and read from disk when needed. Terms never decrease along
 //! the log, so the first index of each term gives the terms of all evicted entries.
 //!
-//! Entries stay in the runs in which they were appended, so the log, the record, the messages and the notice share one
-//! allocation. A part of a run is a copy: a short run never retains a long one, and limits in bytes count the memory in
-//! use.
+//! The cache keeps entries in the *runs* (shared slices, see `Run`) in which they were appended. So the
+//! cache, the disk record, the messages and the commit notice can all share one allocation. Taking part of a
+//! run copies it, so a few entries never keep a large allocation alive, and the byte limits reflect the
+//! memory that is really in use.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -90,9 +92,10 @@ impl<C: Payload> Entry<C> {
         self.command().map_or(0, Payload::size_bytes)
     }
 
-    /// What a list of members adds to a message. It counts for no limit but that of one append.
+    /// The bytes that a membership entry adds to an append, or 0 for other entries. They count against
+    /// `max_append_bytes`, but against no other limit.
     fn members_bytes(&self) -> usize {
-        /// The room that a message reserves for each entry covers a list of this length.
+        /// A list of up to this length fits into the overhead that a message already reserves for each entry.
         const RESERVED_BYTES: usize = 48;
 
         let EntryPayload::Members(members) = &self.payload else { return 0 };
@@ -102,11 +105,12 @@ impl<C: Payload> Entry<C> {
 
 /// The log. It keeps entries in the runs in which they were appended, so that appending and sending share memory.
 ///
-/// Two logs with the same content are equal, wherever their runs are cut. Therefore nothing that a node does may depend on
-/// the cuts:
-/// - A batch has as many entries as fit. If they are one run, the batch shares it; otherwise it is a copy.
+/// Two logs with the same entries compare equal, however the entries are divided into runs. A model checker
+/// treats equal states as one, so a node's behaviour must not depend on that division:
+/// - A batch has as many entries as fit. If they are exactly one run, the batch shares it; otherwise they are
+///   copied.
 /// - Eviction counts entries and bytes, not runs.
-/// - A record contains what a message or a proposal contained, not what is one run here.
+/// - A disk record contains the entries of a message or of proposals, regardless of the runs here.
 /// - A leader computes the bytes of evicted entries from the entries, not from runs.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -171,8 +175,8 @@ impl<C> Log<C> {
         Self::with(Position { term: Term(0), index: Index(0) }, Memberships::after_snapshot(Index(0), None))
     }
 
-    /// A log without entries. The next one follows `start`. The snapshot contains the entries up to `last`, which is not
-    /// before `start`, and these members.
+    /// An empty log whose first entry will follow `start`. The snapshot ends at `last`, which is at or after
+    /// `start`, and has the membership `members`.
     pub(super) const fn of_snapshot(
         last: Position,
         members: Option<Arc<Membership>>,
@@ -212,7 +216,7 @@ impl<C> Log<C> {
         &self.memberships
     }
 
-    /// A snapshot contains the entries up to `last`.
+    /// Forgets the membership entries up to `last`, because a new snapshot covers them.
     pub(super) fn compact_memberships(&mut self, last: Index) {
         self.memberships.compact(last);
     }
@@ -242,7 +246,8 @@ impl<C> Log<C> {
         if index <= self.evicted || index > self.last.index {
             return None;
         }
-        // Most look-ups are for the newest entries, and for the one before them.
+        // Most lookups are for the newest run or for the entry just before it, so try those before the binary
+        // search.
         let newest = self.runs.len().checked_sub(1)?;
         let at = match self.runs.get(newest) {
             Some(run) if run.before < index => newest,
@@ -259,8 +264,8 @@ impl<C> Log<C> {
         self.runs.get(run)?.entries.get(offset)
     }
 
-    /// Whether the log has this entry. Entries before the start of the log are committed, so each correct leader has the
-    /// same: they count as equal.
+    /// Whether the log contains `entry`. We cannot check an entry that has been compacted, but it was
+    /// committed, so every valid leader has the same one and it counts as a match.
     pub(super) fn matches(&self, entry: Position) -> bool {
         entry.index < self.start.index || self.term_at(entry.index) == Some(entry.term)
     }
@@ -303,7 +308,7 @@ impl<C: Payload> Log<C> {
         if from >= upto {
             return 0;
         }
-        // Mostly the newest run is wanted.
+        // Fast path: usually the range starts in the newest run.
         let first = match self.runs.back() {
             Some(newest) if newest.before <= from => self.runs.len() - 1,
             _ => self.runs.partition_point(|run| run.end() <= from),
@@ -324,7 +329,8 @@ impl<C: Payload> Log<C> {
     #[inline]
     pub(super) fn batch(&self, from: Index, upto: Index, config: &Config) -> Batch<C> {
         let wanted = usize::try_from(upto.0.saturating_add(1).saturating_sub(from.0)).unwrap_or(usize::MAX);
-        // Mostly one whole run is wanted. Then its entries need not be counted.
+        // Fast path: usually the caller wants exactly one whole run. Share it without visiting each entry to
+        // add up the sizes.
         let newest = self.runs.back().filter(|run| from.0.checked_sub(1) == Some(run.before.0));
         let older = || self.runs.get(self.find(from).filter(|(_, offset)| *offset == 0)?.0);
         if let Some(run) = newest.or_else(older)
@@ -337,7 +343,8 @@ impl<C: Payload> Log<C> {
         self.counted_batch(from, wanted, config)
     }
 
-    /// A batch that is not one whole run. Not inlined, so that the usual case stays short.
+    /// The slow path of `batch`, which adds up the size of each entry. It is not inlined, so that the fast
+    /// path stays small.
     #[inline(never)]
     fn counted_batch(&self, from: Index, wanted: usize, config: &Config) -> Batch<C> {
         let Some((at, offset)) = self.find(from) else { return Batch::new() };
@@ -424,8 +431,8 @@ impl<C: Payload> Log<C> {
 
     /// If the cache exceeds a limit, evicts the oldest entries until it is at three quarters of both.
     ///
-    /// The rest of a run that is evicted in part is copied. So there is one copy for each quarter of the cache, and not for
-    /// each append.
+    /// Evicting part of a run copies the rest of it. Freeing a quarter of the cache at a time makes that copy
+    /// rare, whereas evicting just enough would cause one with every append.
     pub(super) fn evict(&mut self, config: &Config) {
         if self.is_within_limits(config) {
             return;
@@ -435,7 +442,7 @@ impl<C: Payload> Log<C> {
         let bytes_max = three_quarters(config.max_cached_bytes);
         while self.cached > entries_max || self.cached_bytes > bytes_max {
             let Some(run) = self.runs.pop_front() else { return };
-            // Mostly a whole run is evicted, of one term. Then its entries need not be counted.
+            // Fast path: if the whole run must go and has a single term, drop it without visiting each entry.
             if let (Some(first), Some(last)) = (run.entries.first(), run.entries.last())
                 && first.term == last.term
                 && self.cached.saturating_sub(run.entries.len()) >= entries_max
@@ -467,7 +474,7 @@ impl<C: Payload> Log<C> {
         }
     }
 
-    /// Remembers the term of the next evicted entry.
+    /// Records the term of an entry that is being evicted, if it is the first evicted entry of that term.
     fn evict_term(&mut self, entry: Position) {
         if self.term_starts.last().is_none_or(|start| start.term != entry.term) {
             self.term_starts.push(entry);
@@ -521,7 +528,7 @@ impl<C: Payload> Log<C> {
 }
 
 impl<C> Log<C> {
-    /// Checks that the memberships are those of the entries.
+    /// Checks that `memberships` agrees with the membership entries in the cache.
     fn check_memberships(&self) -> Result<(), &'static str> {
         let later = self.memberships.later();
         let cached = self.cached().filter_map(|(index, entry)| match &entry.payload {
@@ -541,7 +548,8 @@ impl<C> Log<C> {
     }
 }
 
-/// The bytes of the commands of `entries`. Saturating: the sizes are what the application claims.
+/// The total size of the commands in `entries`. The sum saturates, because the application declares the sizes
+/// and they may be arbitrarily large.
 fn total_bytes<'a, C: Payload + 'a>(entries: impl Iterator<Item = &'a Entry<C>>) -> usize {
     entries.map(Entry::size_bytes).fold(0, usize::saturating_add)
 }
@@ -558,13 +566,14 @@ impl<C> Batch<C> {
     }
 }
 
-/// The first of `entries`, as many as fit one append message.
+/// The longest prefix of `entries` that fits into one append message.
 pub(super) fn batch<C: Payload>(entries: &[Entry<C>], config: &Config) -> Batch<C> {
     let (length, bytes) = fitting(entries, config);
     Batch { entries: entries.iter().take(length).cloned().collect(), bytes }
 }
 
-/// How many of `entries` fit one append message, and their bytes. The first always fits.
+/// How many of `entries` fit into one append message, and their total size. The first entry is always
+/// included, so that replication makes progress even if it exceeds the limit.
 fn fitting<'a, C: Payload + 'a>(
     entries: impl IntoIterator<Item = &'a Entry<C>>,
     config: &Config,

@@ -1,12 +1,14 @@
 //! The members of a cluster, and which of them vote (paper, section 6; thesis, chapter 4).
 //!
-//! The members are an entry of the log, which takes effect as soon as it is appended. Until there is one, the voters that
-//! the cluster was created with are the members.
+//! A membership is stored as a log entry, and takes effect as soon as that is appended. Until there is such
+//! an entry, the members are the voters that the cluster was created with.
 //!
-//! Every change of the voters is joint: for a time, an election and a commit need a majority of the old voters and one of
-//! the new ones. So no two majorities can decide without a common voter, however many voters change at once.
+//! Every change of the voters uses joint consensus: during the change, elections and commits need a majority
+//! of the old voters and also a majority of the new voters. So any two quorums share a voter, however many
+//! voters change together.
 //!
-//! A change of a single voter is joint too. That costs one entry, and needs no second argument for its safety.
+//! We use joint consensus even if only one voter changes. That costs one more entry, but saves a second
+//! algorithm with its own safety argument.
 
 // | file | concern |
 // |---|---|
@@ -52,9 +54,9 @@ pub const MAX_ADDRESS_BYTES: usize = 256;
 pub struct Membership {
     /// Ascending by node.
     members: Vec<MemberInfo>,
-    /// The members whose majority decided before the latest change of voters.
+    /// The voters before the change that is in progress.
     old_voters: SlotSet,
-    /// The members whose majority decides after it. Equal to `old_voters` if no change is in progress.
+    /// The voters after that change. Equal to `old_voters` if no change is in progress.
     new_voters: SlotSet,
 }
 
@@ -75,7 +77,7 @@ pub struct MemberInfo {
 }
 
 impl MemberInfo {
-    /// The length of this member in the wire format, which stores seven bits of a number in each byte.
+    /// The encoded length of this member. The wire format uses varints, with seven bits in each byte.
     fn encoded_bytes(&self) -> usize {
         let number_bytes = |number: u64| number.max(1).ilog2() as usize / 7 + 1;
         let address = number_bytes(self.address.len() as u64) + self.address.len();
@@ -183,7 +185,8 @@ impl From<Membership> for Vec<MemberInfo> {
 }
 
 impl Membership {
-    /// The voters that a cluster is created with. Their stores are those that registration records.
+    /// The membership of a new cluster. Its store ids are placeholders, because registration records the real
+    /// ones (see `recorded_store`).
     pub(super) fn of_voters(voters: &[NodeId]) -> Self {
         let member = |node: &NodeId| MemberInfo {
             node: *node,
@@ -191,7 +194,8 @@ impl Membership {
             address: Run::EMPTY,
             status: Status::Voter,
         };
-        // Without voters, the node waits until a leader adds it.
+        // An empty list is invalid and gives the default, empty membership. Such a node waits until a leader
+        // adds it.
         Self::try_from(voters.iter().map(member).collect::<Vec<_>>()).unwrap_or_default()
     }
 
@@ -210,7 +214,7 @@ impl Membership {
     #[must_use]
     #[inline]
     pub fn slot_of(&self, node: NodeId) -> Option<usize> {
-        // Faster than a binary search, since there are few members.
+        // A linear search is faster than a binary search here, because there are few members.
         self.members.iter().position(|member| member.node == node)
     }
 
@@ -265,7 +269,8 @@ impl<C: Payload> Raft<C> {
         self.log.memberships().latest().unwrap_or(&self.first_members.0)
     }
 
-    /// This node's slot. A node whose store is not the one that the members name has none.
+    /// Our own position in the list of members. `None` if we are not listed, or are listed with a different
+    /// store id.
     pub(super) fn own_slot(&self) -> Option<usize> {
         if let Role::Leader(leader) = &self.role {
             return leader.own_slot();
@@ -283,8 +288,8 @@ impl<C: Payload> Raft<C> {
         recorded == Some(self.own_store())
     }
 
-    /// The recorded store of the member `node` at `slot`. A quorum consists of the recorded stores: another store of the same
-    /// node may have forgotten its votes and entries.
+    /// The store id that the cluster has on record for the member `node` at `slot`. Only that store counts
+    /// towards a quorum, because a different store of the same node may have forgotten its votes and entries.
     pub(super) fn recorded_store(&self, slot: usize, node: NodeId) -> Option<StoreId> {
         match self.log.memberships().latest() {
             Some(membership) => membership.members().get(slot).map(|member| member.store),
@@ -297,18 +302,20 @@ impl<C: Payload> Raft<C> {
         self.own_slot().is_some_and(|slot| self.membership().voters().contains(slot))
     }
 
-    /// Lets a learner campaign if it must refuse a candidate whose log ends at `last`.
+    /// Lets a learner campaign, if it knows no leader and a candidate with an older log asks for its vote.
+    /// The candidate's log ends at `last`.
     ///
-    /// The candidate has an uncommitted promotion of this learner, and may be unable to win without it. The other voters
-    /// may in turn be unable to win without the candidate. The learner needs a quorum of the voters in its own log, like any
-    /// candidate, and its own vote does not count. It commits an entry and then hands over.
+    /// This breaks a deadlock. The candidate's log has an uncommitted entry that promotes us, so it may need
+    /// our vote, which we must refuse. The other voters may in turn be unable to win without the candidate's
+    /// vote. Campaigning is safe, because like any candidate we need a quorum of the voters in our own log,
+    /// and our own vote does not count. If we win, we commit an entry and then hand over.
     pub(super) fn observe_candidate(&mut self, last: Position) {
         self.blocks_election |= last < self.last() && self.leader().is_none() && !self.may_campaign();
     }
 
-    /// Whether this node may become leader: it has a vote, or had one until the latest members, which may not be committed
-    /// yet. In the second case it may be the only voter with the latest log. Then nobody else could be elected (thesis,
-    /// 4.2.2). For learners, see [`Self::observe_candidate`].
+    /// Whether we may campaign. Normally that requires a vote. We may also campaign if an uncommitted
+    /// membership entry has taken our vote away, because we may be the only node with the latest log, and
+    /// then nobody else could be elected (thesis, 4.2.2). For learners, see [`Self::observe_candidate`].
     pub(super) fn may_campaign(&self) -> bool {
         if self.blocks_election && self.own_slot().is_some_and(|slot| !self.is_removed(slot)) {
             return true;

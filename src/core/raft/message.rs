@@ -1,5 +1,5 @@
-//! The messages between Raft nodes: the RPCs of the paper (RequestVote, AppendEntries), heartbeats, pre-vote, reads and
-//! registration. A receiver checks the term of a message before anything else in it.
+//! The messages between Raft nodes: the RPCs of the paper (RequestVote, AppendEntries, InstallSnapshot),
+//! heartbeats, pre-vote, reads and registration.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -82,7 +82,8 @@ pub enum Message<C> {
         /// The receiver's store, if the sender has recorded it.
         receiver: Option<StoreId>,
         /// The voters that the sender was set up with.
-        // A renaming maps voters to voters, so this list of all voters stays as it is.
+        // Symmetry reduction only swaps voters with each other, so the sorted list of all voters does not
+        // change.
         #[cfg_attr(feature = "check", permute(skip))]
         voters: Vec<NodeId>,
     },
@@ -110,8 +111,9 @@ pub enum Message<C> {
         /// As in [`Message::AppendEntries`].
         session: u64,
         /// Grows within the term: with each batch of reads and, if leases are on, whenever time has passed.
-        // It need not grow with each heartbeat: a heartbeat with number r was sent after batch r had arrived, and reads
-        // need no more. A number that grew with each heartbeat would give every exhaustive check infinitely many states.
+        // The round need not grow with every heartbeat. A read only needs to know that a heartbeat was sent
+        // after the read arrived. A counter that grew with every heartbeat would also give the model checker
+        // infinitely many states.
         round: u64,
         /// The last entry that the receiver has acknowledged in this session; index 0 if none. A receiver without this
         /// entry has lost it.
@@ -232,7 +234,8 @@ impl<C> Message<C> {
         }
     }
 
-    /// The bits that name the receiver's store, if this message makes the receiver follow its sender.
+    /// For the messages that a leader sends to a follower, the upper half of the store id that the leader
+    /// expects the receiver to have (see `identity.rs`). `None` for other messages.
     pub(super) const fn addressee(&self) -> Option<u64> {
         match self {
             Self::AppendEntries { session, .. }
@@ -247,7 +250,7 @@ impl<C> Message<C> {
         self.store().is_some() || matches!(self, Self::PreVoteReply { .. })
     }
 
-    /// The store that a reply comes from, if the reply can count for a quorum.
+    /// The sender's store id, for the replies that can count towards a quorum. `None` for other messages.
     pub(super) const fn store(&self) -> Option<StoreId> {
         match self {
             Self::RequestVoteReply { store, .. }

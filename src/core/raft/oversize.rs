@@ -1,7 +1,10 @@
-//! Commands whose encoding is longer than their [`size_bytes`](Payload::size_bytes).
+//! Copes with commands whose encoding is longer than the [`size_bytes`](Payload::size_bytes) that the
+//! application declares.
 //!
-//! The limits of an append count declared sizes. A leader would repeat for ever an append that its transport drops as too long. So
-//! it measures: it refuses a command that fits no message, and splits an append that exceeds one.
+//! The configured limits for an append count declared sizes, so an append within those limits can still be
+//! too long for the transport. The transport would drop it, and the leader would retransmit it forever. So
+//! the leader also measures the real encoding. It refuses a command that does not fit into any message, and
+//! splits an append that is too long.
 
 use core::slice;
 
@@ -13,18 +16,22 @@ use crate::machine::room::{payload_bytes, payload_room};
 
 /// Whether `command` fits into an append of its own.
 pub(super) fn is_sendable<C: Payload>(command: &C, cx: &impl Context<Raft<C>>) -> bool {
-    // `max_command_bytes` limits the declared size.
+    // `check_proposal` has already checked the declared size. Pass 0, so that only the encoded size counts
+    // here.
     let declared = 0;
     payload_bytes(declared, &|| trial_append(slice::from_ref(command)), cx) <= payload_room(0, cx)
 }
 
-/// Sends an append. One that is too long leaves as consecutive appends, as if the batches had been smaller.
+/// Sends an append. If its encoding is too long for the transport, splits it in halves until each part fits
+/// or has only one entry.
 #[inline]
 pub(super) fn send_append<C: Payload>(to: NodeId, append: Message<C>, cx: &mut impl Context<Raft<C>>) {
     let is_too_long = || cx.encoded_bytes(&|| append.clone()).is_some_and(|it| it > cx.max_message_bytes());
     if matches!(&append, Message::AppendEntries { entries, .. } if entries.len() > 1) && is_too_long() {
         send_halves(to, append, cx);
     } else {
+        // The entries need not be on our own disk before we send them (thesis, 10.2.1). Our term is already
+        // durable, and we count our own copy towards a commit only after its fsync.
         cx.send_immediate(to, append);
     }
 }

@@ -23,10 +23,11 @@ no_nodes_inside!(
     Timer
 );
 
-/// The renaming must map the first voters to each other, so a list of all of them stays as it is.
+/// The permutation must only swap founding voters with each other, because the lists of all founding voters
+/// are left unchanged.
 ///
-/// With [`pre_vote`](super::Config::pre_vote), the lower id wins a tie. Such nodes are not interchangeable, so their worlds must claim
-/// no symmetry.
+/// With [`pre_vote`](super::Config::pre_vote), the node with the lower id wins a tie, so node ids affect
+/// behaviour. A model with pre-vote must therefore not use symmetry reduction.
 impl<C: Payload + Permute> Permute for Raft<C> {
     fn permute(&mut self, by: &Permutation<'_>) {
         let before = Arc::clone(self.membership());
@@ -102,7 +103,8 @@ impl Permute for Stores {
 }
 
 impl Stores {
-    /// Whether renaming changes nothing: all voters are registered, with the same id.
+    /// Whether renaming nodes would leave this value unchanged. That is so in test clusters, where every
+    /// voter is registered with the default store id.
     fn is_symmetric(&self) -> bool {
         self.registered && self.ids.values().all(|id| *id == StoreId::default())
     }

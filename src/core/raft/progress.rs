@@ -34,20 +34,23 @@ pub struct Progress {
     pub round: u64,
     /// Until when the peer elects no other leader, on the leader's clock.
     pub promised_until: Time,
-    /// Whether the peer is removed and receives nothing any more.
+    /// Whether the peer was removed from the cluster, and we have stopped sending to it (see
+    /// `membership/leave.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     pub(crate) is_retired: bool,
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) contact: Contact,
-    /// Whether the peer has installed a snapshot, and has not kept up since.
+    /// Whether the peer has installed a snapshot, and is still working through the entries that were appended
+    /// meanwhile. The leader delays its next snapshot for such a peer (see `lagging/retention.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) is_catching_up: bool,
 }
 
-/// Whether a peer replies, and stores what it receives.
+/// What the leader knows about a peer's health: whether it replies, and whether it stores what it is sent.
 ///
-/// A leader decides by it whether to accept a change of members, delay a snapshot, or stop sending to a removed peer.
+/// The leader uses this to decide whether to accept a membership change, to delay a snapshot, or to stop
+/// sending to a removed peer.
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -56,22 +59,26 @@ pub(super) struct Contact {
     /// When the peer last replied. Before its first reply, when the leader began to wait for one.
     pub(super) at: Time,
     pub(super) has_replied: bool,
-    /// Whether its disk has worked in this term: it has granted a vote, or acknowledged an entry or a chunk.
+    /// Whether the peer has shown in this term that its disk works, by granting a vote or by acknowledging an
+    /// entry or a chunk.
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) has_stored: bool,
-    /// Since when the peer lacks entries, and has acknowledged nothing new.
+    /// Since when the peer has been missing entries without acknowledging anything new. `None` if it has all
+    /// entries. Used to detect a stall (see `lagging/stalls.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) lacks_since: Option<Time>,
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) gap: Option<GapReports>,
-    /// Whether its disk is full, according to the layer above.
+    /// Whether the peer's disk is full. Raft does not measure this itself: the machine that embeds it calls
+    /// `set_full`.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) is_full: bool,
-    /// Whether the layer above has had its chance to renew the snapshot that the peer waits for.
+    /// Whether `take_new_transfers` has reported that this peer is waiting for a snapshot, which gives its
+    /// caller one chance to save a fresher one.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(super) is_transfer_known: bool,
@@ -82,7 +89,8 @@ impl Contact {
         now.since(self.at)
     }
 
-    /// What comparisons and hashes cover. `gap` only leads to a report, and its count would make a new state of each repeated reply.
+    /// The fields that `PartialEq` and `Hash` use. `gap` is left out because it only leads to a diagnostic,
+    /// and its counter would make every duplicated reply a new state for the model checker.
     fn compared(self) -> impl Eq + Hash {
         let Self { at, has_replied, has_stored, lacks_since, gap: _, is_full, is_transfer_known } = self;
         (at, has_replied, has_stored, lacks_since, is_full, is_transfer_known)
@@ -217,20 +225,22 @@ impl Progress {
                 self.next = Index(self.matched.0.saturating_add(1));
                 self.mode = Mode::Replicate(Inflight::default());
             }
-            // A late acknowledgement of entries before the snapshot does not end the transfer.
+            // An acknowledgement below the end of the snapshot is a late reply to an earlier append. The peer
+            // still needs the snapshot, so continue the transfer.
             Mode::Snapshot(transfer) if index < transfer.last => {}
             Mode::Snapshot(_) => self.mode = Mode::Replicate(Inflight::default()),
         }
     }
 
-    /// Handles a conflict: the peer lacks the entry at `at`, and no entry after `hint` can match. Returns whether to
-    /// send an earlier append now.
+    /// Handles a rejected append: the peer does not have our entry at `at`, and none of its entries after
+    /// `hint` can match. Returns whether to retry now from an earlier index.
     ///
-    /// While a peer is probed, a conflict never moves `next` forward. Otherwise a late conflict could undo an earlier
-    /// one, and probing could loop for ever.
+    /// In `Probe` mode, a conflict never moves `next` forward. Otherwise a late reply could undo the progress
+    /// of a newer one, and probing could go on forever.
     ///
-    /// If the peer lacks an acknowledged entry, there is no earlier append. The next heartbeat names that entry, and its
-    /// reply proves the loss.
+    /// We never go back beyond `matched`. If the peer reports a conflict there, its disk may have lost an
+    /// entry that it acknowledged. We leave that to the next heartbeat, whose reply can prove the loss (see
+    /// `lead.rs`).
     pub(super) fn handle_conflict(&mut self, at: Index, hint: Index) -> bool {
         let before_next = self.next.0.saturating_sub(1);
         let late = match self.mode {
@@ -248,14 +258,16 @@ impl Progress {
         earlier
     }
 
-    /// Restarts probing, since the peer's disk has lost acknowledged entries. No entry after `hint` can match.
+    /// Restarts probing after the peer's disk has lost acknowledged entries. None of its entries after `hint`
+    /// can match. Starts a new session, so that late acknowledgements from before the loss are ignored.
     pub(super) fn handle_lost_entries(&mut self, hint: Index) {
         let next = Index(hint.0.saturating_add(1)).min(self.next);
         *self =
             Self { session: self.session.saturating_add(1), contact: self.contact, ..Self::unknown(next) };
     }
 
-    /// Whether the peer's log matches, and flow control withholds no entry up to `commit`.
+    /// Whether the peer is in `Replicate` mode, and has been sent every entry up to `commit`. It may not have
+    /// acknowledged them yet.
     pub(super) fn keeps_up(&self, commit: Index) -> bool {
         matches!(self.mode, Mode::Replicate(_)) && self.next > commit
     }
@@ -269,7 +281,8 @@ impl Progress {
         }
     }
 
-    /// The last entry that was sent. A tail probe names it, instead of repeating entries.
+    /// The index of the last entry that we sent. A tail probe (an empty append) asks the peer about this
+    /// entry, which is cheaper than resending entries.
     pub(super) fn last_sent(&self) -> Index {
         match self.mode {
             Mode::Probe { sent: Some(last) } => last,
@@ -279,7 +292,7 @@ impl Progress {
         }
     }
 
-    /// Whether an entry up to `last` was not sent yet, or the peer receives a snapshot.
+    /// Whether we have more to send to the peer: entries up to `last`, or chunks of a snapshot.
     #[inline]
     pub(super) fn has_unsent(&self, last: Index) -> bool {
         self.next <= last || matches!(self.mode, Mode::Snapshot(_))

@@ -1,13 +1,18 @@
-//! Proposals of the application: appended to the leader's log, or refused with a reason. Refusals provide backpressure.
+//! Handles the application's proposals: the leader appends them to its log, or refuses them with a reason.
+//! Refusals provide backpressure.
 //!
-//! Proposals gather while the leader's disk and all other voters are busy with earlier entries. Then they are appended together:
-//! they share one record, one message to each follower and one acknowledgement. If the disk is idle, they gather until
-//! a message of the leader to itself arrives: at once, but after the requests that a driver already has.
+//! The leader batches proposals before it appends them, which is called *gathering*. A batch shares one
+//! record, one message to each follower and one acknowledgement. Proposals gather while the leader's disk and
+//! all other voters are busy with earlier entries. If the disk is idle, the leader sends itself a message and
+//! gathers until that arrives. This adds no waiting time, but lets the requests that the driver has already
+//! queued join the batch.
 //!
-//! A gathered proposal is not in the log, so a deposed leader can refuse it as certainly not applied.
+//! A gathered proposal is not in the log yet. So a leader that is deposed can refuse it, with the guarantee
+//! that it will never be applied.
 //!
-//! The limit on uncommitted entries includes those that the leader's own disk lacks. Followers still commit while that
-//! disk hangs, and its records would otherwise accumulate.
+//! The limits on uncommitted entries apply to all *unfinished* entries: those that are uncommitted, or not
+//! yet on the leader's own disk. Followers can commit entries while the leader's disk hangs, so its pending
+//! writes would otherwise grow without bound.
 
 use alloc::vec::Vec;
 
@@ -20,7 +25,8 @@ use crate::id::RequestId;
 use crate::machine::Context;
 use crate::machine::room::payload_room;
 
-/// Proposals that are not refused, and not in the log yet. Empty unless the node leads.
+/// Proposals that have passed all checks, and wait to be appended as one batch. Empty unless we are the
+/// leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Gathered<C> {
@@ -42,7 +48,7 @@ impl<C> Gathered<C> {
     fn push(&mut self, id: RequestId, mut commands: Commands<C>, bytes: usize) {
         self.proposals.push((id, commands.len() as u64));
         self.bytes = self.bytes.saturating_add(bytes);
-        // Most proposals have one command.
+        // Fast path for the usual case of a single command.
         match commands.pop() {
             Some(command) if commands.is_empty() => self.commands.push(command),
             last => self.commands.extend(commands.into_iter().chain(last)),
@@ -65,6 +71,7 @@ impl<C: Payload> Gathered<C> {
 
 impl<C: Payload> Raft<C> {
     pub(super) fn propose(&mut self, id: RequestId, commands: Commands<C>, cx: &mut impl Context<Self>) {
+        // A refused proposal is in no log, so the refusals need not wait for an fsync.
         let bytes = match self.check_proposal(&commands) {
             Ok(_) if !commands.iter().all(|command| is_sendable(command, cx)) => {
                 let limit = self.config.max_command_bytes.min(payload_room(0, cx));
@@ -87,11 +94,15 @@ impl<C: Payload> Raft<C> {
             self.replicate(cx);
             self.evict();
         } else if is_first && !is_writing {
+            // The disk is idle, so this message to ourselves arrives right after the requests that the driver
+            // has already queued. `on_matched` then appends everything that has gathered.
             self.acknowledge_own_log(cx);
         }
     }
 
-    /// Whether the leader's disk and all other voters are busy with earlier entries, or a paced leader waits for their commit.
+    /// Whether proposals should keep gathering. That is the case while our own disk and all other voters are
+    /// busy with earlier entries. With `is_paced`, it is also the case until all earlier entries are
+    /// committed.
     pub(super) fn is_busy(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if self.config.is_paced && self.commit < self.last().index {
@@ -103,12 +114,13 @@ impl<C: Payload> Raft<C> {
             && self.membership().voters().iter().all(|slot| Some(slot) == own || awaits_reply(slot))
     }
 
-    /// Whether the last entries are not on the disk of this leader yet, as far as it knows.
+    /// Whether we are still waiting for our own disk to confirm the last entries of the log.
     fn is_writing(&self) -> bool {
         self.own_progress().is_none_or(|own| own.matched < self.last().index)
     }
 
-    /// Appends the gathered proposals to the log. The caller sends them. Returns whether there were any.
+    /// Appends the gathered proposals to the log, and returns whether there were any. The caller must send
+    /// the new entries to the followers.
     pub(super) fn append_gathered(&mut self, cx: &mut impl Context<Self>) -> bool {
         if self.gathered.is_empty() {
             return false;
@@ -126,7 +138,8 @@ impl<C: Payload> Raft<C> {
         true
     }
 
-    /// Refuses the gathered proposals, because this node no longer leads. They are in no log, so they are certainly not applied.
+    /// Refuses the gathered proposals when we lose the leadership. They never entered a log, so they will
+    /// never be applied, and the refusals need not wait for an fsync.
     pub(super) fn refuse_gathered(&mut self, cx: &mut impl Context<Self>) {
         if self.gathered.is_empty() {
             return;
@@ -137,13 +150,15 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The index at which the next proposal begins, if this node leads and the members do not change before.
+    /// The index that the first command of the next proposal will get. This assumes that we are the leader,
+    /// and that no membership change is appended first.
     pub(crate) fn next_proposed(&self) -> Index {
         let gathered = self.gathered.commands.len() as u64;
         Index(self.last().index.0.saturating_add(gathered).saturating_add(1))
     }
 
-    /// The entries and the bytes that count against the limits on uncommitted proposals.
+    /// The number and the bytes of the unfinished entries (see the module header), including gathered
+    /// proposals. They count against `max_uncommitted_entries` and `max_uncommitted_bytes`.
     #[cfg(feature = "wire")]
     pub(crate) fn unfinished(&self) -> (u64, usize) {
         let Role::Leader(leader) = &self.role else { return (0, 0) };
@@ -151,7 +166,8 @@ impl<C: Payload> Raft<C> {
         (last.saturating_sub(self.finished().0), leader.unfinished_bytes)
     }
 
-    /// The size of `commands` in bytes, if this node may append them.
+    /// Checks that we are the leader and that `commands` are within all limits. Returns their total size in
+    /// bytes.
     fn check_proposal(&self, commands: &[C]) -> Result<usize, Refusal> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader { leader: self.leader() });
@@ -184,7 +200,8 @@ impl<C: Payload> Raft<C> {
     }
 }
 
-/// A message that carries `commands`, for a trial of their encoding.
+/// Wraps `commands` in an append that is never sent. It is only encoded, to measure the commands and to check
+/// that they read back.
 pub(super) fn trial_append<C: Payload>(commands: &[C]) -> Message<C> {
     let term = Term(1);
     let entries = commands

@@ -1,20 +1,26 @@
 //! Linearizable reads that write nothing to the log: ReadIndex (thesis, 6.4).
 //!
-//! A leader notes its commit index, and then confirms with a *round* of heartbeats that no later leader exists. A follower
-//! asks its leader for such an index. Each node has one batch of reads in flight. Reads that arrive meanwhile form the next
-//! batch, since a message that was sent before a read arrived proves nothing about that read.
+//! A leader notes its commit index, and then sends a numbered *round* of heartbeats. Once a quorum has
+//! answered, no newer leader can have committed anything before the read arrived, so the read may be served
+//! at the noted index. A follower asks its leader for such an index. Each node has at most one batch of reads
+//! in flight. Reads that arrive meanwhile form the next batch, because a message that was sent before a read
+//! arrived proves nothing about that read.
 //!
-//! A batch that has no answer after the longest election timeout is refused. A `Replica` has deadlines of its own, so its follower
-//! repeats the batch instead. The batch takes no further read, so each copy leaves after all of its reads have arrived, and the
-//! answer to any copy confirms them.
+//! A batch that has no answer after the longest election timeout is refused. A `Replica` has its own
+//! deadlines for reads, so as a follower it resends the batch instead. That is safe because no read joins a
+//! batch in flight: every copy is sent after all of the batch's reads have arrived, so the answer to any copy
+//! confirms them.
 //!
-//! All effects are immediate: a committed index stays committed, whatever this node's disk loses.
+//! Nothing that is sent or notified about a read waits for an fsync, because a committed index stays
+//! committed whatever our disk loses in a crash.
 //!
-//! Rounds advance with reads and not with heartbeats, since a number for each heartbeat would make every world
-//! infinite. They begin again in each term, so the reply to a heartbeat of an earlier term names none.
+//! Without leases, the round number grows only for a batch of reads and not with every heartbeat, which would
+//! give the model checker infinitely many states. It restarts in each term, so a follower answers a heartbeat
+//! from an earlier term with round 0, which confirms nothing.
 //!
-//! Forwarded reads carry a durable incarnation. A random number alone would need no write, but no exhaustive check
-//! could cover it.
+//! A follower must not mistake a late answer from before its restart for the answer to a new batch. So a
+//! batch id includes an *incarnation*, a durable counter that the follower increments before it forwards its
+//! first read after a start. A random number would save that write, but a model check could not cover it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -41,18 +47,20 @@ pub struct BatchId {
     pub number: u64,
 }
 
-/// The unanswered reads of a node. There are none unless the node knows a leader.
+/// The reads that this node has not answered yet. Empty unless a leader is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Reads {
     in_flight: Batch,
     waiting: Batch,
-    /// The last batch that was forwarded. Its incarnation is the one emitted to disk; 0 if there is none.
+    /// The id of the last batch that we forwarded to a leader. Its incarnation is the last one that we
+    /// persisted, or 0 if we never have.
     pub(super) forwarded: BatchId,
     pub(super) incarnation: Incarnation,
 }
 
-/// How far the incarnation has been renewed since the node started.
+/// Whether we have persisted a new incarnation since we started. Reads can only be forwarded once it is
+/// `Durable`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Incarnation {
@@ -70,7 +78,8 @@ struct Batch {
     local: Vec<RequestId>,
     /// At a leader, the latest batch of each follower.
     followers: BTreeMap<NodeId, BatchId>,
-    /// At a leader, the first round that confirms these reads, and the commit index when it began.
+    /// At a leader, the heartbeat round that was started for these reads, and the commit index at that time.
+    /// Replies to this or a later round confirm the reads.
     round: Option<(u64, Index)>,
 }
 
@@ -81,13 +90,15 @@ impl Batch {
 
     fn answer<C: Payload>(&mut self, term: Term, index: Index, cx: &mut impl Context<Raft<C>>) {
         self.round = None;
+        // `index` is committed and stays so even if we crash, so the answers need not wait for an fsync.
         self.local.drain(..).for_each(|id| cx.notify_immediate(Notice::ReadReady { id, index }));
         while let Some((to, batch)) = self.followers.pop_first() {
             cx.send_immediate(to, Message::ReadIndexReply { term, batch, index });
         }
     }
 
-    /// Followers receive no refusal: they have timeouts of their own.
+    /// Refuses our own application's reads. That promises nothing, so it need not wait for an fsync.
+    /// Followers' batches are just dropped, because followers time out by themselves.
     fn refuse<C: Payload>(&mut self, reason: Refusal, cx: &mut impl Context<Raft<C>>) {
         self.round = None;
         self.local.drain(..).for_each(|id| cx.notify_immediate(Notice::Refused { id, reason }));
@@ -116,6 +127,8 @@ impl<C: Payload> Raft<C> {
     }
 
     pub(super) fn read(&mut self, id: RequestId, cx: &mut impl Context<Self>) {
+        // None of these answers waits for an fsync. Our commit index stays committed even if we crash, and a
+        // refusal promises nothing.
         if self.may_read_locally(cx.now()) {
             cx.notify_immediate(Notice::ReadReady { id, index: self.commit });
         } else if self.leader().is_none() {
@@ -139,16 +152,19 @@ impl<C: Payload> Raft<C> {
         if !self.is_leader() || term != self.term || !is_peer {
             return;
         }
+        // If we hold a lease or are the only voter, no heartbeats are needed. The index is committed, so the
+        // reply need not wait for an fsync.
         if self.may_read_locally(cx.now()) {
             return cx.send_immediate(from, Message::ReadIndexReply { term, batch, index: self.commit });
         }
-        // The follower waits only for its latest batch.
+        // Keep only the follower's highest batch id. It has one batch in flight at a time, so it has given up
+        // on earlier ones.
         let latest = self.next_batch(cx).followers.entry(from).or_default();
         *latest = batch.max(*latest);
         self.send_reads(cx);
     }
 
-    /// The batch for a read that arrives now.
+    /// The batch that a newly arrived read joins. Starts the read timer if no other read is pending.
     fn next_batch(&mut self, cx: &mut impl Context<Self>) -> &mut Batch {
         if self.reads.is_empty() {
             cx.set_timer(Timer::Read, self.request_timeout());
@@ -168,7 +184,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Until then, a leader's commit index may be below that of an earlier leader.
+    /// Whether we have committed an entry of our own term. Until then, our commit index may be behind what an
+    /// earlier leader has committed, so a read at that index could be stale (thesis, 6.4).
     pub(super) fn has_committed_own_term(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.term)
     }
@@ -179,7 +196,8 @@ impl<C: Payload> Raft<C> {
         leader.round = leader.round.saturating_add(1);
         self.reads.in_flight.round = Some((leader.round, self.commit));
         self.record_heartbeat_time(cx.now());
-        // If these heartbeats are lost, the periodic ones repeat the round.
+        // No retry is needed if these heartbeats are lost, because the periodic heartbeats carry this round
+        // or a later one.
         for slot in self.membership().voters().iter() {
             self.send_heartbeat(slot, cx);
         }
@@ -196,10 +214,11 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether this node leads, and forms a quorum with the peers that `supports` selects.
+    /// Whether we are the leader, and form a quorum together with the peers that satisfy `supports`.
     ///
-    /// The latest members count, also if they have changed since the peers replied. The next leader has all committed entries,
-    /// so these members or the ones before them elect it, and quorums of the two have a common voter.
+    /// It is safe to use the latest membership, even if it has changed since the peers replied. Any later
+    /// leader has all committed entries, so it is elected under this membership or the one before it, and the
+    /// quorums of two consecutive memberships always share a voter.
     pub(super) fn is_supported(&self, supports: impl Fn(&Progress) -> bool) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let mut supporters = self.own_vote();
@@ -209,7 +228,8 @@ impl<C: Payload> Raft<C> {
     }
 
     fn forward_reads(&mut self, leader: NodeId, cx: &mut impl Context<Self>) {
-        // Incarnations begin at a random number, so that they also differ from those on a disk that was lost.
+        // Derive the first incarnation from our random store id, so that we also don't reuse the batch ids of
+        // a disk that this node has lost.
         let first = self.own_store().0 >> 1;
         let Reads { in_flight, waiting, forwarded, incarnation } = &mut self.reads;
         match incarnation {
@@ -226,6 +246,8 @@ impl<C: Payload> Raft<C> {
             Incarnation::Durable => {
                 swap(in_flight, waiting);
                 forwarded.number = forwarded.number.saturating_add(1);
+                // The incarnation is already durable, and the request depends on no other record, so it need
+                // not wait for an fsync.
                 cx.send_immediate(leader, Message::ReadIndex { term: self.term, batch: *forwarded });
             }
         }
@@ -247,7 +269,8 @@ impl<C: Payload> Raft<C> {
     ) {
         let follows = committed.term == self.term && self.role == Role::Follower { leader: Some(from) };
         if follows && batch == self.reads.forwarded && !self.reads.in_flight.is_empty() {
-            // The application should not have to wait for a heartbeat before it can apply the index.
+            // The reply also tells us that this index is committed. Advance our commit index now, so that the
+            // application need not wait for a heartbeat before it can apply the entry and serve the read.
             self.on_commit(from, committed.term, committed, cx);
             self.reads.in_flight.answer(self.term, committed.index, cx);
             self.continue_reads(cx);
@@ -262,10 +285,12 @@ impl<C: Payload> Raft<C> {
         self.continue_reads(cx);
     }
 
-    /// At a follower with a batch in flight: its leader, the same message again, and the time until the next repetition.
+    /// Lets a follower resend its batch in flight instead of timing it out. Returns the leader, the message
+    /// to resend, and the next timeout. `None` if we are not a follower with a batch in flight.
     ///
-    /// The caller sends that message in place of a step with [`Timer::Read`], and sets the timer again. No refusal then bounds the
-    /// reads behind the batch, so this drops those for which `is_awaited` is false.
+    /// The caller sends that message instead of stepping [`Timer::Read`], and sets the timer again. The reads
+    /// that wait for the next batch then never time out, and could pile up. So this drops those for which
+    /// `is_awaited` is false.
     #[cfg(feature = "wire")]
     pub(crate) fn repeat_reads(
         &mut self,
@@ -280,7 +305,7 @@ impl<C: Payload> Raft<C> {
         Some((leader, copy, self.request_timeout()))
     }
 
-    /// Continues with the next batch, after one has ended.
+    /// Called when a batch has been answered or refused. Starts the next batch, if reads are waiting.
     fn continue_reads(&mut self, cx: &mut impl Context<Self>) {
         if self.reads.is_empty() {
             return cx.cancel_timer(Timer::Read);

@@ -1,8 +1,8 @@
 //! The durable state of a Raft node, and crash recovery from it.
 //!
-//! Recovery cannot see at which index an empty log continues. If something other than this machine has emptied the log,
-//! the store may refuse the first append as a gap, and the node stops. The fuzz target `raft_recovery` omits such
-//! disks.
+//! A store remembers the next index of a log even when the log is empty, but recovery has no way to read that
+//! index. So if something other than this machine has emptied the log, the store may reject our first append
+//! as a gap, and the node stops. The fuzz target `raft_recovery` does not generate such disks.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -39,7 +39,8 @@ pub enum Cell {
         /// The cluster and the node.
         owner: Identity,
         /// The voters, ascending.
-        // A renaming maps voters to voters, so this list of all voters stays as it is.
+        // Symmetry reduction only swaps voters with each other, so the sorted list of all voters does not
+        // change.
         #[cfg_attr(feature = "check", permute(skip))]
         voters: Vec<NodeId>,
     },
@@ -94,7 +95,9 @@ impl<C: Payload> Raft<C> {
         Ok(())
     }
 
-    /// Checks that the disk belongs to this node. The first voters are those on the disk, whatever the configuration names.
+    /// Checks that the disk belongs to this node. If the disk lists other founding voters than the
+    /// configuration does, the disk wins. `check_configured_voters` decides later whether the difference is
+    /// an error.
     fn restore_identity(
         &mut self,
         stored: &(impl DurableState<Cell, Entry<C>> + ?Sized),
@@ -114,8 +117,9 @@ impl<C: Payload> Raft<C> {
         Ok(())
     }
 
-    /// Refuses a configuration with other voters than those on the disk, since it is a mistake. Not if the node has joined a
-    /// cluster, or if the members have changed: then the log alone names them.
+    /// Rejects a configuration whose voters differ from the founding voters on disk, because that is an
+    /// operator's mistake. The configured voters are irrelevant, and not checked, if the node joined an
+    /// existing cluster or if the membership has changed since.
     fn check_configured_voters(&self, configured: &Config) -> Result<(), RecoverError> {
         let (stored, configured) = (&self.config.voters, &configured.voters);
         if stored == configured || stored.is_empty() || self.log.memberships().latest().is_some() {
@@ -124,7 +128,8 @@ impl<C: Payload> Raft<C> {
         Err(RecoverError::OtherVoters { stored: stored.clone(), configured: configured.clone() })
     }
 
-    /// Checks that the stores are there if the node has taken part, and that only a registered node has taken part.
+    /// Checks that the registration state on disk is consistent: a node that has a term or a log must have
+    /// completed registration (see `stores.rs`).
     fn check_order(&self) -> Result<(), RecoverError> {
         let took_part = self.term.0 > 0 || self.last().index.0 > 0;
         if took_part && self.stores.is_none() {
@@ -172,7 +177,9 @@ impl<C: Payload> Recover for Raft<C> {
         let promise = read_cell!(stored, PROMISE, Cell::Promise(duration) => duration);
         raft.promise = Promise::recovered(promise.unwrap_or_default());
         raft.lineage = Lineage::recovered(read_cell!(stored, LINEAGE, Cell::Lineage(identity) => identity));
-        // Applied entries and those of a snapshot were committed. The leader will tell which others are.
+        // The commit index is not persisted. Start from what the application has applied, which must have
+        // been committed. `restore_log` raises it to the end of the snapshot, and the leader tells us the
+        // rest.
         raft.commit = Index(applied);
         raft.restore_log(stored)?;
         raft.check_configured_voters(&configured)?;

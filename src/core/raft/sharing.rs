@@ -1,11 +1,13 @@
-//! What a host of many groups asks of each. It changes when work is done, and never what is decided.
+//! Hooks for a host that runs many Raft groups in one process. They only affect memory use and timing, never
+//! what is committed.
 
 use alloc::sync::Arc;
 
 use super::{Payload, Raft, Role};
 
 impl<C: Payload> Raft<C> {
-    /// Replaces the configured limits of the cache, and sets whether proposals wait for the commit of earlier ones.
+    /// Sets this group's share of the host's entry cache. With `is_paced`, proposals are batched until all
+    /// earlier entries are committed.
     pub(crate) fn set_share(&mut self, cached_entries: usize, cached_bytes: usize, is_paced: bool) {
         let share = (cached_entries, cached_bytes, is_paced);
         if share != (self.config.max_cached_entries, self.config.max_cached_bytes, self.config.is_paced) {
@@ -15,7 +17,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether this node leads, and nothing waits for the replies to its heartbeats.
+    /// Whether we are an idle leader: no reads are pending, leases are off, and everything is committed. The
+    /// host may then delay handling the replies to our heartbeats.
     pub(crate) fn is_quiet_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
             && self.reads.is_empty()

@@ -1,11 +1,12 @@
 //! Snapshots and log compaction: the application's state at an index replaces the entries up to it (paper, section 7).
 //!
-//! A snapshot is a log of chunks, and a cell that names this log. There are two such logs: one contains the current
-//! snapshot, and the next one is written to the other. It counts only once the cell names its log, so a crash never
-//! leaves half a snapshot.
+//! A snapshot is stored as a log of chunks, plus a cell that points to that log. There are two such logs: one
+//! holds the current snapshot, and the next snapshot is written to the other. The cell is switched only when
+//! the new snapshot is complete, so a crash never leaves us with half a snapshot.
 //!
-//! Chunks are ordinary entries, so stores, the ledger and the checker need no third kind of durable state. The cell
-//! also names the start of the log of entries, so the two agree after every crash.
+//! Chunks are ordinary log entries, so stores, the ledger and the checker need no special support for
+//! snapshots. The cell also records where the Raft log starts, so that this always agrees with the snapshot
+//! after a crash.
 //!
 //! A follower that needs the current snapshot may delay the next one: see `lagging/retention.rs`.
 
@@ -81,7 +82,7 @@ pub struct Chunk {
 
 #[cfg(feature = "wire")]
 impl Chunk {
-    /// The chunk that follows those with the hash `before`.
+    /// Creates the next chunk of a snapshot. `before` is the running hash of all earlier chunks.
     pub(crate) fn after(before: u64, data: Run<u8>) -> Self {
         Self { hash: extend_hash(before, &data), data }
     }
@@ -95,15 +96,17 @@ pub(super) struct Snapshots {
     current: Option<(SnapshotInfo, LogId)>,
     /// The snapshot that is being written to the other log.
     incoming: Option<Incoming>,
-    /// The chunk that the application is reading.
+    /// The application's pending request for a chunk.
     read: Option<ChunkRead>,
-    /// The chunk that the disk is reading.
+    /// The read of a chunk that is in flight at the disk.
     #[cfg_attr(feature = "serde", serde(default))]
     load: Option<ChunkLoad>,
-    /// A driver repeats its report for as long as the damage lasts.
+    /// Known corruption on disk. It need not be serialized, because the driver keeps reporting it until it is
+    /// repaired.
     #[cfg_attr(feature = "serde", serde(skip))]
     damage: Damage,
-    /// Whether the next snapshot was permitted before its state was copied.
+    /// Whether `permit_snapshot` has approved the next snapshot in advance, so that it need not wait for
+    /// lagging followers.
     #[cfg_attr(feature = "serde", serde(default))]
     is_permitted: bool,
 }
@@ -122,13 +125,13 @@ struct Incoming {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 enum Source {
-    /// The application saves its state, after it has applied this entry.
+    /// The application is saving its state as of this entry.
     Application(Position),
-    /// A leader sends it.
+    /// A leader is sending us the snapshot.
     Leader {
         snapshot: SnapshotInfo,
-        /// The commit index when the last message about the snapshot arrived. If it has risen since, the leader sends
-        /// entries again.
+        /// Our commit index when the last message about the snapshot arrived. If it has advanced since, the
+        /// leader has abandoned the transfer and is sending entries again.
         commit: Index,
     },
 }
@@ -158,7 +161,8 @@ impl<C: Payload> Raft<C> {
         if matches!(source, Source::Application(_))
             && matches!(replaced, Some(Incoming { source: Source::Leader { .. }, .. }))
         {
-            // Before the first chunk. Otherwise recovery could take the application's chunks for those of the leader.
+            // Remove the cell before writing the first chunk. Otherwise recovery could mistake the
+            // application's chunks for part of the leader's snapshot.
             cx.persist(Record::Remove { cell: RECEIVING });
         }
         cx.persist(Record::Truncate { log: self.spare_log(), from: 0 });
@@ -177,8 +181,9 @@ impl<C: Payload> Raft<C> {
         cx.persist(Record::append(log, incoming.chunks, Entry { term: Term(0), payload }));
     }
 
-    /// Makes the incoming snapshot the current one, and the log begin after `log_start`. Returns the log of the previous
-    /// snapshot's chunks, which the caller truncates last.
+    /// Makes the incoming snapshot the current one, and records that the log now starts after `log_start`.
+    /// Returns the log with the previous snapshot's chunks, which the caller truncates after its other
+    /// records.
     fn replace_snapshot(
         &mut self,
         snapshot: SnapshotInfo,
@@ -188,7 +193,8 @@ impl<C: Payload> Raft<C> {
     ) -> Option<LogId> {
         self.end_damage(snapshot.last.index, log_start.index);
         let chunks = self.spare_log();
-        // One cell, so that the snapshot and the start of the log cannot disagree after a crash.
+        // The snapshot and the start of the log share one cell, so that a crash cannot update one without the
+        // other.
         let value = Cell::Snapshot { snapshot, chunks, log_start, members };
         cx.persist(Record::Put { cell: SNAPSHOT, value });
         self.snapshots.incoming = None;
@@ -224,13 +230,13 @@ pub(super) fn hash_of(chunk: &[u8]) -> u64 {
     extend_hash(0, chunk)
 }
 
-/// The hash of some chunks and of the one that follows them.
+/// Extends the running hash `before` of the earlier chunks by the next chunk, `data`.
 fn extend_hash(before: u64, data: &[u8]) -> u64 {
     let mix = |hash: u64, word: u64| {
         let mixed = (hash ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         mixed ^ (mixed >> 32)
     };
-    // The length comes first, so that the same bytes in other chunks have another hash.
+    // Mix in the length first, so that the hash changes if the same bytes are split into chunks differently.
     let start = mix(before, data.len() as u64 + 1);
     let (words, rest) = data.as_chunks();
     let hash = words.iter().fold(start, |hash, word| mix(hash, u64::from_le_bytes(*word)));

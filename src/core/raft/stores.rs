@@ -1,21 +1,27 @@
-//! Registration: a node whose disk was emptied or replaced is kept out of elections and replication.
+//! Registration keeps a node whose disk was wiped or replaced out of elections and replication. Such a node
+//! has forgotten its votes and entries, so it could vote twice in a term, or help to elect a leader that
+//! lacks a committed entry. `docs/learn/decisions.md` discusses the design.
 //!
-//! `docs/learn/decisions.md` has the reason. The rules are:
-//! - Each store (disk) has a random id, drawn in the node's first step.
-//! - A voter records one store id for each node, and refuses every other.
-//! - A node takes part only once every other voter has recorded its id and it has recorded theirs, all of it durably.
+//! The rules are:
+//! - Each *store*, the durable state on one disk, has a random id that is generated in the node's first step.
+//! - A voter records one store id for each node, and rejects any other.
+//! - A node takes part only once every other voter has recorded its id and it has recorded theirs, all of it
+//!   durably.
 //!
-//! So the first start of a cluster needs all of its nodes, once. If a disk is emptied before that, the others do not wait
-//! for the lost store: its successor, which they refuse, answers for it.
+//! So all nodes of a cluster must be up for its first start. If a disk is wiped before registration is
+//! complete, the other nodes do not wait forever for the lost store. They reject the node's new store, but
+//! accept its replies in the name of the old one (see `on_register`).
 //!
-//! Why this is enough: if a node ever took part, each other voter had recorded its id, or has lost its disk since. So a
-//! second store of this node is refused by every voter that kept its disk.
+//! Why this is enough: if a node has ever taken part, every other voter had recorded its store id. So every
+//! voter that still has its disk rejects a second store of that node.
 //!
-//! Registration is part of Raft and not of a driver, so the checker tests it. The id is not drawn when the directory is
-//! created, so a copy of an unused directory gets another one.
+//! Registration is part of Raft and not of a driver, so that the model checker covers it. The id is generated
+//! in the first step and not when the directory is created, so that copies of an unused directory get
+//! different ids.
 //!
-//! **A node id never changes its store.** A vote on disk names only a node. Two stores under one node id could both win
-//! a term, because a voter would take the second request for a repetition.
+//! **A node id is bound to one store forever.** A vote on disk names only a node id. If two stores shared
+//! that id, both could win the same term, because a voter would take the second request for a duplicate of
+//! the first.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -47,8 +53,8 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// The stores of a cluster whose voters have already registered. All have the same id, which no store on a real
-    /// disk has.
+    /// The stores of a test cluster that skips registration. Every node has the default id 0, and not a
+    /// random one.
     pub(super) fn of_formed_cluster(config: &Config, me: NodeId) -> Self {
         let nodes = config.voters.iter().chain([&me]);
         let ids = nodes.map(|node| (*node, StoreId::default())).collect();
@@ -74,7 +80,8 @@ impl Member {
 }
 
 impl<C: Payload> Raft<C> {
-    /// Persists the identity and the stores before any other record.
+    /// In the first step on a new disk, persists the disk's owner and generates its store id. This must
+    /// precede all other records.
     pub(super) fn persist_identity(&mut self, cx: &mut impl Context<Self>) {
         if !self.identity_persisted {
             self.identity_persisted = true;
@@ -85,7 +92,9 @@ impl<C: Payload> Raft<C> {
         }
         if self.stores.is_none() {
             let own = StoreId((u64::from(cx.choose(u32::MAX)) << 32) | u64::from(cx.choose(u32::MAX)));
-            // A single voter has nobody to register with, and a node that joins a cluster is added with its store.
+            // Two kinds of nodes skip registration. A single voter has nobody to register with. A node
+            // without voters is waiting to join a cluster, and the membership entry that adds it records its
+            // store id.
             let registered = self.config.voters.len() <= 1;
             self.persist_stores(Stores { registered, ids: [(self.me, own)].into() }, cx);
             self.derive_identity(cx);
@@ -97,7 +106,8 @@ impl<C: Payload> Raft<C> {
         self.stores = Some(Arc::new(stores));
     }
 
-    /// Asks every voter that has not recorded this node's store to do so. Repeated after each timeout.
+    /// Asks every voter that has not yet confirmed our store id to record it. The election timer retries this
+    /// with backoff.
     pub(super) fn register(&mut self, cx: &mut impl Context<Self>) {
         let Role::Registering { recorded_by, .. } = self.role else { return };
         cx.set_timer(Timer::Election, self.failed_campaigns.backoff(self.config.election_timeout));
@@ -107,8 +117,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Sends the request once the store's id is durable. A node that forgot its id in a crash would be refused for
-    /// ever.
+    /// Asks the voter at `slot` to record our store id. `send` holds the request back until the id is
+    /// durable. Otherwise we could crash and generate a new id, which that voter would reject forever.
     fn register_with(&self, slot: usize, cx: &mut impl Context<Self>) {
         if let (Some(voter), Some(store)) = (self.config.voters.get(slot), self.registered_store(self.me)) {
             let receiver = self.registered_store(*voter);
@@ -138,7 +148,8 @@ impl<C: Payload> Raft<C> {
                 let mut stores = self.stores.as_deref().cloned().unwrap_or_default();
                 stores.ids.insert(from, store);
                 self.persist_stores(stores, cx);
-                // The other node is up: ask it now, not after the next timeout.
+                // The sender is evidently up, so register with it now instead of waiting for the next
+                // timeout.
                 if matches!(self.role, Role::Registering { recorded_by, .. } if !recorded_by.contains(slot)) {
                     self.register_with(slot, cx);
                 }
@@ -148,18 +159,21 @@ impl<C: Payload> Raft<C> {
         if let Some(reason) = refused {
             reject(from, reason, cx);
         }
-        // The reply waits for the record to be durable. A voter that forgot it could record another store of the same
-        // node.
-        // If the sender has recorded an earlier store of this node, that one is lost. This node answers for it, since the
-        // sender would wait for ever. It does not matter that the earlier store cannot refuse another store of the sender:
-        // the sender refuses this node's present store.
+        // `send` holds the reply back until the sender's store id is durable here. Otherwise we could crash,
+        // forget it, and record a different store for the same node.
+        //
+        // `receiver` is the store that the sender has recorded for us. If that is not our current store, our
+        // disk was wiped, and the sender would wait forever for a reply from the lost store. So we reply in
+        // that store's name. The lost store can no longer reject a second store of the sender, but that does
+        // no harm, because the sender rejects our current store.
         let by = receiver.unwrap_or_else(|| self.own_store());
         cx.send(from, Message::RegisterReply { store, by, rejected: refused });
         self.try_complete_registration(cx);
     }
 
-    /// Handles a voter's reply to this node's registration. It counts only if it names the voter's recorded store: a reply
-    /// of an earlier store may arrive late, and that store has lost its records.
+    /// Handles a voter's reply to our registration. A confirmation counts only if `by` is the store that we
+    /// have recorded for that voter. Otherwise it may be a late reply from a store that has since been wiped,
+    /// and has forgotten our id.
     pub(super) fn on_register_reply(
         &mut self,
         from: NodeId,
@@ -172,20 +186,22 @@ impl<C: Payload> Raft<C> {
         let Role::Registering { recorded_by, refused_by } = &mut self.role else { return };
         match refused {
             None if known == Some(by) => recorded_by.insert(slot),
-            // The next timeout asks again.
+            // We have recorded no store for this voter yet, or a different one. Ask again after the next
+            // timeout.
             None => {}
             Some(reason) if !refused_by.contains(slot) => {
                 refused_by.insert(slot);
+                // This only reports the peer's decision, so it need not wait for an fsync.
                 cx.notify_immediate(Notice::NotRegistered { peer: from, reason });
             }
-            // The application was notified before.
+            // We have already reported this voter's rejection to the application.
             Some(_) => {}
         }
         self.try_complete_registration(cx);
     }
 
-    /// Completes the registration once every voter has recorded this node's store, and this node theirs. Both are
-    /// needed, so that a voter that takes part recognises an emptied disk.
+    /// Completes registration once every voter has recorded our store id, and we have recorded theirs. We
+    /// need theirs before we take part, so that we can recognise a peer whose disk is wiped later.
     fn try_complete_registration(&mut self, cx: &mut impl Context<Self>) {
         let (Role::Registering { recorded_by, .. }, Some(stores)) = (&self.role, &self.stores) else {
             return;
@@ -201,12 +217,13 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The store that registration has recorded for a voter of the first members.
+    /// The store id that we recorded for `node` during registration. Only the founding voters and this node
+    /// have one.
     pub(super) fn registered_store(&self, node: NodeId) -> Option<StoreId> {
         self.stores.as_ref().and_then(|stores| stores.ids.get(&node)).copied()
     }
 
-    /// This node's store, which has an id from the first step on.
+    /// Our own store id, which is generated in the first step.
     pub(super) fn own_store(&self) -> StoreId {
         self.registered_store(self.me).unwrap_or_default()
     }

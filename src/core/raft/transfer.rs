@@ -1,13 +1,16 @@
 //! Leadership transfer (thesis, 3.10), and priorities.
 //!
 //! The leader stops accepting proposals, waits until the target has its whole log on disk, and sends it
-//! [`TimeoutNow`](Message::TimeoutNow). The target campaigns at once, and voters do not protect the leader from this one
-//! campaign. The message may arrive at any later time of the term, so the leader never uses a lease again in that term.
+//! [`TimeoutNow`](Message::TimeoutNow). The target campaigns immediately, and voters may vote for it even if
+//! they have just heard from the leader or have promised it a lease. The message may be delayed and arrive at
+//! any later time in the term, so the leader never uses a lease again in that term.
 //!
-//! Priorities play no part in elections, so they cannot prevent one. A leader transfers its leadership when a voter reports
-//! a higher [priority](super::Config::priority).
+//! Priorities play no part in elections, so they cannot prevent one. Instead, a leader transfers its
+//! leadership when a voter's heartbeat reply reports a higher [priority](super::Config::priority) than its
+//! own.
 //!
-//! Each node reports its own priority, so configurations that disagree cannot pass the leadership back and forth.
+//! Each node configures only its own priority. If each had a list of everyone's priorities, two nodes with
+//! different lists could pass the leadership back and forth forever.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -19,21 +22,25 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::time::{Delay, Time};
 
-/// For how many timeouts of a transfer a node ignores priorities, after a transfer to a preferred voter has failed. Further
-/// failures double this, since a voter whose disk is slower than the election timeout may never win.
+/// After a failed transfer to a voter with a higher priority, we ignore priorities for this many transfer
+/// timeouts. Each further failure doubles the wait, because a voter whose disk is slower than the election
+/// timeout may never win.
 const BACKOFF_TIMEOUTS: u32 = 32;
 
-/// The state of a leadership transfer. It outlasts the leadership, since only the next leader shows the outcome.
+/// The state of a leadership transfer. It is not part of `Leader`, because we only learn the outcome after we
+/// have stepped down, when we see who the next leader is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Handover {
     Idle,
-    /// `id` is `None` if priorities caused the transfer.
+    /// A transfer to `to` is in progress. `id` is the application's request, or `None` if we started the
+    /// transfer because of priorities.
     Active {
         id: Option<RequestId>,
         to: NodeId,
     },
-    /// Priorities are ignored: a preferred voter that cannot win must not interrupt the cluster all the time.
+    /// A transfer to a voter with a higher priority has failed, and we ignore priorities until the timer
+    /// fires. Otherwise a voter that cannot win would keep interrupting the cluster.
     Backoff,
 }
 
@@ -63,6 +70,7 @@ impl<C: Payload> Raft<C> {
     }
 
     pub(super) fn transfer_leadership(&mut self, id: RequestId, to: NodeId, cx: &mut impl Context<Self>) {
+        // Neither answer changes or promises any durable state, so they need not wait for an fsync.
         match self.check_transfer(to) {
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
             Ok(()) if to == self.me => cx.notify_immediate(Notice::Transferred { id }),
@@ -83,7 +91,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Transfers and changes of the members exclude each other, so the target stays a voter.
+    /// Checks that we may transfer the leadership to `to`. A transfer and a membership change never run
+    /// concurrently, so the target remains a voter throughout.
     fn check_transfer(&self, to: NodeId) -> Result<(), Refusal> {
         self.check_change_allowed()?;
         let is_voter = self.membership().get(to).is_some_and(|member| member.status == Status::Voter);
@@ -111,7 +120,8 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Asks the peer at `slot` to campaign, if it is the target and has caught up. The probe timer repeats this.
+    /// Tells the peer at `slot` to campaign, if it is the target of the transfer and has our whole log. The
+    /// probe timer calls this again, in case the message is lost.
     pub(super) fn continue_transfer(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let Some(to) = self.transfer_target() else { return };
         let last = self.last().index;
@@ -120,25 +130,30 @@ impl<C: Payload> Raft<C> {
             && let Role::Leader(leader) = &mut self.role
         {
             leader.lease.is_revoked = true;
-            // Immediate: after a crash, this node does not lead this term again.
+            // Voters will ignore their promises for this election, so we have revoked our lease. That is not
+            // persisted, and the message need not wait for an fsync, because we never lead this term again
+            // after a crash.
             cx.send_immediate(to, Message::TimeoutNow { term: self.term });
         }
     }
 
-    /// A message of an earlier term is ignored: the present leader has not given up its lease.
+    /// Campaigns immediately, because the leader has asked us to take over. A request from an earlier term is
+    /// ignored, because the current leader has not given up its lease.
     pub(super) fn on_timeout_now(&mut self, term: Term, cx: &mut impl Context<Self>) {
         if term == self.term && !self.is_leader() && self.has_vote() && !self.disk_hangs {
             self.campaign(true, cx);
         }
     }
 
-    /// Ends the transfer, if there is one: `leader` was elected, or the time is over if it is `None`.
+    /// Finishes the transfer in progress, if there is one. `leader` is the newly elected leader, or `None` if
+    /// the transfer has timed out.
     pub(super) fn end_transfer(&mut self, leader: Option<NodeId>, cx: &mut impl Context<Self>) {
         let Handover::Active { id, to } = self.handover else { return };
         self.handover = Handover::Idle;
         cx.cancel_timer(Timer::Transfer);
         let other = leader.filter(|leader| *leader != self.me);
         let reason = other.map_or(Refusal::TimedOut, |_| Refusal::NotLeader { leader });
+        // These notices only report which leader we have seen, so they need not wait for an fsync.
         match (id, leader == Some(to)) {
             (Some(id), true) => cx.notify_immediate(Notice::Transferred { id }),
             (Some(id), false) => cx.notify_immediate(Notice::Refused { id, reason }),

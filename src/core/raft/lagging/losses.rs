@@ -1,17 +1,21 @@
-//! A path that loses long messages, and delivers short ones.
+//! Detects a network path that delivers short messages but loses long ones, for example because its MTU is
+//! too small.
 //!
-//! The follower at its end answers each probe with the same *gap*. That sets it apart from a follower with a hung disk, which answers
-//! no probe.
+//! A follower behind such a path receives our short probes but not the data, so it answers every probe with
+//! the same *gap*: the first entry or chunk that it lacks. A follower with a hung disk also makes no
+//! progress, but it does not answer probes at all.
 
 use crate::id::NodeId;
 use crate::machine::Context;
 use crate::raft::{Index, Notice, Outcome, Payload, Raft};
 use crate::time::Time;
 
-/// Fewer reports of one gap may be the result of random losses.
+/// How often a peer must report the same gap before we blame the path. Fewer reports could be due to random
+/// losses.
 const GAP_REPORTS: u8 = 8;
 
-/// The first data that a peer lacks.
+/// The first data that a peer lacks: a log entry, a snapshot chunk, or part of an archive page of a
+/// `Replica`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
     EntryAfter(Index),
@@ -49,20 +53,24 @@ impl<C: Payload> Raft<C> {
             _ => return,
         };
         if let Some(peer) = self.observe_gap(slot, gap, cx.now()) {
-            // Immediate: the notice claims nothing about any disk.
+            // The notice is only a diagnostic and says nothing about durable state, so it need not wait for
+            // an fsync.
             cx.notify_immediate(Notice::LongMessagesLost { peer });
         }
     }
 
-    /// The peer at `slot` reports `gap`. Returns its id, once, if no repetition fills that gap.
+    /// Records that the peer at `slot` reports `gap`. Returns the peer's id when retransmissions have failed
+    /// to fill the gap for longer than `disk_timeout`, but only once for each gap.
     pub(crate) fn observe_gap(&mut self, slot: usize, gap: Gap, now: Time) -> Option<NodeId> {
         let timeout = self.config.disk_timeout;
         let (node, peer) = self.peer_mut(slot)?;
-        // Another gap begins another count. So does each report of a full peer, which drops long messages on purpose.
+        // Restart the count if the gap has changed. Also restart it for a peer whose disk is full, because
+        // that peer drops long messages on purpose.
         let known = peer.contact.gap.filter(|reports| reports.gap == gap && !peer.contact.is_full);
         let mut reports = known.unwrap_or(GapReports { gap, since: now, count: 0, is_notified: false });
         reports.count = reports.count.saturating_add(1);
-        // One loss causes a burst of reports, so their number alone proves nothing.
+        // A single loss causes a burst of reports, one for each message in flight. So also require that the
+        // gap has lasted for a while.
         let is_lasting = reports.count >= GAP_REPORTS && now.since(reports.since) > timeout;
         let is_due = is_lasting && !reports.is_notified;
         reports.is_notified |= is_due;

@@ -1,9 +1,12 @@
-//! The one rule for snapshots: whether the next one may begin, or the leader retains its log for a follower.
+//! Decides whether a new snapshot may begin, or whether the leader must keep its log for a lagging follower.
 //!
-//! The log grows while a snapshot travels. If the next snapshot discarded these entries, the follower would need that snapshot too,
-//! and so on for ever. So a follower that advances delays the next snapshot, until the log has grown by one *budget*.
+//! The log grows while a snapshot is being sent. If the next snapshot discarded those new entries, the
+//! follower would need that snapshot too, and might never catch up. So a follower that is making progress
+//! delays the next snapshot. To bound disk usage, the delay ends when the log has grown by a certain number
+//! of bytes, the *budget*.
 //!
-//! [`Raft::may_snapshot`] decides, before the state is copied. The first row that applies counts.
+//! [`Raft::may_snapshot`] decides, before the application copies its state. The columns are the
+//! `SnapshotReason`, and the first row that applies gives the result.
 //!
 //! | situation | reason: `Growth` | `Follower` | `Disk` |
 //! |---|---|---|---|
@@ -14,26 +17,29 @@
 //! | a follower replies, and its first chunk is on the way | waits | begins | begins |
 //! | otherwise | begins | begins | begins |
 //!
-//! A [stalled](super::stalls) follower counts in no row. A shorter pause does not cost a follower its chunks.
+//! A [stalled](super::stalls) follower never delays a snapshot. A follower that pauses for less than
+//! `disk_timeout` still does, so it keeps the chunks that it has received.
 //!
-//! All followers share the budget, and only a new snapshot renews it. A follower whose link is slower than the writes never catches up.
+//! All followers share one budget, which is reset only when a new snapshot is saved. A follower whose link is
+//! slower than the rate of writes never catches up.
 
 use super::Acknowledged;
 use crate::raft::config::ENTRY_OVERHEAD_BYTES;
 use crate::raft::{Entry, Index, Mode, Payload, Position, Progress, Raft, Refusal, Role};
 use crate::time::Time;
 
-/// The budget is this multiple of its base. After a fresh snapshot, that suffices for a follower whose link is a quarter faster than
-/// the writes.
+/// The budget is this many times the size of the snapshot, or of `trailing_bytes` if that is larger. Starting
+/// from a fresh snapshot, this is enough for a follower whose link is 25% faster than the rate of writes.
 pub(crate) const BUDGET_FACTOR: u64 = 4;
 
-/// Why a snapshot is wanted: a column of the table.
+/// Why a snapshot is wanted. This determines which followers it waits for: see the table in the module
+/// header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "bare Raft knows only one reason"))]
 pub(crate) enum SnapshotReason {
-    /// The log has grown, or the application of bare Raft asks.
+    /// The log has grown. Snapshots that the application of a plain Raft node saves also have this reason.
     Growth,
-    /// A follower is better served by a new snapshot than by the current one.
+    /// A follower is about to receive our snapshot, and a fresh one would save it a long stretch of the log.
     Follower,
     /// The disk of this node is full or damaged.
     Disk,
@@ -59,7 +65,9 @@ impl<C: Payload> Raft<C> {
         Ok(())
     }
 
-    /// The last entry of a snapshot up to `index`, unless that snapshot is useless.
+    /// Checks that a snapshot up to `index` would be useful, and returns the position of that entry. The
+    /// entry must have been applied, and the snapshot must be newer than the current one, repair corruption,
+    /// or be for a state on disk.
     pub(in crate::raft) fn snapshot_end(&self, index: Index) -> Result<Position, Refusal> {
         let is_newer = index > self.snapshot().map_or(Index(0), |snapshot| snapshot.last.index);
         let is_useful = is_newer || self.is_repaired_by(index);
@@ -69,7 +77,7 @@ impl<C: Payload> Raft<C> {
         Ok(Position { term: term.ok_or(Refusal::SnapshotIndex)?, index })
     }
 
-    /// The rows of the table that concern one follower.
+    /// Whether a snapshot for `reason` should wait for `peer`, according to the table in the module header.
     fn waits_for(&self, peer: &Progress, reason: SnapshotReason, now: Time) -> bool {
         if reason == SnapshotReason::Disk || peer.is_retired || peer.is_stalled(now, self.config.disk_timeout)
         {
@@ -77,7 +85,8 @@ impl<C: Payload> Raft<C> {
         }
         match peer.mode {
             Mode::Snapshot(transfer) if transfer.advanced => true,
-            // A transfer also begins to a peer that is down, so only a reply shows that anybody waits for it.
+            // No chunk is acknowledged yet. We also start transfers to peers that are down, so wait only if
+            // this one has replied recently.
             Mode::Snapshot(_) => {
                 reason == SnapshotReason::Growth && peer.replies(now, self.config.election_timeout.max)
             }
@@ -85,8 +94,9 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The bytes by which the log may grow while the next snapshot waits. A small state gets at least as much as one of
-    /// `trailing_bytes`.
+    /// How many bytes the log may grow while followers delay the next snapshot. It is proportional to the
+    /// snapshot, which takes longer to send if it is large. `trailing_bytes` sets a minimum for small
+    /// snapshots.
     fn retention_budget(&self) -> u64 {
         let base = self.snapshot_bytes().max(self.config.trailing_bytes as u64);
         base.saturating_mul(BUDGET_FACTOR)
@@ -98,7 +108,7 @@ impl<C: Payload> Raft<C> {
         chunks.saturating_mul(self.config.max_chunk_bytes as u64)
     }
 
-    /// The leader has appended `entries`. They count against the budget if a snapshot would wait.
+    /// Charges newly appended `entries` to the budget, if a follower is currently delaying snapshots.
     pub(in crate::raft) fn spend_budget(&mut self, entries: &[Entry<C>], now: Time) {
         if !self.peers().iter().any(|peer| self.waits_for(peer, SnapshotReason::Growth, now)) {
             return;
@@ -109,14 +119,15 @@ impl<C: Payload> Raft<C> {
         leader.retained_bytes = sizes.fold(leader.retained_bytes, u64::saturating_add);
     }
 
-    /// A snapshot is complete, so the next one may wait again.
+    /// Resets the budget after a snapshot has been saved, so that followers can delay the next one again.
     pub(in crate::raft) const fn renew_budget(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.retained_bytes = 0;
         }
     }
 
-    /// Follows the peer at `slot` from its last chunk until it keeps up.
+    /// Updates `is_catching_up` for the peer at `slot`. The flag is set when the peer finishes a snapshot
+    /// transfer, and cleared when we have sent it all committed entries.
     pub(super) fn observe_catching_up(&mut self, slot: usize, before: Acknowledged) {
         let commit = self.commit;
         let Some(peer) = self.progress_mut(slot) else { return };
@@ -125,7 +136,8 @@ impl<C: Payload> Raft<C> {
         if is_in_transfer || peer.keeps_up(commit) {
             peer.is_catching_up = false;
         } else if before.chunks.is_some() && after.entry > before.entry {
-            // The reply to the last chunk acknowledges the entries that the snapshot contains.
+            // The peer was receiving a snapshot, and now acknowledges more entries. So it has just installed
+            // the snapshot.
             peer.is_catching_up = true;
         }
         if !is_in_transfer {
@@ -133,8 +145,10 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether a peer replies, and waits for its first chunk: the moment to replace an outdated snapshot. Each peer counts once until
-    /// it is silent or has the snapshot, so that fast writes cannot delay its transfer for ever.
+    /// Whether a live peer has newly started to wait for its first chunk. That is the best time for the
+    /// caller to replace an outdated snapshot. Each peer is reported only once, until it falls silent or
+    /// finishes the transfer. Otherwise a high write rate could keep replacing the snapshot, and the transfer
+    /// would never start.
     #[cfg(feature = "wire")]
     pub(crate) fn take_new_transfers(&mut self, now: Time) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };

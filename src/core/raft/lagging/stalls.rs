@@ -1,7 +1,8 @@
-//! A follower that stores nothing.
+//! Detects a follower that answers heartbeats but stores nothing.
 //!
-//! Replies to heartbeats are short, and do not wait for the disk. So a follower may reply, and yet store nothing. It is *stalled* once
-//! it has lacked entries for `disk_timeout`, without acknowledging a new entry or chunk.
+//! Heartbeats are short, and their replies do not wait for the disk. So a follower can look alive although
+//! its disk hangs or appends don't reach it. It is *stalled* once it has been missing entries for
+//! `disk_timeout` without acknowledging a new entry or chunk.
 
 use core::time::Duration;
 
@@ -21,7 +22,8 @@ impl Progress {
 }
 
 impl<C: Payload> Raft<C> {
-    /// The leader has appended entries, which each member lacks.
+    /// Called when the leader appends entries, which no member has yet. Starts the stall timer of each member
+    /// for which it is not already running.
     pub(in crate::raft) fn expect_storing(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in &mut leader.progress {
@@ -29,11 +31,12 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Ends a stall of the peer at `slot`, if its reply acknowledges anything new.
+    /// Resets the stall timer of the peer at `slot`, if its reply acknowledges a new entry or chunk.
     pub(super) fn observe_storing(&mut self, slot: usize, before: Acknowledged, outcome: Outcome, now: Time) {
         let last_entry = self.last().index;
-        // A chunk of a replaced snapshot counts too. Otherwise a returning follower would stay stalled, and so delay nothing, for as
-        // long as snapshots are saved faster than one chunk travels.
+        // A stored chunk counts as progress even if we have since replaced that snapshot. Stalled followers
+        // don't delay snapshots, so a follower that comes back could otherwise stay stalled for as long as we
+        // save snapshots faster than one chunk reaches it.
         let has_replaced_chunk = matches!(outcome, Outcome::Chunk { last, missing: false, .. }
             if self.snapshot().is_some_and(|current| last < current.last.index));
         let Some(peer) = self.progress_mut(slot) else { return };

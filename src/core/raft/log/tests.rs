@@ -6,7 +6,8 @@ use super::*;
 use crate::id::{ClusterId, NodeId};
 
 impl<C: Payload> Log<C> {
-    /// Cuts the cached entries anew: after each entry whose bit in `cuts` is set.
+    /// Divides the cached entries into different runs: a run ends after each entry whose bit in `cuts` is
+    /// set.
     fn recut(&mut self, cuts: u64) {
         let cached: Vec<_> = self.cached().map(|(index, entry)| (index, entry.clone())).collect();
         let is_cut = |index: &Index| cuts.rotate_right(u32::try_from(index.0 % 64).unwrap()) & 1 == 1;
@@ -94,10 +95,11 @@ fn a_batch_shares_a_run_that_fits_and_copies_a_part() {
     assert_eq!((batch(1, 3).len(), batch(2, 2).len(), batch(4, 9).len()), (3, 1, 0));
 }
 
-/// What happens to a log.
+/// An operation that the tests apply to a log.
 #[derive(Clone, Debug)]
 enum Change {
-    /// Entries of this many bytes, each in the same term or the next one.
+    /// Appends entries with these sizes in bytes, each in the same term as the one before it or in the next
+    /// term.
     Push(Vec<(bool, usize)>),
     Truncate(u64),
     Evict,
@@ -112,7 +114,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
-    /// Where the runs of a log are cut changes nothing but memory.
+    /// How the entries are divided into runs must not affect the result of any operation.
     #[test]
     fn a_log_behaves_alike_however_it_is_cut(
         changes in prop::collection::vec((change(), any::<u64>()), 0..20),
@@ -153,7 +155,7 @@ proptest! {
 
 #[cfg(feature = "arbitrary")]
 proptest! {
-    /// This is what makes it sound that logs with the same content are equal.
+    /// `Log`'s equality ignores the division into runs, which is only sound if a node's behaviour does too.
     #[test]
     fn a_node_behaves_alike_however_its_log_is_cut(
         bytes in prop::collection::vec(any::<u8>(), 0..2_000),

@@ -1,9 +1,12 @@
-//! The barrier before a change of the voters: their new majority first stores an empty entry.
+//! The *barrier* tests the new voters before a membership change: the leader appends an empty entry, and
+//! starts the change only when a majority of the new voters has stored it.
 //!
-//! In a quiet cluster, a voter whose disk hangs lacks nothing and answers heartbeats. Only a new entry shows that it stores nothing.
-//! Without the barrier, the joint members would be that entry, and a change that cannot commit cannot be taken back.
+//! In an idle cluster, a voter whose disk hangs looks healthy, because it has all entries and answers
+//! heartbeats. Only a new entry reveals the problem. Without the barrier, that entry would be the joint
+//! membership itself. It could then neither be committed nor be taken back, and the cluster would be stuck.
 //!
-//! The barrier only delays or refuses a request, so no safety rests on it. The layers above Raft require it. Bare Raft answers at once.
+//! The barrier only delays or refuses requests, so safety does not depend on it. The machines that embed Raft
+//! turn it on with `require_barrier`. Plain Raft does not use it.
 
 use alloc::vec::Vec;
 
@@ -17,28 +20,29 @@ use crate::time::Time;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::raft) struct Barrier {
     pub(super) is_required: bool,
-    /// `None` unless this node leads.
+    /// The change that is waiting for the barrier. Always `None` unless we are the leader.
     pub(in crate::raft) waiting: Option<WaitingChange>,
 }
 
-/// A request that is in no log yet.
+/// A membership change that has been requested, but is not appended until the barrier's entry is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::raft) struct WaitingChange {
     id: RequestId,
     pub(in crate::raft) changes: Vec<MemberChange>,
-    /// The empty entry, and when it was appended.
+    /// The index of the barrier's empty entry. `since` is when it was appended.
     index: Index,
     since: Time,
 }
 
 impl<C: Payload> Raft<C> {
-    /// Lets each change of the voters wait for the barrier, unless it is forced.
+    /// Turns on the barrier for every change of the voters that is not forced.
     #[cfg(feature = "wire")]
     pub(crate) const fn require_barrier(&mut self) {
         self.barrier.is_required = true;
     }
 
-    /// Drops the request `id` without an answer, if it waits. Its caller has given up, and may ask for another change.
+    /// Drops the request `id` without an answer, if it is waiting for the barrier. The caller has given up on
+    /// it, and it would block other changes.
     #[cfg(feature = "wire")]
     pub(crate) fn abandon_change(&mut self, id: RequestId) {
         self.barrier.waiting.take_if(|waiting| waiting.id == id);
@@ -50,18 +54,20 @@ impl<C: Payload> Raft<C> {
         changes: Vec<MemberChange>,
         cx: &mut impl Context<Self>,
     ) {
-        // The layer above expects its gathered proposals at the next indices.
+        // Append the gathered proposals first. The machine that embeds Raft has predicted their indices with
+        // `next_proposed`, and the empty entry must not shift them.
         self.append_gathered(cx);
         self.append_as_leader(EntryPayload::Noop, cx);
         self.barrier.waiting = Some(WaitingChange { id, changes, index: self.last().index, since: cx.now() });
     }
 
-    /// Appends or refuses the waiting change, unless its new majority still has time to store the empty entry.
+    /// Checks on the waiting change. Appends it if a majority of the new voters has stored the empty entry,
+    /// and refuses it if that has not happened within `disk_timeout`.
     pub(in crate::raft) fn continue_barrier(&mut self, cx: &mut impl Context<Self>) {
         let Some(waiting) = &self.barrier.waiting else { return };
         let id = waiting.id;
         let has_time = cx.now().since(waiting.since) < self.config.disk_timeout;
-        // All checks are repeated: a promotion or a transfer of the leadership may have begun meanwhile.
+        // Repeat all checks, because a promotion or a leadership transfer may have begun while we waited.
         match self.check_change(&waiting.changes, Evidence::Stored(waiting.index), cx.now()) {
             Ok(members) => {
                 self.barrier.waiting = None;
@@ -74,7 +80,7 @@ impl<C: Payload> Raft<C> {
 
     pub(in crate::raft) fn refuse_waiting_change(&mut self, reason: Refusal, cx: &mut impl Context<Self>) {
         if let Some(waiting) = self.barrier.waiting.take() {
-            // Immediate: the change is in no log.
+            // The change never entered a log, so the refusal need not wait for an fsync.
             cx.notify_immediate(Notice::Refused { id: waiting.id, reason });
         }
     }

@@ -1,4 +1,4 @@
-//! Changes of the members, as pure functions from one list to the next.
+//! Membership changes, as pure functions from one list of members to the next.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -142,8 +142,9 @@ impl fmt::Display for ChangeError {
 impl core::error::Error for ChangeError {}
 
 impl Membership {
-    /// The members after `changes`, which are made in order. Those that an earlier change removed leave the list.
-    /// The members at `caught_up` may get a vote at once.
+    /// Applies `changes` in order, and returns the new membership. Members that were already `Removed` are
+    /// dropped from the list. `caught_up` has the slots of the learners that could be given a vote right
+    /// away.
     pub(super) fn changed(&self, changes: &[MemberChange], caught_up: SlotSet) -> Result<Self, ChangeError> {
         let mut members = self.members.clone();
         for change in changes {
@@ -160,7 +161,8 @@ impl Membership {
         Self::try_from(members).map_err(ChangeError::Invalid)
     }
 
-    /// The members after the learners at `caught_up` have got the votes that they wait for; `None` if none of them waits.
+    /// Promotes the learners in `caught_up` that are waiting for a vote, and starts removing the members that
+    /// they replace. `None` if no such learner is waiting.
     pub(super) fn promoted(&self, caught_up: SlotSet) -> Option<Self> {
         let mut members = self.members.clone();
         let mut replaced = Vec::new();
@@ -180,7 +182,7 @@ impl Membership {
         Self::try_from(members).ok().filter(|_| changes)
     }
 
-    /// The members after a joint change: only the new majority decides.
+    /// The membership that ends a joint change, in which only the new voters have a vote.
     pub(super) fn after_joint(&self) -> Self {
         let mut members = self.members.clone();
         for member in &mut members {
@@ -191,11 +193,11 @@ impl Membership {
                 other => other,
             };
         }
-        // There is a new voter, so the list is valid.
+        // This cannot fail: a joint membership has at least one new voter, and that one stays a voter.
         Self::try_from(members).unwrap_or_else(|_| self.clone())
     }
 
-    /// The members that wait for a vote.
+    /// The slots of the learners that will be promoted once they have caught up.
     pub(super) fn promoting(&self) -> impl Iterator<Item = usize> {
         let members = self.members.iter().enumerate();
         members.filter(|(_, member)| matches!(member.status, Status::Promoting { .. })).map(|(slot, _)| slot)
@@ -233,7 +235,12 @@ fn apply(members: &mut Vec<MemberInfo>, change: &MemberChange) -> Result<(), Cha
     Ok(())
 }
 
-/// Ensures that no voter leaves before the learners that the same request promotes have their votes.
+/// Handles a request that both promotes learners and removes or demotes voters, so that no voter leaves
+/// before its replacement has a vote.
+///
+/// If all these learners have caught up, everything happens in one joint change. Otherwise each removed voter
+/// keeps its vote, and is paired with a learner that will replace it later. The request fails if a voter
+/// cannot be paired: there are too few learners, or it is being demoted.
 fn exchange_voters(
     members: &mut [MemberInfo],
     changes: &[MemberChange],
@@ -294,13 +301,14 @@ fn add(
     Ok(())
 }
 
-/// The member with this node, unless it was removed.
+/// Finds the member `node`. Fails if there is none, or if it has been removed.
 fn present(members: &mut [MemberInfo], node: NodeId) -> Result<&mut MemberInfo, ChangeError> {
     let member = members.iter_mut().find(|member| member.node == node && member.status != Status::Removed);
     member.ok_or(ChangeError::NotAMember(node))
 }
 
-/// The status of a member that is to be removed. A voter leaves in two steps.
+/// The next status of a member that is being removed. A voter first becomes `Leaving`, because it still
+/// counts in the old majority during the joint change.
 const fn removed(status: Status) -> Status {
     match status {
         Status::Voter | Status::Demoting | Status::Leaving => Status::Leaving,

@@ -1,4 +1,4 @@
-//! Former members: the nodes whose removal is committed. A transport need not reach them.
+//! Finds the former members, whose removal is committed, so that the transport can stop connecting to them.
 
 use alloc::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use crate::raft::{Payload, Raft};
 impl<C: Payload> Raft<C> {
     /// The nodes that were members, and that neither the committed members nor the latest ones include.
     ///
-    /// A founder remembers the other founders for ever. Any other node is forgotten once the log has no list with it.
+    /// A founding voter always remembers the other founding voters, from registration. Any other former
+    /// member drops out of the result once neither the snapshot nor the log has a membership that lists it.
     pub(crate) fn former_members(&self) -> BTreeSet<NodeId> {
         let memberships = self.log.memberships();
         let Some(committed) = memberships.at(self.commit) else { return BTreeSet::new() };
@@ -17,7 +18,8 @@ impl<C: Payload> Raft<C> {
         let later = memberships.later().iter().filter(|(index, _)| *index <= self.commit);
         let lists = in_snapshot.iter().chain(later.map(|(_, members)| members));
         let listed = lists.flat_map(|list| list.members()).map(|member| member.node);
-        // The configured voters prove nothing: an operator may have listed a node that is yet to be added.
+        // Take the founding voters from registration and not from `config.voters`. An operator may have
+        // configured a node there that has yet to be added, and it would look like a former member.
         let founders = self.stores.iter().flat_map(|stores| stores.ids.keys().copied());
         let is_former = |node: &NodeId| !includes(&committed, *node) && !includes(self.membership(), *node);
         listed.chain(founders).filter(is_former).collect()

@@ -1,4 +1,4 @@
-//! A leader changes the members: each step is an entry of the log.
+//! How a leader carries out a membership change. Each step of the change is one log entry.
 //!
 //! | step | when it is appended | members |
 //! |---|---|---|
@@ -6,10 +6,11 @@
 //! | promotion | a learner that waits for a vote has caught up | joining voters, and the members that they replace |
 //! | end of a joint change | the joint members are committed; by any leader | the new voters |
 //!
-//! A new leader need not commit an entry of its own before it changes the members. Two changes could then disagree only if
-//! their majorities had no common voter. Let Z be the last members that two logs have in common. What follows Z in either
-//! log needs a majority of the voters of Z, until its first joint entry is committed. Then a majority of Z has this entry,
-//! and elects no leader without it.
+//! A new leader may change the membership without first committing an entry of its own term. That would be
+//! unsafe if two leaders could make conflicting changes whose quorums share no voter. Joint consensus rules
+//! this out. Let Z be the last membership that their two logs have in common. In either log, every decision
+//! after Z needs a majority of Z's voters, until that log's first joint entry is committed. From then on a
+//! majority of Z's voters has that entry, and will not elect a leader that lacks it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,14 +22,16 @@ use crate::quorum::SlotSet;
 use crate::raft::{EntryPayload, Index, Mode, Notice, Payload, Progress, Raft, Refusal, Role};
 use crate::time::Time;
 
-/// What shows that a new voter has caught up.
+/// What we accept as evidence that a voter of the new membership has caught up.
 #[derive(Clone, Copy)]
 pub(super) enum Evidence {
-    /// All committed entries were sent to it. A leader that answers at once knows no more.
+    /// We have sent the voter all committed entries. This is the best we know if we must answer the request
+    /// immediately.
     Sent,
-    /// It needs no snapshot, so the [barrier](super::barrier) is worth its wait.
+    /// The voter is not receiving a snapshot. This is only a first check, of whether it is worth starting the
+    /// [barrier](super::barrier).
     UsesLog,
-    /// It has stored the entry at this index.
+    /// The voter has acknowledged the barrier's entry at this index.
     Stored(Index),
 }
 
@@ -41,6 +44,7 @@ impl<C: Payload> Raft<C> {
         changes: Vec<MemberChange>,
         cx: &mut impl Context<Self>,
     ) {
+        // A refused change is in no log, so the refusals below need not wait for an fsync.
         let is_forced = changes.contains(&MemberChange::Force);
         if self.barrier.waiting.is_some() && !is_forced {
             return cx.notify_immediate(Notice::Refused { id, reason: IN_PROGRESS });
@@ -50,7 +54,7 @@ impl<C: Payload> Raft<C> {
         match self.check_change(&changes, evidence, cx.now()) {
             Ok(members) if has_barrier && members.is_joint() => self.begin_barrier(id, changes, cx),
             Ok(members) => {
-                // A forced change replaces one that waits.
+                // If another change is waiting at the barrier, this one is forced and supersedes it.
                 self.refuse_waiting_change(IN_PROGRESS, cx);
                 self.accept_change(id, members, cx);
             }
@@ -63,7 +67,9 @@ impl<C: Payload> Raft<C> {
         cx.notify(Notice::Accepted { id, index: self.last().index, term: self.term });
     }
 
-    /// The members after `changes`, if this node may append them.
+    /// Checks that `changes` may be appended now, and returns the resulting membership. Unless the change is
+    /// forced, a majority of the new voters must be live and caught up, because the cluster could otherwise
+    /// commit nothing more.
     pub(super) fn check_change(
         &self,
         changes: &[MemberChange],
@@ -81,7 +87,8 @@ impl<C: Payload> Raft<C> {
         if is_forced || !members.is_joint() {
             return Ok(members);
         }
-        // A cluster that depends on a full member already must still be able to remove a dead one.
+        // A voter with a full disk normally does not count as live. But if the current quorum already depends
+        // on such a voter, we count it, so that the operator can still remove a dead member.
         let needs_room = self.membership().is_quorum(self.live_with_room(self.membership(), now));
         let live =
             if needs_room { self.live_with_room(&members, now) } else { self.slots_where(&members, is_live) };
@@ -95,7 +102,7 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// The slots in `members` of the nodes that have caught up, by this `evidence`.
+    /// The slots in `members` of the nodes that have caught up, according to `evidence`.
     fn caught_up_slots(&self, members: &Membership, evidence: Evidence) -> SlotSet {
         match evidence {
             Evidence::Sent => self.slots_where(members, |peer| peer.keeps_up(self.commit)),
@@ -110,19 +117,21 @@ impl<C: Payload> Raft<C> {
         replies && peer.contact.has_stored && !peer.is_stalled(now, self.config.disk_timeout)
     }
 
-    /// The slots in `members` of the nodes that store entries, and have room for more.
+    /// The slots in `members` of the nodes that are storing entries, and whose disk is not full.
     fn live_with_room(&self, members: &Membership, now: Time) -> SlotSet {
         self.slots_of(members, |is_own, peer| {
             (is_own || self.stores_entries(peer, now)) && !peer.contact.is_full
         })
     }
 
-    /// Refuses a list that outgrows the messages. The later steps of a change never lengthen it.
+    /// Rejects a list of members that is too long to fit into a message. Checking the first step of a change
+    /// is enough, because later steps never make the list longer.
     fn check_length(&self, members: &Membership) -> Result<(), ChangeError> {
         let bytes = members.encoded_bytes();
         let limit = self.config.max_members_bytes();
-        // A list from a time with other limits may be too long already, and an operator must be able to shorten it.
-        // The list of the founders is in no message until its first change.
+        // The current list may already exceed the limit, if it was written under a different configuration.
+        // Allow any list that is no longer than that one, so that an operator can shorten it. The list of
+        // founding voters does not get this exemption, because it has never been sent in a message.
         let logged = self.log.memberships().latest().map_or(0, |members| members.encoded_bytes());
         if bytes <= limit.max(logged) {
             return Ok(());
@@ -131,12 +140,13 @@ impl<C: Payload> Raft<C> {
         Err(ChangeError::TooLong { bytes: narrow(bytes), limit: narrow(limit) })
     }
 
-    /// The slots in `members` of this leader, and of the peers whose progress is `wanted`.
+    /// The slots in `members` of the peers whose progress satisfies `wanted`, plus our own slot.
     fn slots_where(&self, members: &Membership, wanted: impl Fn(&Progress) -> bool) -> SlotSet {
         self.slots_of(members, |is_own, peer| is_own || wanted(peer))
     }
 
-    /// The slots in `members` of the nodes whose progress is `wanted`. Its first argument tells this leader from its peers.
+    /// The slots in `members` of the current members that satisfy `wanted`. Its first argument is true for
+    /// ourselves.
     fn slots_of(&self, members: &Membership, wanted: impl Fn(bool, &Progress) -> bool) -> SlotSet {
         let peers = self.membership().members.iter().zip(self.peers());
         let peers = peers.filter(|(member, peer)| wanted(member.node == self.me, peer));
@@ -153,13 +163,14 @@ impl<C: Payload> Raft<C> {
         self.log.memberships().latest_index() > self.commit || self.membership().is_joint()
     }
 
-    /// The index of the entry with the latest members, or of a snapshot that contains it.
+    /// The index of the latest membership entry. If that has been compacted, the last index of the snapshot.
     #[cfg(feature = "wire")]
     pub(crate) fn members_index(&self) -> Index {
         self.log.memberships().latest_index()
     }
 
-    /// The current members. Until the first change, registration has recorded their stores.
+    /// The current membership, with store ids. Before the first change the membership has none, so they are
+    /// filled in from registration.
     fn members_with_stores(&self) -> Membership {
         let mut members = Membership::clone(self.membership());
         if self.log.memberships().latest().is_none() {
@@ -170,7 +181,8 @@ impl<C: Payload> Raft<C> {
         members
     }
 
-    /// Appends the entry that changes the members. They count at once (paper, section 6).
+    /// Appends a membership entry. The new membership takes effect immediately, without waiting for its
+    /// commit (paper, section 6).
     fn append_members(&mut self, members: Membership, cx: &mut impl Context<Self>) {
         let members = Arc::new(members);
         let before = Arc::clone(self.membership());
@@ -187,7 +199,8 @@ impl<C: Payload> Raft<C> {
         self.notify_members(cx);
     }
 
-    /// Takes the next step of a change whose last one is committed. Called whenever the commit index of a leader rises.
+    /// Continues a membership change once its latest entry is committed: ends the joint phase, or steps down
+    /// if we have lost our vote. Called whenever the leader's commit index advances.
     pub(in crate::raft) fn continue_change(&mut self, cx: &mut impl Context<Self>) {
         if !self.is_change_due() {
             return;
@@ -199,18 +212,21 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Whether the members are committed, and a further step must follow them.
+    /// Whether the latest membership is committed and requires another step from us: it is joint, or it gives
+    /// us no vote.
     pub(in crate::raft) fn is_change_due(&self) -> bool {
         self.is_leader()
             && self.log.memberships().latest_index() <= self.commit
             && (self.membership().is_joint() || !self.has_vote())
     }
 
-    /// Gives a vote to the learners that wait for one and have caught up. Returns whether members were appended.
+    /// Promotes the learners that are waiting for a vote and have caught up. Returns whether a membership
+    /// entry was appended.
     ///
-    /// Under load, a learner never has all entries. So it catches up in rounds, each to the index that was the last one when
-    /// the round began (thesis, 4.2.1). It has caught up if a round took at most an election timeout, or if it lacks only
-    /// entries that are on their way.
+    /// Under load, a learner never has all entries. So it catches up in rounds (thesis, 4.2.1), and the goal
+    /// of each round is our last index when the round began. A learner has caught up if it reached the goal
+    /// within an election timeout, or if it reached the goal and we have already sent it all committed
+    /// entries.
     pub(in crate::raft) fn promote_learners(&mut self, cx: &mut impl Context<Self>) -> bool {
         let last = self.last().index;
         let is_waiting = self.membership().promoting().next().is_some();
@@ -240,7 +256,9 @@ impl<C: Payload> Raft<C> {
         true
     }
 
-    /// Notifies the application of the current members.
+    /// Notifies the application of the current membership. The notice need not wait for an fsync, because it
+    /// does not claim that the membership is committed, and the driver needs the addresses in order to
+    /// replicate.
     pub(in crate::raft) fn notify_members(&self, cx: &mut impl Context<Self>) {
         cx.notify_immediate(Notice::MembersChanged { members: Arc::clone(self.membership()) });
     }

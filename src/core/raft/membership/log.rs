@@ -1,7 +1,8 @@
-//! The memberships in the log: which one counts at which index.
+//! Tracks the membership entries in the log, to tell which membership is in effect at a given index.
 //!
-//! The latest entry counts, committed or not; else the members in the snapshot; else the first voters. New members
-//! delete no earlier ones, because a truncation can make those count again.
+//! The latest membership entry is in effect, whether or not it is committed. If there is none, the snapshot's
+//! membership applies, and failing that, the founding voters. We keep earlier entries too, because a
+//! truncation can put them back into effect.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,8 +13,8 @@ use crate::raft::{Entry, EntryPayload, Index};
 
 /// The memberships in the snapshot and in the log after it.
 ///
-/// They take no memory without limit: an entry with members is as rare as an operator's request, and a snapshot removes
-/// those before it.
+/// All of them stay in memory. That is affordable, because they only result from operators' requests, and
+/// each snapshot removes the earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::raft) struct Memberships {
@@ -21,12 +22,14 @@ pub(in crate::raft) struct Memberships {
     in_snapshot: (Index, Option<Arc<Membership>>),
     /// The entries after the snapshot that contain members.
     later: Vec<(Index, Arc<Membership>)>,
-    /// The entry with the identity of the cluster, if one was appended.
+    /// The index and value of the entry that gives the cluster its identity, if one was appended (see
+    /// `identity.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     identity: Option<(Index, u64)>,
 }
 
-/// The hash of the log covers the entries.
+/// Hashes only the number of membership entries. Their content need not be hashed here, because the hash of
+/// the log covers its cached entries.
 impl Hash for Memberships {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.later.len().hash(state);
@@ -59,7 +62,8 @@ impl Memberships {
         later.map(|(_, members)| members).or(self.in_snapshot.1.as_ref()).cloned()
     }
 
-    /// Adds those of `entries`, which were appended after `before`.
+    /// Records any membership or identity entries among `entries`, which were appended after the index
+    /// `before`.
     #[inline]
     pub(in crate::raft) fn append<C>(&mut self, before: Index, entries: &[Entry<C>]) {
         for (entry, before) in entries.iter().zip(before.0..) {
@@ -73,7 +77,7 @@ impl Memberships {
         }
     }
 
-    /// Removes those after `last`.
+    /// Forgets the membership and identity entries after `last`, because the log was truncated there.
     pub(in crate::raft) fn truncate(&mut self, last: Index) {
         self.identity.take_if(|(index, _)| *index > last);
         while self.later.last().is_some_and(|(index, _)| *index > last) {
@@ -81,7 +85,8 @@ impl Memberships {
         }
     }
 
-    /// Moves those up to `last` into the snapshot.
+    /// A new snapshot ends at `last`. Keeps the membership in effect at that index as the snapshot's, and
+    /// forgets the entries up to there.
     pub(in crate::raft) fn compact(&mut self, last: Index) {
         self.in_snapshot = (last, self.at(last));
         self.later.retain(|(index, _)| *index > last);

@@ -1,4 +1,4 @@
-//! Quorums and changes, exhaustively for a few members.
+//! Tests quorums and membership changes exhaustively, for clusters of four nodes.
 
 use alloc::vec::Vec;
 
@@ -46,7 +46,8 @@ fn the_highest_index_of_a_quorum_is_that_of_a_search() {
     }
 }
 
-/// Otherwise two leaders could be elected in one term, or a committed entry could be lost.
+/// Consecutive memberships must not have disjoint quorums. Otherwise two leaders could be elected in one
+/// term, or a committed entry could be lost.
 #[test]
 fn quorums_of_successive_memberships_share_a_member() {
     let settled = |membership: &Membership| !membership.is_joint();

@@ -1,21 +1,27 @@
-//! Flow control of a snapshot: a sliding window of chunks (go-back-N).
+//! Flow control for sending a snapshot: a sliding window of chunks (go-back-N).
 //!
-//! A follower stores chunks only in order, so a loss wastes the rest of the window. Therefore a single chunk travels at first, and
-//! after each loss. Its acknowledgement opens the window. After a loss, the window widens step by step.
+//! A follower stores chunks only in order, so one lost chunk wastes all that are in flight behind it. We
+//! therefore send a single chunk at the start and after each loss, and open the window only when that chunk
+//! is acknowledged. After a loss, the window widens gradually.
 //!
-//! Each chunk and each probe behind a lost chunk reports that loss, and a report does not name its cause. So the leader counts these
-//! messages, and repeats the chunk only for the first report. If some of them are lost too, further probes use up the count.
+//! The follower answers every chunk and probe that arrives after a lost chunk with the same loss report,
+//! which does not say what message it answers. Resending for each report would flood the link. So we resend
+//! on the first report, count how many more to expect, and ignore that many. If some of those reports are
+//! lost too, the replies to later probes use up the count.
 
 use crate::raft::{Config, Index};
 
-/// A wider window would delay the appends of other groups on the same link.
+/// The most chunks in flight. More would delay the appends of other Raft groups that share the link.
 const MAX_WINDOW_CHUNKS: usize = 8;
-/// After a loss, the window gains a chunk with so many acknowledgements. Each chunk in it is wasted by the next loss.
+/// After a loss, the window grows by one chunk for every this many acknowledgements. It grows slowly because
+/// another loss would waste the whole window.
 const ACKNOWLEDGEMENTS_PER_CHUNK: usize = 3;
-/// Limits the probes that a partition leaves unanswered, and so the delay if a repetition after it is lost.
+/// The most loss reports that we ignore as duplicates. During a partition every probe goes unanswered and
+/// raises the count. Without a cap, we could then ignore real reports for a long time.
 const MAX_LATE_REPORTS: u64 = 32;
-/// While several chunks travel, they report each other's loss. A probe then follows only after so many intervals without progress,
-/// because probes would fill the queue of a slow link.
+/// While several chunks are in flight, the reply to a later one reveals the loss of an earlier one. So we
+/// probe only after this many intervals of the probe timer without progress. More frequent probes would fill
+/// the queue of a slow link.
 const QUIET_INTERVALS: u8 = 8;
 
 /// The transfer of a snapshot to a peer.
@@ -37,22 +43,23 @@ pub struct Transfer {
     window: Window,
 }
 
-/// The chunks behind the first unacknowledged one.
+/// The state of the sliding window. Its chunks are those after `Transfer::chunk`, the first unacknowledged
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Window {
-    /// How many were sent, and how many may be.
+    /// How many chunks are in flight after the first unacknowledged one. `limit` is how many may be.
     sent: u64,
     limit: u64,
-    /// How many further reports of the last loss are expected.
+    /// How many more reports of the last loss we expect, and will ignore.
     late_reports: u64,
-    /// The messages that may yet report a loss, other than the chunks of this window.
+    /// The number of probes, and of chunks sent before the last loss, that may still cause a loss report.
     #[cfg_attr(feature = "serde", serde(default))]
     unanswered: u64,
-    /// The intervals of the probe timer since the last probe or progress.
+    /// How often the probe timer has fired since the last probe or acknowledgement.
     #[cfg_attr(feature = "serde", serde(default))]
     quiet_intervals: u8,
-    /// The acknowledgements until the window has recovered from a loss.
+    /// How many more acknowledgements it takes until the window is back at its full width after a loss.
     #[cfg_attr(feature = "serde", serde(default))]
     recovery: usize,
 }
@@ -90,13 +97,15 @@ impl Transfer {
             return false;
         }
         window.quiet_intervals = 0;
-        // With the chunk and its repetition, no more than `max_inflight_messages` count as on their way.
+        // Cap the count, so that these probes, the lost chunk and its retransmission together stay within
+        // `max_inflight_messages`.
         let most = (config.max_inflight_messages.saturating_sub(2) as u64).min(MAX_LATE_REPORTS);
         window.unanswered = window.unanswered.saturating_add(1).min(most);
         true
     }
 
-    /// The peer has stored the chunks before `next`. The snapshot has so many `chunks`.
+    /// Slides the window, because the peer has stored all chunks before `next`. `chunks` is the total number
+    /// in the snapshot.
     pub(in crate::raft) fn acknowledge(&mut self, next: u64, chunks: u64, config: &Config) {
         let fitting = config.max_inflight_bytes.checked_div(config.max_chunk_bytes).unwrap_or(0);
         let recovery = self.window.recovery.saturating_sub(1);
@@ -104,7 +113,7 @@ impl Transfer {
         let width = fitting.min(config.max_inflight_messages).min(recovered) as u64;
         let limit = width.min(chunks.saturating_sub(next)).saturating_sub(1);
         let in_flight = self.next_to_send().saturating_sub(next);
-        // A probe for a chunk that has arrived reports no loss.
+        // If every chunk that we sent has arrived, none of the outstanding probes can report a loss.
         let unanswered = if in_flight > 0 { self.window.unanswered } else { 0 };
         self.window =
             Window { sent: in_flight.saturating_sub(1), limit, unanswered, recovery, ..Window::default() };
@@ -112,17 +121,20 @@ impl Transfer {
         self.sent = in_flight > 0;
     }
 
-    /// The chunk `next` has not arrived.
+    /// Handles a report that the chunk `next` is missing. Goes back to resend from there, unless this is an
+    /// expected duplicate of an earlier report.
     pub(in crate::raft) fn rewind(&mut self, next: u64) {
         if next == self.chunk && self.window.late_reports > 0 {
             self.window.late_reports -= 1;
             self.window.unanswered = self.window.unanswered.saturating_sub(1);
             return;
         }
-        // This report answers one of the messages behind the lost chunk.
+        // Every message that we sent after the lost chunk causes one report. This is the first, so expect one
+        // fewer.
         let behind = self.window.sent.saturating_add(self.window.unanswered);
         let late_reports = behind.saturating_sub(1).min(MAX_LATE_REPORTS);
-        // The loss of a single chunk has wasted nothing.
+        // Narrow the window only if more chunks were in flight behind the lost one. Otherwise the loss has
+        // wasted no bandwidth.
         let longest = (MAX_WINDOW_CHUNKS - 1) * ACKNOWLEDGEMENTS_PER_CHUNK;
         let recovery = if self.window.sent > 0 { longest } else { self.window.recovery };
         self.window = Window { late_reports, unanswered: late_reports, recovery, ..Window::default() };

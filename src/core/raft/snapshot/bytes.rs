@@ -1,4 +1,5 @@
-//! Serialises the bytes of a chunk as a whole. A derived implementation would visit each of them.
+//! Serializes the data of a snapshot chunk as one byte string. A derived implementation would visit each byte
+//! separately, which is slow.
 
 use alloc::vec::Vec;
 
@@ -11,7 +12,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     crate::serial::bytes::deserialize::<Vec<u8>, D>(deserializer).map(Run::from)
 }
 
-/// The same for an `Option`.
+/// Serializes an `Option<Run<u8>>` as an optional byte string.
 pub(super) mod optional {
     use super::{Deserialize, Deserializer, Run, Serialize, Serializer};
 

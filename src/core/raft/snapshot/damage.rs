@@ -1,23 +1,27 @@
-//! Repair of a damaged disk: a new snapshot replaces chunks and entries that no longer read back.
+//! Repairs disk corruption by saving a new snapshot, which replaces the chunks and entries that can no longer
+//! be read.
 //!
-//! The state in memory has every applied entry. So the repair needs no peer. It needs no new entry either, because the new snapshot
-//! may end at the same index as the damaged one. A leader can then bring up to date the very follower that it needs for a quorum.
+//! The application's state in memory reflects every applied entry, so the repair needs no help from a peer.
+//! It does not need a new commit either, because the new snapshot may end at the same index as the corrupt
+//! one. That matters if a leader has no quorum until a follower catches up, and that follower needs the
+//! corrupt data.
 
 #[cfg(feature = "wire")]
 use crate::id::LogId;
 use crate::raft::{Index, Mode, Payload, Raft, Role, Transfer};
 
-/// What the next snapshot has to replace.
+/// The known corruption on disk, which the next snapshot should replace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Damage {
     pub(super) in_snapshot: bool,
-    /// The last damaged entry.
+    /// The highest index of a log entry that was reported as corrupt.
     pub(super) entry: Option<Index>,
 }
 
 impl<C: Payload> Raft<C> {
-    /// The disk cannot read `index` of `log`. Returns the index of an entry or a snapshot that the application still needs, if the
-    /// node has no other copy of it.
+    /// Records that the disk cannot read `index` of `log`. Returns `None` if we can carry on without that
+    /// data. If the application has yet to apply it and we have no copy in memory, returns the index of the
+    /// lost entry or snapshot.
     #[cfg(feature = "wire")]
     pub(crate) fn note_damage(&mut self, log: LogId, index: Index) -> Option<Index> {
         let restoring = self.snapshot().map(|snapshot| snapshot.last.index).filter(|_| self.is_restoring());
@@ -40,19 +44,23 @@ impl<C: Payload> Raft<C> {
         index >= current && (self.snapshots.damage.in_snapshot || covers_entry)
     }
 
-    /// A truncation may have removed that entry, but not the damaged ones before it.
+    /// The highest corrupt index, capped at the end of the log. If a truncation has removed the reported
+    /// entry, entries before it may still be corrupt, so we don't forget the report.
     pub(super) fn damaged_entry(&self) -> Option<Index> {
         self.snapshots.damage.entry.map(|entry| entry.min(self.last().index))
     }
 
-    /// A snapshot up to `last` is about to replace the current one, and the entries up to `log_start`.
+    /// Clears the corruption that a new snapshot repairs. The snapshot ends at `last`, and the log entries up
+    /// to `log_start` are about to be discarded.
     pub(super) fn end_damage(&mut self, last: Index, log_start: Index) {
         let entry = self.damaged_entry().filter(|entry| *entry > log_start);
         self.snapshots.damage = Damage { in_snapshot: false, entry };
         if self.snapshot().is_none_or(|snapshot| snapshot.last.index != last) {
             return;
         }
-        // Loads and transfers know their snapshot by its index, but the same state may have other chunks now.
+        // The new snapshot ends at the same index as the old one. Reads and transfers identify a snapshot by
+        // that index, so they would not notice the change, and could mix chunks of both. Discard the read in
+        // flight, and restart all transfers.
         if let Some(load) = &mut self.snapshots.load {
             load.disown();
         }

@@ -1,6 +1,7 @@
-//! The records of a new cluster whose only voter begins with a snapshot.
+//! Creates the store of a new cluster that starts from a snapshot, as when a backup is restored.
 //!
-//! With one founder, no two nodes can begin with different states at the same index. Further members receive the snapshot.
+//! The new cluster has a single voter, the *founder*, and further members receive the snapshot from it. With
+//! several founders, each could be given a different state for the same index.
 
 use alloc::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::raft::{
     Cell, Entry, EntryPayload, HARD_STATE, LINEAGE, Member, Position, STORES, StoreId, Stores, Term,
 };
 
-/// Produces the records of the founder's store, in order. Recovery refuses each prefix of them but the empty one.
+/// Produces the records of the founder's store, in order. If writing them is interrupted, recovery rejects
+/// the incomplete store.
 pub(crate) struct Founding {
     member: Member,
     snapshot: SnapshotInfo,
@@ -23,7 +25,8 @@ impl Founding {
         Self { member, snapshot: SnapshotInfo { last, chunks: 0, hash: 0 } }
     }
 
-    /// A snapshot without chunks marks the store as unfinished.
+    /// The records to write first. The snapshot cell has `chunks: 0` until `last_records` overwrites it, and
+    /// that is how recovery recognises an incomplete store.
     pub(crate) fn first_records<C>(&self) -> [Record<Cell, Entry<C>>; 2] {
         [self.snapshot_record(), self.member.identity_record()]
     }
@@ -37,7 +40,8 @@ impl Founding {
         Record::append(CHUNKS[0], *chunks, Entry { term: Term(0), payload })
     }
 
-    /// `store` must be random. As in any cluster of one, it is also the identity of the cluster.
+    /// The records that complete the store. `store` must be random, because it also becomes the cluster's
+    /// identity, as in any cluster with one founding voter.
     pub(crate) fn last_records<C>(self, store: StoreId) -> [Record<Cell, Entry<C>>; 4] {
         let stores = Stores { registered: true, ids: [(self.member.me, store)].into() };
         [

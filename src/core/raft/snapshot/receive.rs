@@ -44,7 +44,9 @@ impl<C: Payload> Raft<C> {
             return reject(from, Rejection::MalformedEntries, cx);
         }
         if self.log.matches(last) {
-            // The message is late, or the entries arrived another way. So the log is never shortened.
+            // Our log already covers the snapshot, because the message is late or we got the entries by
+            // appends. Don't install it: that would discard the later entries, which we may have
+            // acknowledged.
             cx.send(from, leader.reply(Outcome::Matched(last.index)));
             return self.commit_up_to(last.index, cx);
         }
@@ -62,11 +64,13 @@ impl<C: Payload> Raft<C> {
             self.begin_receiving(snapshot, cx);
             Outcome::Chunk { last: last.index, next: 0, missing: true }
         };
-        // Behind the records: the follower's disk sets the pace.
+        // `send` holds the reply back until the chunk is durable. The leader needs replies to send more
+        // chunks, so it cannot outrun our disk.
         cx.send(from, leader.reply(outcome));
     }
 
-    /// Writes the chunk if it is the next one. Returns what has arrived of the snapshot.
+    /// Writes the chunk if it is the next one that we need. A chunk of a different snapshot restarts the
+    /// transfer. Returns how much of the snapshot we have.
     fn receive_chunk(
         &mut self,
         snapshot: SnapshotInfo,
@@ -97,8 +101,9 @@ impl<C: Payload> Raft<C> {
         self.begin_incoming(Source::Leader { snapshot, commit: self.commit }, cx);
     }
 
-    /// Replaces the log by a complete snapshot. The order of the records matters: from the first one on, recovery
-    /// continues the installation.
+    /// Replaces our log with a snapshot that has arrived completely. The order of the records matters. The
+    /// first one makes the snapshot current, and if we crash after it, recovery finishes the installation
+    /// (see `snapshot/recovery.rs`).
     fn install_snapshot(
         &mut self,
         snapshot: SnapshotInfo,
@@ -108,7 +113,8 @@ impl<C: Payload> Raft<C> {
         let last = snapshot.last;
         let previous = self.replace_snapshot(snapshot, members.clone(), last, cx);
         cx.persist(Record::Truncate { log: LOG, from: 0 });
-        // An emptied log keeps its next index. This sets it to the one after the snapshot.
+        // The store still expects the next append at the old end of the log. Discarding up to `last` moves
+        // that to the index after the snapshot.
         cx.persist(discard(last));
         cx.persist(Record::Remove { cell: RECEIVING });
         if let Some(previous) = previous {
@@ -124,19 +130,22 @@ impl<C: Payload> Raft<C> {
         cx.notify(Notice::Restore { snapshot });
     }
 
-    /// Whether the application must first restore the snapshot: the log no longer has the next entry to apply.
+    /// Whether we are waiting for the application to restore the snapshot. It has to, because the next entry
+    /// to apply is no longer in the log.
     pub(crate) fn is_restoring(&self) -> bool {
         self.applying < self.log.start().index
     }
 
-    /// The application has restored the snapshot that ends at `index`. Delivery continues after it.
+    /// The application has restored the snapshot that ends at `index`, so we continue to deliver committed
+    /// entries from there.
     pub(in crate::raft) fn on_restored(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let is_current = self.snapshot().is_some_and(|snapshot| snapshot.last.index == index);
         if self.is_restoring() && is_current {
             self.applying = index;
             self.notify_committed(cx);
         } else if self.layer.is_on_disk {
-            // The end of a pause.
+            // A replica with its state on disk also sends `Restored` to resume delivery after
+            // `pause_delivery`.
             self.repeat_empty_read(cx);
         }
     }

@@ -7,7 +7,8 @@
 //! | the truncation of the log | the new snapshot, and an empty log with its earlier next index | sets the next index |
 //! | all records | an application without the new state | [`Notice::Restore`](crate::raft::Notice::Restore) |
 //!
-//! Entries that trail a snapshot only spare a follower its transfer. If one of them is unreadable, recovery drops them all.
+//! The log usually keeps some *trailing* entries that the snapshot also contains. They only save a lagging
+//! follower a snapshot transfer, so if one of them is unreadable, recovery drops them all and carries on.
 
 use core::cmp::Ordering;
 
@@ -18,15 +19,18 @@ use crate::machine::Context;
 use crate::raft::log::{Log, MAX_SNAPSHOT_INDEX};
 use crate::raft::{Cell, Entry, EntryPayload, Index, LOG, Payload, Position, Raft};
 
-/// What the first step after recovery writes before anything else, because a crash may have prevented it.
+/// Cleanup that a crash may have interrupted. Recovery cannot write, so it records here what is needed, and
+/// `repair_log` writes it in the first step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::raft) struct LogRepair {
-    /// The log on disk is from before the installation of the snapshot, so all of it is obsolete.
+    /// We crashed while installing a leader's snapshot, before the old log was truncated. All entries on disk
+    /// must be removed.
     is_obsolete: bool,
-    /// The cell [`RECEIVING`] names the current snapshot or an earlier one.
+    /// The cell [`RECEIVING`] is left over from a transfer that is no longer needed, and must be removed.
     is_received: bool,
-    /// The cell [`SNAPSHOT`] names an earlier start of the log, because recovery has dropped the trailing entries.
+    /// Recovery has dropped unreadable trailing entries, so the start of the log in the cell [`SNAPSHOT`]
+    /// must be updated.
     #[cfg_attr(feature = "serde", serde(default))]
     is_shortened: bool,
 }
@@ -67,7 +71,8 @@ impl<C: Payload> Raft<C> {
             _ if index == 0 => Err(RecoverError::Gap { log: LOG, expected: 1, found: 0 }),
             _ if repair.is_obsolete => Ok(()),
             Ordering::Less => Ok(()),
-            // An installed snapshot replaces a log with another entry here, or with none.
+            // If the stored entry at the start of the log has the wrong term, we crashed while installing a
+            // snapshot over a conflicting log. The entries after it belong to that old log, so ignore them.
             Ordering::Equal => {
                 repair.is_obsolete = entry.term != start.term;
                 Ok(())
@@ -75,7 +80,9 @@ impl<C: Payload> Raft<C> {
             Ordering::Greater => self.restore_entry(index, entry),
         });
         match (replayed, self.snapshot().map(|snapshot| snapshot.last)) {
-            // Only a snapshot that this node has saved has trailing entries. So the log after it is not obsolete.
+            // The unreadable entry may be a trailing one, which we can do without. Try again from the end of
+            // the snapshot. There is no need to check for an obsolete log: only a snapshot that we saved
+            // ourselves has trailing entries, and the log after such a snapshot is valid.
             (Err(RecoverError::Unreadable), Some(last)) if start.index < last.index => {
                 self.restore_entries_after(last, stored)?;
                 repair.is_shortened = true;
@@ -91,7 +98,8 @@ impl<C: Payload> Raft<C> {
         Ok(())
     }
 
-    /// Restores the log anew, without the entries of the snapshot that ends at `last`. All later entries must be readable.
+    /// Rebuilds the log from only the entries after `last`, the end of the snapshot. Fails if one of those is
+    /// unreadable.
     fn restore_entries_after(
         &mut self,
         last: Position,
@@ -112,7 +120,8 @@ impl<C: Payload> Raft<C> {
         Some(Cell::Snapshot { snapshot, chunks, log_start: self.log.start(), members })
     }
 
-    /// Restores a snapshot that a leader was sending. Its next chunk is known from the last one, without reading the others.
+    /// Restores the progress of a snapshot that we were receiving from a leader. The last stored chunk gives
+    /// the number of chunks and their running hash, so we need not read the others.
     fn restore_incoming(
         &mut self,
         snapshot: SnapshotInfo,
@@ -128,18 +137,21 @@ impl<C: Payload> Raft<C> {
         Ok(())
     }
 
-    /// Completes what a crash interrupted. The records have no effect if nothing was.
+    /// Finishes any installation or compaction that a crash interrupted. The records are idempotent, so they
+    /// do no harm if nothing was interrupted.
     pub(in crate::raft) fn repair_log(&mut self, cx: &mut impl Context<Self>) {
         let Some(repair) = self.log_repair.take() else { return };
         if repair.is_obsolete {
             cx.persist(Record::Truncate { log: LOG, from: 0 });
         }
         if let Some(value) = self.snapshot_cell().filter(|_| repair.is_shortened) {
-            // Before the entries are discarded, so that no crash leaves a gap.
+            // Record the new start of the log before discarding the entries. Otherwise a crash in between
+            // would leave the cell pointing at entries that are gone.
             cx.persist(Record::Put { cell: SNAPSHOT, value });
         }
         if self.log.start().index.0 > 0 {
-            // Needed even for an empty log, which keeps its earlier next index.
+            // This is needed even if the log is empty, because it also moves the index at which the store
+            // expects the next append.
             cx.persist(discard(self.log.start()));
         }
         if repair.is_received {
@@ -193,7 +205,8 @@ impl<C: Payload> Raft<C> {
     }
 }
 
-/// Checks that a log of chunks begins with the first one, so that the next snapshot fits.
+/// Checks that a log of chunks is empty or starts at index 1. Truncating a log does not reset its first
+/// index, so the next snapshot could not be written to one that starts elsewhere.
 fn check_first_chunk<C: Payload>(
     log: LogId,
     stored: &(impl DurableState<Cell, Entry<C>> + ?Sized),

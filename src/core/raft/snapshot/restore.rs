@@ -1,13 +1,15 @@
-//! The application reads the current snapshot, one chunk at a time.
+//! Reads chunks of the current snapshot from disk, for the application to restore, or to send to a peer.
 //!
-//! A reply of the disk names only a log and an index, and every second snapshot has the same log. So a node loads one chunk at a
-//! time, for the application and for all peers, and notes whose it is. That note outlasts a leadership.
+//! `Input::Loaded` names only a log and an index. Snapshots alternate between two logs, so that does not tell
+//! us which snapshot a chunk is from. We therefore keep only one read in flight, shared by the application
+//! and all peers, and remember its snapshot in `ChunkLoad`. That is not part of the leader's state, because a
+//! read may complete after we have lost the leadership.
 
 use crate::id::{LogId, RequestId};
 use crate::machine::Context;
 use crate::raft::{Entry, EntryPayload, Index, Notice, Payload, Raft, Refusal, Role};
 
-/// A chunk that the application is reading.
+/// The application's pending request for a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::raft) struct ChunkRead {
@@ -18,7 +20,7 @@ pub(in crate::raft) struct ChunkRead {
     chunk: u64,
 }
 
-/// A chunk that the disk is reading.
+/// The read of a chunk that is in flight at the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::raft) struct ChunkLoad {
@@ -35,12 +37,13 @@ impl ChunkRead {
 }
 
 impl ChunkLoad {
-    /// Makes the chunk count for no snapshot: none ends at index 0.
+    /// Ensures that the result of this read is discarded. No snapshot ends at index 0, so it will not match
+    /// the current one.
     pub(super) const fn disown(&mut self) {
         self.snapshot = Index(0);
     }
 
-    /// The index of the chunk in its log.
+    /// The chunk's index in its log. Chunks are numbered from 0, but log indices start at 1.
     const fn index(self) -> u64 {
         self.chunk.saturating_add(1)
     }
@@ -59,7 +62,8 @@ impl<C: Payload> Raft<C> {
         let Some((_, log)) = current else { return refuse(id, Refusal::UnexpectedChunk, cx) };
         match self.snapshots.read {
             Some(read) if read.snapshot == index => return refuse(id, Refusal::SnapshotInUse, cx),
-            // Another snapshot has replaced the one that was read.
+            // The pending request is for an older snapshot, which has been replaced. Fail it, and serve the
+            // new one.
             Some(read) => refuse(read.id, Refusal::UnexpectedChunk, cx),
             None => {}
         }
@@ -67,7 +71,8 @@ impl<C: Payload> Raft<C> {
         self.load_chunk(cx);
     }
 
-    /// Loads the chunk that the application or a peer waits for, unless the disk is reading one.
+    /// Starts to read the chunk that the application or else a peer is waiting for, unless a read is already
+    /// in flight.
     pub(super) fn load_chunk(&mut self, cx: &mut impl Context<Self>) {
         let for_peer = || {
             let Role::Leader(leader) = &self.role else { return None };
@@ -91,14 +96,15 @@ impl<C: Payload> Raft<C> {
         cx: &mut impl Context<Self>,
     ) {
         let Some(load) = self.snapshots.load.take_if(|load| (load.log, load.index()) == (log, from)) else {
-            // A deserialised state may lack the note.
+            // We have no record of this read, which can happen if our state was deserialized without `load`.
+            // Drop the result, and read again if a chunk is still wanted.
             return self.load_chunk(cx);
         };
         let data = entries.first().and_then(|entry| match &entry.payload {
             EntryPayload::Chunk(chunk) => Some(&chunk.data),
             _ => None,
         });
-        // A snapshot may have replaced the one that was read.
+        // `None` if a newer snapshot has replaced the one that we were reading. The data is then discarded.
         let current = self.snapshot().copied().filter(|snapshot| snapshot.last.index == load.snapshot);
         if let Some(read) = self.snapshots.read.take_if(|read| read.load() == load) {
             match data.filter(|_| current.is_some()) {
@@ -112,5 +118,6 @@ impl<C: Payload> Raft<C> {
 }
 
 fn refuse<C: Payload>(id: RequestId, reason: Refusal, cx: &mut impl Context<Raft<C>>) {
+    // A refusal changes no state, so it need not wait for an fsync.
     cx.notify_immediate(Notice::Refused { id, reason });
 }

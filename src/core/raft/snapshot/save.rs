@@ -1,6 +1,7 @@
 //! The application saves a snapshot of its state, one chunk at a time. Then the log is compacted.
 //!
-//! Nothing is encoded in a step, and at most one chunk is in memory. So heartbeats go on, however large the state is.
+//! The application encodes its state outside of Raft's steps, and passes in one chunk at a time. So no step
+//! takes long, and heartbeats continue however large the state is.
 
 use super::{Incoming, SnapshotInfo, Source, discard, truncate_chunks};
 use crate::Run;
@@ -27,6 +28,7 @@ impl<C: Payload> Raft<C> {
     ) {
         let last = match self.check_saved_chunk(&saved, cx.now()) {
             Ok(last) => last,
+            // A refused chunk was not written, so the notice need not wait for an fsync.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
         if saved.chunk == 0 {
@@ -39,14 +41,17 @@ impl<C: Payload> Raft<C> {
         cx.notify(Notice::SnapshotSaved { id });
     }
 
-    /// The last entry that the snapshot contains, if this chunk may be written now.
+    /// Checks that this chunk may be written now. Returns the position of the last entry that the snapshot
+    /// contains.
     fn check_saved_chunk(&mut self, saved: &SavedChunk, now: Time) -> Result<Position, Refusal> {
         let limit = self.config.max_chunk_bytes;
         if saved.data.len() > limit {
             return Err(Refusal::TooLarge { limit });
         }
         if saved.chunk == 0 {
-            // A permission stands, or a follower that returns during the copy would waste it. No other reason waits for less.
+            // If `permit_snapshot` has approved this snapshot, the state has already been copied, and a
+            // follower that has come back since then must not make us waste that work. So check with
+            // `SnapshotReason::Disk`, which never waits for followers.
             let is_permitted = core::mem::take(&mut self.snapshots.is_permitted);
             let reason = if is_permitted { SnapshotReason::Disk } else { SnapshotReason::Growth };
             self.may_snapshot(saved.index, reason, now)?;
@@ -57,7 +62,8 @@ impl<C: Payload> Raft<C> {
         if saved.chunk == 0 || follows { Ok(last) } else { Err(Refusal::UnexpectedChunk) }
     }
 
-    /// Asks [`may_snapshot`](Self::may_snapshot) before the state is copied. If it agrees, the first chunk waits for no follower.
+    /// Asks [`may_snapshot`](Self::may_snapshot) in advance, before the caller spends time on copying its
+    /// state. If the answer is yes, the first chunk will not be refused for the sake of a lagging follower.
     #[cfg(feature = "wire")]
     pub(crate) fn permit_snapshot(&mut self, index: Index, reason: SnapshotReason, now: Time) -> bool {
         self.snapshots.is_permitted = self.may_snapshot(index, reason, now).is_ok();
@@ -87,13 +93,16 @@ impl<C: Payload> Raft<C> {
         Some((incoming.chunks, snapshot.chunks))
     }
 
-    /// Whether a leader is sending a snapshot. Once the commit index rises again, the transfer was given up.
+    /// Whether we are receiving a snapshot from a leader. If our commit index has advanced since the last
+    /// chunk, the leader has gone back to sending entries, and we consider the transfer abandoned.
     pub(in crate::raft) fn is_receiving(&self) -> bool {
         matches!(self.snapshots.incoming, Some(Incoming { source: Source::Leader { commit, .. }, .. })
             if commit == self.commit)
     }
 
-    /// How many entries stay in the log behind a snapshot that ends at `last`.
+    /// How many entries up to `last` to keep in the log although the new snapshot contains them, so that a
+    /// follower that is only slightly behind needs no snapshot. An entry that is not in memory is assumed to
+    /// have the maximum size.
     fn trailing_entries(&self, last: Index) -> u64 {
         let start = self.log.start().index.0.max(last.0.saturating_sub(self.config.trailing_entries));
         let mut bytes = 0_usize;
@@ -109,9 +118,11 @@ impl<C: Payload> Raft<C> {
     fn complete_saved_snapshot(&mut self, last: Position, cx: &mut impl Context<Self>) {
         let Some(Incoming { chunks, hash, .. }) = self.snapshots.incoming else { return };
         let kept = Index(last.index.0.saturating_sub(self.trailing_entries(last.index)));
-        // Damage often spans several entries, and only the first one is reported.
+        // If an entry is corrupt, keep no trailing entries at all. Corruption often spans several entries,
+        // and only the first one is reported.
         let kept = if self.damaged_entry().is_some() { last.index } else { kept };
-        // A leader still counts the bytes of entries that its own disk lacks.
+        // A leader must keep the entries that its own disk has not confirmed yet. It needs their sizes later,
+        // to subtract them from `unfinished_bytes`.
         let kept = kept.min(self.finished());
         let log_start = match self.log.term_at(kept) {
             Some(term) if kept > self.log.start().index => Position { term, index: kept },
@@ -122,7 +133,8 @@ impl<C: Payload> Raft<C> {
         self.renew_budget();
         self.log.compact_memberships(last.index);
         if log_start != self.log.start() {
-            // After the snapshot, so that no crash leaves a gap between the two.
+            // Discard the entries only after the snapshot record. In the other order, a crash in between
+            // would leave neither the entries nor the snapshot.
             cx.persist(discard(log_start));
             self.log.discard(log_start);
         }

@@ -1,4 +1,5 @@
-//! A leader sends its snapshot to a follower. It reads one chunk at a time, and sends a window of them.
+//! A leader sends its snapshot to a follower. It reads one chunk at a time from disk, but may have several in
+//! flight (see `progress/transfer.rs`).
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -11,7 +12,8 @@ use crate::raft::progress::Transfer;
 use crate::raft::{Index, Message, Mode, Payload, Raft, Rejection, Role, reject};
 
 impl<C: Payload> Raft<C> {
-    /// Whether the peer at `slot` needs a snapshot before the entry `next`: the one before it is no longer in the log.
+    /// Whether the peer at `slot` must be sent the snapshot instead of the entry `next`: either that entry
+    /// has been compacted away, or a transfer is already in progress.
     pub(in crate::raft) fn needs_snapshot(&mut self, slot: usize, next: Index) -> bool {
         next <= self.log.start().index
             || self.peer_mut(slot).is_some_and(|(_, progress)| matches!(progress.mode, Mode::Snapshot(_)))
@@ -37,10 +39,11 @@ impl<C: Payload> Raft<C> {
         }
     }
 
-    /// Sends a chunk that was read from disk to the peer that waits for it. `snapshot` is the one that was read, if it is
-    /// still current.
+    /// Sends a chunk that was read from disk to the peer that waits for it. `snapshot` is the snapshot that
+    /// the chunk belongs to, or `None` if a newer one has replaced it.
     ///
-    /// The message is sent immediately: a snapshot contains committed entries only.
+    /// The message need not wait for an fsync, because a snapshot contains only committed entries, and those
+    /// stay committed even if we crash.
     pub(super) fn send_loaded_chunk(
         &mut self,
         snapshot: Option<SnapshotInfo>,
@@ -68,14 +71,14 @@ impl<C: Payload> Raft<C> {
             let chunk = Box::new(SentChunk { snapshot, number, data: Some(data), members });
             cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
         }
-        // If the read returned nothing, the next timeout repeats it.
+        // If the read returned nothing, leave the retry to the probe timer. Retrying here could loop forever.
         if is_read {
             self.send_entries_after(slot, cx);
         }
     }
 
-    /// Asks the peer at `slot` whether the last chunk has arrived, if a probe is due. If another snapshot has replaced the one that was sent,
-    /// its transfer begins instead.
+    /// Sends the peer at `slot` a probe, if one is due: a message without data that asks whether the last
+    /// chunk we sent has arrived. If we have saved a newer snapshot since, starts to send that one instead.
     pub(in crate::raft) fn ask_for_chunk(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let (term, Some(snapshot)) = (self.term, self.snapshot().copied()) else { return };
         let members = self.log.memberships().in_snapshot();
@@ -89,13 +92,16 @@ impl<C: Payload> Raft<C> {
                 let number = transfer.last_sent();
                 let session = progress.session | self.address_of(slot);
                 let chunk = Box::new(SentChunk { snapshot, number, data: None, members });
+                // The probe only describes committed state, so it need not wait for an fsync.
                 cx.send_immediate(to, Message::InstallSnapshot { term, session, chunk });
             }
             _ => self.read_chunk_for_peer(slot, cx),
         }
     }
 
-    /// The peer at `slot` has all chunks before `next`. If `missing`, the one that it was asked about has not arrived.
+    /// Handles a peer's report that it has all chunks before `next`, of the snapshot that ends at `last`.
+    /// `missing` means that the chunk which we sent or probed for has not been stored, so we must resend from
+    /// `next`.
     pub(in crate::raft) fn on_chunk_reply(
         &mut self,
         slot: usize,
@@ -110,7 +116,8 @@ impl<C: Payload> Raft<C> {
         let config = Arc::clone(&self.config.0);
         let Some((_, progress)) = self.peer_mut(slot) else { return };
         let Mode::Snapshot(transfer) = &mut progress.mode else { return };
-        // Another reply than these is late, and the chunk that it wants is on its way.
+        // Ignore a reply that is about another snapshot, or that reports neither progress nor a loss. It is a
+        // late one, and the chunk that it asks for has already been sent.
         if transfer.last != last || !(missing || next > transfer.chunk) {
             return;
         }
