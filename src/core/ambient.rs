@@ -1,10 +1,12 @@
-//! Constructors that read the wall clock or draw a random number. Applications call them, and machines never do.
+//! Constructors that read the wall clock or generate a random number. Applications call them, and machines
+//! never do.
 //!
-//! Rust wants them in the crate of their types. This is the only module of the core that asks the operating system for anything,
-//! and it does so in `wall_clock` and `entropy` alone.
+//! They would belong in the driver, but Rust requires an inherent method to be in the same crate as its type.
+//! This is the only module of the core that asks the operating system for anything, and it does so only in
+//! `wall_clock` and `entropy`.
 //!
-//! In WebAssembly the standard library has no process id, and in a browser neither a clock nor a seed. These constructors warn there when
-//! they are compiled, and panic when they are called.
+//! In WebAssembly the standard library has no process id, and in a browser it has no clock or random seed
+//! either. On such targets, using one of these constructors gives a compiler warning, and calling it panics.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -20,7 +22,7 @@ use crate::coordination::UnixMillis;
 #[cfg(feature = "events")]
 use crate::events::{EventId, NewEvent};
 
-/// What a simulation provides in place of the operating system.
+/// The clock and the random number generator that a simulation provides instead of the operating system's.
 #[cfg(feature = "testing")]
 #[derive(Clone, Copy)]
 struct Replacement {
@@ -46,7 +48,7 @@ fn wall_clock() -> SystemTime {
     SystemTime::now()
 }
 
-/// A number that is drawn from all 64-bit numbers, with a seed from the operating system. It is not secret.
+/// A random 64-bit number, seeded by the operating system. It is not suitable for secrets.
 #[cfg(any(feature = "crdt", feature = "events"))]
 fn entropy() -> u64 {
     use std::hash::{BuildHasher, RandomState};
@@ -55,8 +57,9 @@ fn entropy() -> u64 {
     if let Some(replacement) = REPLACEMENT.get() {
         return (replacement.entropy)();
     }
-    // A forked process and a resumed image of a machine inherit the seed.
-    // In a browser the seed is fixed, so these calls must panic there: a repeated epoch would lose changes.
+    // A forked process or a resumed virtual machine image inherits the seed of `RandomState`, so mix in the
+    // process id and the time. In a browser the seed is a constant, and these two calls panic. That is
+    // intended: a CRDT replica that got the same `Epoch` twice would lose changes.
     RandomState::new().hash_one((std::process::id(), wall_clock()))
 }
 
@@ -87,7 +90,8 @@ impl EventId {
 
         static BASE: LazyLock<u128> = LazyLock::new(|| u128::from(entropy()) << 64 | u128::from(entropy()));
         static DRAWN: AtomicU64 = AtomicU64::new(0);
-        // A run must not depend on the runs before it.
+        // `BASE` and `DRAWN` are shared by the whole process. A simulation bypasses them, because its ids
+        // must depend only on its seed, and not on the simulations that ran before it.
         #[cfg(feature = "testing")]
         if REPLACEMENT.get().is_some() {
             return Self(u128::from(entropy()) << 64 | u128::from(entropy()));

@@ -1,4 +1,5 @@
-//! A node with its configuration, and the error of an invalid configuration.
+//! Configuration types that all protocols share: `Member` pairs a node id with its configuration, and
+//! `ConfigError` describes an invalid field.
 
 use alloc::string::String;
 use alloc::sync::Arc;

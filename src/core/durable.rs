@@ -1,5 +1,5 @@
-//! Durable state and crash recovery. The state that survives a crash consists of keyed cells and of logs. A machine
-//! changes it through [`Record`]s, and [recovers](Recover) from it.
+//! Durable state and crash recovery. The state that survives a crash consists of *cells*, which each hold one
+//! value, and of logs. A machine changes it through [`Record`]s, and [recovers](Recover) from it.
 //!
 //! [`Image`] defines what records mean, and a store on disk implements the same. Recovery streams a log, which need not
 //! fit in memory. A store may write the entries of one record one by one: [`Record::split`] defines what a crash can
@@ -26,7 +26,9 @@ pub use journal::{JOURNAL, Journal, Limits, compact};
 
 use logs::Logs;
 
-/// The value of a cell that holds one kind of value, if the cell exists. Returns from the function if it holds another.
+/// Reads `$cell`, whose value must match the enum variant `$kind`. Evaluates to `Some($value)`, or to `None`
+/// if the cell does not exist. If the cell holds a different variant, the enclosing function returns an
+/// error.
 #[allow(unused_macros, reason = "for the protocols, which are features")]
 macro_rules! read_cell {
     ($stored:expr, $cell:expr, $kind:pat => $value:expr) => {
@@ -101,7 +103,8 @@ impl<V, E> Record<V, E> {
             Self::Append { index, entries, .. } => (*index, &**entries),
             _ => (0, &[][..]),
         };
-        // Saturating: a store refuses entries past the end of `u64`.
+        // Saturate instead of overflowing. The repeated index does no harm, because a store rejects an append
+        // whose indices exceed `u64::MAX`.
         entries.iter().enumerate().map(move |(offset, entry)| (index.saturating_add(offset as u64), entry))
     }
 
@@ -355,17 +358,19 @@ impl<V, E: Clone> Image<V, E> {
     ///
     /// # Errors
     /// [`ApplyError`]. The image is then unchanged.
-    // Inlined together with `append`, so that the caller's entry is built in the log instead of moved there.
+    // This and `append` are always inlined, so that the caller's entry is constructed directly in the log
+    // instead of being moved there.
     #[inline(always)]
     pub fn apply(&mut self, record: Record<V, E>) -> Result<(), ApplyError> {
         match record {
-            // Fast path: most records are appends, and the compiler drops the rest if the caller only appends.
+            // Fast path: most records are appends. If a caller only ever appends, inlining lets the compiler
+            // remove the other arm.
             Record::Append { log, index, entries } => self.append(log, index, entries),
             other => self.apply_non_append(other),
         }
     }
 
-    /// Applies any other record than an append.
+    /// The out-of-line part of `apply`, for records other than appends.
     fn apply_non_append(&mut self, record: Record<V, E>) -> Result<(), ApplyError> {
         match record {
             Record::Put { cell, value } => {
@@ -460,7 +465,8 @@ impl<V, E> Image<V, E> {
         Some(Image { cells, logs })
     }
 
-    /// Takes the entries of each log, with the index of the first one. Appending them there restores the image.
+    /// Moves the entries out of every log, and returns them with the log's id and the index of the first
+    /// entry. Appending them again at that index restores the image.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn take_entries(&mut self) -> Vec<(LogId, u64, VecDeque<E>)> {
         self.logs.iter_mut().map(|(name, log)| (name, log.first, core::mem::take(&mut log.entries))).collect()

@@ -168,6 +168,7 @@ where
         match self {
             Self::Left(machine) => {
                 let input = input_of_side(input, Either::into_left, Either::into_left, Either::into_left);
+                // `Misdirected` says nothing about durable state, so it need not wait for an fsync.
                 let Some(input) = input else { return cx.notify_immediate(Notice::Misdirected) };
                 let inner = InnerContext::new(cx, |it: EffectOf<A>, cx| {
                     cx.emit(effect_of_either(it, Either::Left, Either::Left, Either::Left, Notice::Left));
@@ -176,6 +177,7 @@ where
             }
             Self::Right(machine) => {
                 let input = input_of_side(input, Either::into_right, Either::into_right, Either::into_right);
+                // As above, this notice need not wait for an fsync.
                 let Some(input) = input else { return cx.notify_immediate(Notice::Misdirected) };
                 let inner = InnerContext::new(cx, |it: EffectOf<B>, cx| {
                     cx.emit(effect_of_either(it, Either::Right, Either::Right, Either::Right, Notice::Right));

@@ -1,8 +1,10 @@
-//! Items that only the driver of `quorate` uses. They are no part of the interface, and may change in any release.
+//! Items that only the driver of `quorate` uses. They are not part of the public API, and may change in any
+//! release.
 //!
-//! `quorate` does not export this module, and requires exactly this version of the core. A private method appears here as a
-//! function that forwards to it. A hidden public method would not do: users could call it, and it would
-//! take precedence over a method of their own traits.
+//! `quorate` does not export this module, and requires exactly this version of the core. When the driver
+//! needs a private method, this module has a free function that forwards to it. We do not make such methods
+//! `pub` and `#[doc(hidden)]`, because users could then call them, and they would shadow methods of the same
+//! name in the users' own traits.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "the functions only forward to private ones")]
 
 #[cfg(feature = "coordination")]
@@ -61,7 +63,8 @@ pub mod wire {
         crate::wire::without_checksum(bytes, place)
     }
 
-    /// The second half of `decode_from_storage`, after [`without_checksum`].
+    /// Decodes the bytes that [`without_checksum`] returns. The two calls together equal
+    /// `decode_from_storage`.
     #[inline]
     pub fn decode_in_any_order<T: serde::Serialize + serde::de::DeserializeOwned>(
         bytes: &[u8],
@@ -69,7 +72,8 @@ pub mod wire {
         crate::wire::decode_in_any_order(bytes)
     }
 
-    /// `Encoding::Adaptive` as sagas use it. CBOR may take `slack_bytes` more than postcard.
+    /// Encodes a saga's value with `Encoding::Adaptive`. CBOR is used if it is at most `slack_bytes` longer
+    /// than postcard.
     #[cfg(feature = "cbor")]
     #[allow(clippy::missing_errors_doc, reason = "as for `Encoding::encode`")]
     pub fn encode_adaptive<T: serde::Serialize + serde::de::DeserializeOwned>(

@@ -1,10 +1,12 @@
-//! The ledger decides when each effect may leave a node: no message before the records that it depends on are durable
-//! (write-ahead), one sync for the records of many steps (group commit). Every driver, the simulator and the model
-//! checker use it.
+//! The ledger decides when each effect may leave a node. It holds a message back until the records that the
+//! message depends on are durable (write-ahead), and lets the records of many steps share one fsync (group
+//! commit). Every driver, the simulator and the model checker use it.
 //!
 //! The ledger stands between a machine and its driver, and does no I/O itself:
 //! - It delays [after-persist](Release::AfterPersist) effects until every record before them is durable.
-//!   [Immediate](Release::Immediate) effects leave at once. A message that waits is not repeated.
+//!   [Immediate](Release::Immediate) effects are not delayed.
+//! - It drops an after-persist message to another node if the last effect that waits for the disk is an equal
+//!   message to the same node. Other duplicates are kept.
 //! - It groups records into batches, so that one sync serves many steps.
 //! - It keeps the node's timers and reports which is due.
 //!
@@ -17,13 +19,14 @@
 //!    the ledger [has work](Ledger::has_work).
 //!
 //! # How a machine learns that a record is durable
-//! No input reports a finished write. A node sends a message to itself instead, which the ledger releases behind all
-//! earlier records. [`docs/learn/decisions.md`] has the reason.
+//! No input reports a finished write. Instead, a node sends a message to itself, called a *loopback*. The
+//! ledger delivers it only when all earlier records are durable. [`docs/learn/decisions.md`] has the reason.
 //!
 //! [`docs/learn/decisions.md`]: ../../quorate/manual/decisions/index.html
 //!
 //! # Example
-//! Outputs are carried out again after each batch, because its completion has released some.
+//! The loop checks for outputs again after each batch, because completing a batch releases the outputs that
+//! waited for it.
 //!
 #![cfg_attr(feature = "raft", doc = "```")]
 #![cfg_attr(not(feature = "raft"), doc = "```ignore")]
@@ -157,8 +160,9 @@ impl Batch {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Ledger<M, T, V, E, N> {
     me: NodeId,
-    /// Records that are not durable, and the outputs that wait for them, in order of emission. Invariant: the first
-    /// one is a record, since an output without a record before it is ready.
+    /// Records that are not durable yet, and the outputs that wait for them, in the order in which the
+    /// machine emitted them. Invariant: the first element is a record, because an output with no record
+    /// before it goes to `ready`.
     pending: VecDeque<PendingEffect<M, V, E, N>>,
     /// The number of records in the batch that is being written: the first ones in `pending`.
     writing: usize,
@@ -209,18 +213,21 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         self.pending.push_back(PendingEffect::Record(record));
     }
 
-    // This and `enqueue` are inlined, so that an output is built in its place in the queue.
+    // `send` and `enqueue` are always inlined, so that the output is constructed directly in the queue
+    // instead of being moved there.
     #[inline(always)]
     fn send(&mut self, to: NodeId, message: M, release: Release)
     where
         M: PartialEq,
     {
         if to == self.me {
-            // Never immediate: a machine uses messages to itself to learn that its records are durable.
+            // A message to ourselves ignores `release` and always waits for the disk, because the machine
+            // takes its arrival as proof that all earlier records are durable.
             return self.enqueue(Output::Loopback(message), Release::AfterPersist);
         }
-        // While a disk hangs, a peer may repeat a question for ever. One answer is enough, and the network could lose the
-        // others.
+        // While our disk hangs, a peer may retry the same request indefinitely, and our identical replies
+        // would pile up in `pending`. So drop a message that equals the last pending effect. That is safe,
+        // because the network could lose the duplicate anyway.
         let is_repeated = release == Release::AfterPersist
             && self.pending.back().and_then(PendingEffect::as_send) == Some((to, &message));
         if !is_repeated {
@@ -301,7 +308,9 @@ impl<M, T: Copy + Ord, V, E, N> Ledger<M, T, V, E, N> {
         }
     }
 
-    /// Takes the first pending effect if it is an output, or one of the next `durable` records.
+    /// Pops the next pending effect that a completed batch releases. `durable` is the number of records in
+    /// the batch that have not been popped yet. Returns `None` when `pending` is empty, or starts with a
+    /// record that was not in the batch.
     #[inline]
     fn next_released(&mut self, durable: &mut usize) -> Option<PendingEffect<M, V, E, N>> {
         if let PendingEffect::Record(_) = self.pending.front()? {
@@ -397,7 +406,8 @@ impl<M: Ord, T, V, E, N> Ledger<M, T, V, E, N> {
         }
         let held = self.pending.make_contiguous();
         for run in held.chunk_by_mut(|a, b| a.as_send().is_some() && b.as_send().is_some()) {
-            // Runs are short, and a library sort would be compiled again for each machine.
+            // Insertion sort. The runs are short, and the standard library's sort would add compile time for
+            // every machine type.
             for end in 1..run.len() {
                 let mut at = end;
                 while at > 0 && run[at].as_send() < run[at - 1].as_send() {
@@ -492,8 +502,8 @@ where
         self.encoding_check.is_none_or(|check| check(&message()))
     }
 
-    // The methods below do the same as the defaults, but without building an `Effect`: moving it took a third of a
-    // step's time.
+    // The methods below behave like the trait's defaults, but call the ledger directly. The defaults
+    // construct an `Effect` first, and moving that large enum is a significant part of the cost of a step.
 
     fn persist(&mut self, record: RecordOf<Mc>) {
         self.ledger.persist(record);

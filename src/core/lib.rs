@@ -20,7 +20,8 @@
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-// `#[derive(Permute)]` names the trait by its path in other crates.
+// `#[derive(Permute)]` generates paths that start with `quorate::`. This alias makes them resolve inside this
+// crate too.
 #[cfg(feature = "check")]
 extern crate self as quorate;
 

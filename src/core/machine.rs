@@ -4,8 +4,10 @@
 //! A machine does no I/O, reads no clock and draws no random number. An event loop feeds it [`Input`]s and carries
 //! out its [`Effect`]s, in the order and at the time that the [ledger](crate::ledger) allows.
 //!
-//! Inputs, effects, records and the ledger are generic over a machine's component types, with aliases such as
-//! [`EffectOf`]. With a parameter `M: Machine`, `derive` would require `Clone` and `Hash` of the machine itself.
+//! Inputs, effects, records and the ledger are generic over a machine's component types (its messages, timers
+//! and so on) and not over the machine itself. With a parameter `M: Machine`, `derive` would require the
+//! machine to implement `Clone` and `Hash`. Aliases such as [`EffectOf`] fill in the component types for a
+//! given machine.
 
 mod capabilities;
 mod codec;
@@ -36,8 +38,9 @@ pub use inner::InnerContext;
 pub trait Machine: Sized {
     /// The configuration of a node, passed in when it is created or recovered.
     type Config;
-    /// The messages between peers; [`Never`] if there are no peers. They can be compared, because one that waits for the disk is
-    /// not repeated.
+    /// The messages between peers; [`Never`] if there are no peers. They must be comparable, because the
+    /// ledger drops a message that is identical to the one queued directly before it, while both wait for the
+    /// disk.
     type Message: PartialEq;
     /// The names of the machine's timers: a small finite set.
     type Timer: Copy + Ord;
@@ -70,7 +73,9 @@ pub trait Machine: Sized {
     /// The optional messages that this release can decode. A driver announces them to each peer.
     const CAPABILITIES: Capabilities = Capabilities::NONE;
 
-    /// Whether a node leaves its clock out of the random numbers. Only for the conformance suite: the clock would hide a fixed seed.
+    /// If true, a node derives its random numbers from its seed and does not mix in the clock. Only the
+    /// conformance suite sets this: it must detect a driver that reuses a seed, and the clock would hide that
+    /// mistake.
     #[doc(hidden)]
     const DRAWS_FROM_SEED_ALONE: bool = false;
 
@@ -98,15 +103,17 @@ pub trait Machine: Sized {
         Ok(())
     }
 
-    /// The request that reports the size of the store, and the bytes by which it can still grow. `None` if the machine has no quota.
+    /// Builds the request that tells the machine the size of its store, and the bytes by which the store can
+    /// still grow. `None` if the machine does not limit its disk usage.
     #[must_use]
     fn space_request(used_bytes: u64, free_bytes: u64) -> Option<Self::Request> {
         let _ = (used_bytes, free_bytes);
         None
     }
 
-    /// The request that reports an entry which the store cannot read. A load then returns the entries before it. `None` if the
-    /// machine cannot go on without an entry, so that a failed load stops its node.
+    /// Builds the request that tells the machine about a corrupt entry, which the store cannot read. A load
+    /// then returns only the entries before that one. `None` if the machine cannot continue without an entry;
+    /// a failed load then stops the node.
     #[must_use]
     fn damage_request(log: LogId, index: u64) -> Option<Self::Request> {
         let _ = (log, index);
@@ -294,8 +301,9 @@ pub trait Context<Mc: Machine> {
     /// Emits one effect. The order of calls is the order of effects.
     fn emit(&mut self, effect: EffectOf<Mc>);
 
-    /// Whether a step may [choose](Self::choose) among all `u32`. A model check tries every result of a choice, so it cannot allow that.
-    /// Raft then gives no identity to a cluster that lacks one.
+    /// Whether a step may [choose](Self::choose) among all `u32` values, as it does to generate a random id.
+    /// A model check tries every result of a choice, so it returns false. A Raft leader then does not
+    /// generate an identity for a cluster that lacks one.
     #[doc(hidden)]
     fn can_draw(&self) -> bool {
         true

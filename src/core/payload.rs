@@ -1,4 +1,4 @@
-//! The data of an application that a protocol passes on without a look inside.
+//! Application data that a protocol stores and forwards without interpreting it.
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -1,4 +1,5 @@
-//! Runs: consecutive values that clones share, such as the log entries of one record or message.
+//! `Run`, an immutable list that is cheap to clone. It holds, for example, the log entries of one record or
+//! message.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -11,12 +12,13 @@ use core::slice;
 /// A run: consecutive, immutable values, such as the entries of one record. Clones share them. A single value needs no
 /// allocation.
 ///
-/// A part of a run is a copy. So a run keeps no values in memory that it does not contain, and a limit can count what it
-/// contains.
+/// Taking a part of a run copies the values. So a short run never keeps a longer allocation alive, and a
+/// memory limit only has to count the values that a run contains.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Run<E>(Values<E>);
 
-/// Invariant: a run of a given length has one representation. So the derived comparison and hash are those of the values.
+/// Invariant: the length determines the variant, so `Many` never holds fewer than two values. That makes the
+/// derived `PartialEq` and `Hash` depend only on the values.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum Values<E> {
     None,
@@ -127,7 +129,8 @@ impl<E: serde::Serialize> serde::Serialize for Run<E> {
     }
 }
 
-/// Through `Vec`, which does not trust the length that the input claims.
+/// Deserializes through `Vec`, which does not preallocate an arbitrarily large length just because the input
+/// claims it.
 #[cfg(feature = "serde")]
 impl<'de, E: serde::Deserialize<'de>> serde::Deserialize<'de> for Run<E> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -198,7 +201,7 @@ mod tests {
         let mut bytes = Vec::new();
         crate::wire::encode(&run(0..3), usize::MAX, &mut bytes).unwrap();
         assert_eq!(crate::wire::decode(&bytes), Ok(run(0..3)));
-        // The length of the longest sequence, and one value.
+        // Forge a sequence that claims `u64::MAX` elements, but contains only one.
         let mut claim = Vec::new();
         crate::wire::encode(&(u64::MAX, 7_u8), usize::MAX, &mut claim).unwrap();
         assert_eq!(crate::wire::decode::<Run<u8>>(&claim), Err(crate::wire::DecodeError::Truncated));

@@ -1,7 +1,9 @@
-//! A persistent sequence: a copy-on-write B-tree whose nodes count and weigh their items.
+//! A persistent (copy-on-write) sequence, implemented as a B-tree. Each branch knows the number of items in
+//! each subtree, and their total *weight*, which the user of the sequence defines.
 //!
-//! A clone shares all nodes, and a change copies only the shared nodes on its path. Items are addressed by their rank, so a
-//! sorted sequence counts any range in logarithmic time.
+//! A clone shares all nodes, and a change copies only the shared nodes on its path. Items are addressed by
+//! their *rank*, which is their position in the sequence. So in a sorted sequence, the items in any key range
+//! can be counted in logarithmic time.
 #![cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "the keyspace uses a part"))]
 
 use alloc::sync::Arc;
@@ -9,10 +11,11 @@ use alloc::vec::{self, Vec};
 use core::ops::Range;
 use core::{fmt, mem, slice};
 
-/// The most items of a leaf, and the most children of a branch.
+/// The maximum number of items in a leaf, or of children in a branch. A node that reaches it is split.
 const WIDTH: usize = 32;
 
-/// The part of an item that a search reads. Branches retain copies of it, so a large or mutable value stays outside.
+/// Extracts the key by which an item is searched. Branches store copies of keys, so large or mutable data
+/// should not be part of the key.
 pub(crate) trait HasKey<K> {
     fn key(&self) -> &K;
 }
@@ -42,7 +45,7 @@ enum Node<T, K> {
     Branch(Vec<Child<T, K>>),
 }
 
-/// A subtree that is not empty.
+/// A non-empty subtree, with its first key, its number of items and their total weight.
 #[derive(Clone, Debug)]
 struct Child<T, K> {
     first: K,
@@ -51,14 +54,14 @@ struct Child<T, K> {
     node: Arc<Node<T, K>>,
 }
 
-/// How an edit has changed a subtree.
+/// How much an edit has changed the number of items in a subtree, and their total weight.
 struct Growth {
     len: isize,
     weight: i64,
 }
 
 impl<T, K> Sequence<T, K> {
-    /// An empty sequence, whose items have the weight `weigh`.
+    /// An empty sequence that uses `weigh` to compute the weight of an item.
     pub(crate) fn weighing(weigh: fn(&T) -> u64) -> Self {
         Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0, weigh }
     }
@@ -105,14 +108,15 @@ impl<T, K> Sequence<T, K> {
         }
     }
 
-    /// The present items. Later changes do not affect them.
+    /// An iterator over the current items. Later changes to the sequence do not affect it.
     pub(crate) fn snapshot(&self) -> Snapshot<T, K> {
         Snapshot { leaf: vec::IntoIter::default(), stack: alloc::vec![Arc::clone(&self.root)] }
     }
 }
 
 impl<T: Clone + HasKey<K>, K: Clone> Sequence<T, K> {
-    /// The rank of the first item whose key is not `is_before`, in a sequence that has all other items first.
+    /// The rank of the first item whose key does not satisfy `is_before`. As with `partition_point`, all
+    /// items that satisfy it must come first.
     pub(crate) fn rank(&self, is_before: impl Fn(&K) -> bool) -> usize {
         let (mut node, mut rank) = (&*self.root, 0);
         loop {
@@ -183,10 +187,12 @@ impl<T: Clone + HasKey<K>, K: Clone> Sequence<T, K> {
     }
 }
 
-/// As `partition_point`, by a jump search.
+/// Like `partition_point`, but uses a jump search: it scans every fourth item, and then the items within one
+/// block.
 ///
-/// Each key is an allocation of its own, so a comparison often misses the cache. A binary search waits for each miss before it knows
-/// the next address. Here the addresses are known, and the processor loads several keys at once.
+/// Each key is a separate allocation, so a comparison often misses the CPU cache. A binary search has to wait
+/// for each miss before it knows which key to load next. A scan knows the addresses in advance, so the
+/// processor can load several keys in parallel.
 fn count_before<T>(items: &[T], is_before: impl Fn(&T) -> bool) -> usize {
     const JUMP: usize = 4;
     let jumps = items.chunks_exact(JUMP).take_while(|block| is_before(&block[JUMP - 1])).count();
@@ -194,7 +200,8 @@ fn count_before<T>(items: &[T], is_before: impl Fn(&T) -> bool) -> usize {
     skipped + items[skipped..].iter().take(JUMP - 1).take_while(|item| is_before(item)).count()
 }
 
-/// The child that contains `rank`, or else the last one. `rank` becomes relative to that child.
+/// The position of the child that contains `rank`, or of the last child if `rank` is past the end. Makes
+/// `rank` relative to that child.
 fn locate<T, K>(children: &[Child<T, K>], rank: &mut usize) -> usize {
     let mut at = 0;
     while at + 1 < children.len() && *rank >= children[at].len {
@@ -205,7 +212,8 @@ fn locate<T, K>(children: &[Child<T, K>], rank: &mut usize) -> usize {
 }
 
 impl<T: Clone + HasKey<K>, K: Clone> Node<T, K> {
-    /// Edits the leaf of `rank`.
+    /// Applies `edit` to the leaf that contains `rank`. On the way back up, updates the counts, and splits or
+    /// merges nodes as needed.
     fn edit<R>(
         &mut self,
         mut rank: usize,
@@ -258,7 +266,8 @@ impl<T: Clone + HasKey<K>, K: Clone> Node<T, K> {
     fn split(&mut self, weigh: fn(&T) -> u64) -> Option<Child<T, K>> {
         fn right_half<T>(items: &mut Vec<T>) -> Vec<T> {
             let right = items.split_off(WIDTH / 2);
-            // With ascending keys, the left half never grows again.
+            // Free the spare capacity. If keys are inserted in ascending order, the left half never uses it
+            // again.
             items.shrink_to_fit();
             right
         }
@@ -281,7 +290,7 @@ fn merge_if_small<T: Clone + HasKey<K>, K: Clone>(children: &mut Vec<Child<T, K>
     match (Arc::make_mut(&mut children[at].node), Arc::unwrap_or_clone(right.node)) {
         (Node::Leaf(items), Node::Leaf(more)) => items.extend(more),
         (Node::Branch(children), Node::Branch(more)) => children.extend(more),
-        // All leaves have the same depth.
+        // Unreachable: all leaves are at the same depth, so siblings are both leaves or both branches.
         _ => {}
     }
 }
@@ -318,11 +327,12 @@ impl<'a, T, K> Iterator for Iter<'a, T, K> {
     }
 }
 
-/// The items of a sequence, in order. It releases each node that it has passed.
+/// Iterates over the items that a sequence had when `snapshot` was called. It drops its reference to each
+/// node that it has finished.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot<T, K> {
     leaf: vec::IntoIter<T>,
-    /// The subtrees that remain, the next one last.
+    /// The subtrees that are still to be visited. The next one is at the end.
     stack: Vec<Arc<Node<T, K>>>,
 }
 

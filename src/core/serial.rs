@@ -2,9 +2,9 @@
 
 pub mod bytes;
 
-/// Implements `Deserialize` for a struct: reads its fields, listed in the order of their declaration, and then requires
-/// each check to succeed. So every value that exists is valid. Fields after a semicolon are not serialized and get their
-/// defaults.
+/// Implements `Deserialize` for a struct with invariants. It reads the fields, which must be listed in
+/// declaration order, and fails unless every check succeeds. So deserializing cannot produce an invalid
+/// value. Fields listed after a semicolon are not serialized and get their defaults.
 macro_rules! deserialize_checked {
     (
         $name:ident<$($param:ident $(: $bound:ident $(+ $more:ident)*)?),*>
@@ -14,7 +14,8 @@ macro_rules! deserialize_checked {
         impl<'de, $($param: serde::Deserialize<'de> $(+ $bound $(+ $more)*)?),*> serde::Deserialize<'de>
             for $name<$($param),*>
         {
-            // `Self` determines the type of each field.
+            // The macro is given field names but no types. So the helper struct below has one type parameter
+            // per field, and the compiler infers them when the fields are moved into `Self`.
             #[allow(non_camel_case_types, reason = "each type parameter has the name of its field")]
             fn deserialize<Source: serde::Deserializer<'de>>(source: Source) -> Result<Self, Source::Error> {
                 use serde::{Deserialize, de::Error};

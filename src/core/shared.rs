@@ -1,4 +1,4 @@
-//! Shared, immutable data of a machine: its configuration.
+//! A wrapper for immutable data that many copies of a machine share, such as its configuration.
 
 use alloc::sync::Arc;
 use core::hash::{Hash, Hasher};
@@ -7,7 +7,8 @@ use core::ops::Deref;
 use crate::config::Member;
 use crate::id::NodeId;
 
-/// A shared value that a machine's hash leaves out. Equality still compares it, so equal values have equal hashes.
+/// An `Arc` that contributes nothing to the hash of the machine that holds it, which makes hashing cheaper.
+/// `PartialEq` still compares the value. That is consistent, because equal values still have equal hashes.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub(crate) struct Shared<T>(pub(crate) Arc<T>);

@@ -1,6 +1,9 @@
-//! All capability bits and levels of this crate. Peers and stores know these numbers, so none may change or be reused.
+//! All capability bits and levels of this crate. These numbers are sent to peers and stored on disk, so none
+//! may change or be reused.
 //!
-//! A capability names what one node can decode. A level names what all members of a group do with their log.
+//! Both exist for rolling upgrades. A *capability* says that one node can decode certain optional messages. A
+//! *level* applies to a whole replicated group: it says which kinds of log entries its members use, and how
+//! they apply them.
 
 use crate::machine::Capabilities;
 
@@ -67,11 +70,12 @@ table! {
 
 /// The highest level of services.
 pub const SERVICE_LEVEL: u32 = UNIQUE_IDS_LEVEL;
-/// From this level of a service, a group of shards converts arriving values, and a stopped source records expiries.
+/// From this service level on, a shard group converts the values of a shard that moves to it. The group that
+/// the shard leaves also keeps recording which keys expire after it has stopped serving them.
 pub const ARRIVAL_LEVEL: u32 = UNIQUE_IDS_LEVEL;
-/// Up to this level of a service, a member's event log may have only version 0.
+/// The highest service level at which a member may run a release that knows only version 0 of the event log.
 pub const LAST_LEVEL_OF_VERSION_0: u32 = RULES_LEVEL;
-/// The highest level of sagas. An engine that is not replicated has it.
+/// The highest level of sagas. An engine that is not replicated always runs at this level.
 pub const SAGA_LEVEL: u8 = ARCHIVE_LEVEL;
-/// From this level of sagas, every leader has [`FORWARDING`].
+/// From this level of sagas on, every node that can become leader has the capability [`FORWARDING`].
 pub const FORWARDING_LEVEL: u8 = ARCHIVE_LEVEL;

@@ -161,7 +161,8 @@ pub fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Decode
     if is_canonical(&value, body) { Ok(value) } else { Err(DecodeError::NotCanonical) }
 }
 
-/// As [`decode`], but also accepts the canonical bytes in another order, which is what a hashed container gives.
+/// Like [`decode`], but also accepts a reordering of the canonical bytes. A `HashMap` or `HashSet` iterates
+/// in a different order after it is decoded, so it would otherwise be rejected as not canonical.
 pub(crate) fn decode_in_any_order<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, body) = decode_in_any_form(bytes)?;
     let sorted = |mut bytes: Vec<u8>| {
@@ -177,7 +178,8 @@ fn is_canonical<T: Serialize>(value: &T, body: &[u8]) -> bool {
     postcard::serialize_with_flavor(value, Comparer { expected: body }).is_ok()
 }
 
-/// The value, canonical or not, and its bytes after the version.
+/// Decodes a value without checking that its encoding is canonical. Also returns the bytes after the version
+/// byte, so that the caller can check.
 fn decode_in_any_form<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     let (&found, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     if found != VERSION {

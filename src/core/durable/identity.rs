@@ -1,5 +1,5 @@
-//! The identity record: whose disk this is. A node that started with the disk of another node would continue that
-//! node's votes and log.
+//! The identity record says which node of which cluster a disk belongs to. Recovery checks it, because a node
+//! that was started on another node's disk would otherwise take that node's votes and log for its own.
 
 use super::{DurableState, Record, RecoverError};
 use crate::id::{CellId, ClusterId, LogId, NodeId};
@@ -22,8 +22,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Persists the identity as the value that `cell` makes of it, unless it is `persisted`. A machine calls this at
-    /// the beginning of each step, ahead of all other records.
+    /// Persists this identity, unless `persisted` is already set, and then sets it. `cell` wraps the identity
+    /// in the machine's cell type. A machine calls this at the beginning of each step, so that the identity
+    /// precedes all other records.
     #[inline]
     pub fn persist<M: Machine>(
         self,

@@ -1,20 +1,24 @@
-//! The journal: one write-ahead log shared by many owners (transactions, sagas, keys) that end in any order, with log
-//! compaction.
+//! The journal: one write-ahead log, with compaction, that is shared by many *owners*. An owner is something
+//! with its own state and lifetime, such as a transaction, a saga or a key. Owners finish in any order.
 //!
-//! An owner's entries are its full state, and the events that changed it since. Recovery needs the last full entry of
-//! each owner, and all events after it. Compaction discards the head of the log. Where the head is the last full entry
-//! of an owner, the owner's current state is first appended again.
+//! An owner writes *full entries*, which hold its whole state, and *events*, which hold changes since then.
+//! Recovery needs the last full entry of each unfinished owner, and all events after it. Compaction can only
+//! discard the head of the log. If the head is still an owner's last full entry, compaction first *copies*
+//! the owner: it appends the owner's current state as a new full entry.
 //!
 //! # Bounds
-//! Let *n* be the number of owners. Compaction begins when the log has more than *start* entries, with *start* ≥ 1½ *n*.
-//! - **Cost.** Each new entry pays for at most two owners that are appended again.
-//! - **Length.** Once all *n* owners are appended again, everything before them is discarded. That takes ½ *n* new
-//!   entries, so the log has at most *start* + ½ *n* entries, and those of one step, however long one owner lives.
-//! - **Large owners.** An engine of sagas weighs its owners by their bytes, so a large one takes several entries to pay for. That
-//!   ends at 262,144 entries, since recovery reads them all. So its *start* is at least that number in the bound above.
-//! - **Hard limit.** At [`Limits::max`] entries, as many owners are appended again as are needed to stay below it. A
-//!   single step then writes up to *n* entries. This happens only if one step appends many, or a restart lowers the
-//!   limit.
+//! Let *n* be the number of owners. Compaction begins when the log has more than *start* entries, with
+//! *start* ≥ 1½ *n*.
+//! - **Cost.** For each new entry, compaction copies at most two owners.
+//! - **Length.** Once all *n* owners have been copied, everything before the copies is discarded. That takes
+//!   ½ *n* new entries, so the log has at most *start* + ½ *n* entries, plus the entries of one step, however
+//!   long an owner lives.
+//! - **Large owners.** The saga engine also counts bytes: copying a large owner uses up the allowance of
+//!   several new entries. This stops applying when the log exceeds 262,144 entries, because recovery has to
+//!   read them all. So for sagas, *start* in the bound above is at least that number.
+//! - **Hard limit.** Above [`Limits::max`] entries, compaction copies as many owners as it takes to get back
+//!   under the limit. A single step then writes up to *n* entries. This happens only if one step appends many
+//!   entries, or if a restart lowers the limit.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -27,39 +31,43 @@ use crate::machine::{Context, Machine};
 /// The log of a [`Journal`], the only one of its machine.
 pub const JOURNAL: LogId = LogId(0);
 
-/// How many owners are appended again for each new entry.
+/// How many owners compaction may copy for each new entry.
 const COPIES: u64 = 2;
 
-/// An entry counts once up to this size, and once more for each `BYTES_PER_ENTRY` beyond it.
+/// For pacing compaction, a value of up to this size counts as one entry. Every further `BYTES_PER_ENTRY`
+/// bytes count as one more.
 #[cfg(feature = "saga")]
 const SMALL_ENTRY_BYTES: usize = 256;
 #[cfg(feature = "saga")]
 const BYTES_PER_ENTRY: usize = 64;
 
-/// In a longer log, each owner counts as small.
+/// Once the log has more entries than this, compaction ignores the sizes of owners. Otherwise large owners
+/// could slow it down so much that recovery would have too many entries to read.
 const WEIGHED_ENTRIES_MAX: u64 = 1 << 18;
 
 /// Recovery refuses indices above this one, so that a node never runs out of indices.
 const MAX_INDEX: u64 = u64::MAX / 2;
 
-/// The index range of the durable log, and its needed entries. Owners of type `K` are the keys of the machine's own table,
-/// which holds the index of each owner's last full entry.
+/// Tracks the index range of the durable log, and which entries recovery still needs. `K` identifies an
+/// owner. The machine keeps its own table of owners, in which it stores the index of each owner's last full
+/// entry.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Journal<K> {
     /// The index of the first entry, and of the next one.
     first: u64,
     next: u64,
-    /// The full entries, ascending by index, with their owners. `None` if the owner has a later one or has ended; never so
-    /// for the first of them.
+    /// The index and owner of each full entry, in log order. The owner becomes `None` when it writes a later
+    /// full entry or finishes. Invariant: the first element has an owner.
     owners: VecDeque<(u64, Option<K>)>,
-    /// The number of entries with an owner.
+    /// The number of elements of `owners` that still have an owner.
     needed: u64,
-    /// The number of entries appended since the last compaction: 0 between steps.
+    /// The number of entries appended since the last call of `compact`. It is 0 between steps.
     #[cfg_attr(feature = "serde", serde(skip))]
     appended: u64,
-    /// The copies that new entries must still pay for, because large owners were appended again. It only paces compaction, so a
-    /// restart forgets it.
+    /// The extra cost of the large owners that were copied, measured in copies of small ones. New entries
+    /// must pay this off before compaction copies more. It only affects the pace of compaction, so it is not
+    /// persisted.
     #[cfg_attr(feature = "serde", serde(skip))]
     debt: u64,
 }
@@ -101,7 +109,8 @@ impl<K> Journal<K> {
 
 #[cfg(feature = "saga")]
 impl<K> Journal<K> {
-    /// Compaction has appended an owner with values of this size again.
+    /// Records that compaction has copied an owner with `bytes` of values. A large owner adds to `debt`,
+    /// which delays further copies.
     pub(crate) const fn charge(&mut self, bytes: usize) {
         self.debt = self.debt.saturating_add(extra_entries(bytes));
     }
@@ -117,7 +126,8 @@ impl<K> Journal<K> {
         self.appended = self.appended.saturating_add(N as u64);
     }
 
-    /// A new entry has a value of this size.
+    /// Records that a new entry carries a value of `bytes`. A large value pays off `debt`, so that compaction
+    /// keeps pace with the bytes written.
     pub(crate) const fn credit(&mut self, bytes: usize) {
         self.debt = self.debt.saturating_sub(extra_entries(bytes).saturating_mul(COPIES));
     }
@@ -190,7 +200,8 @@ impl<K: Copy + PartialEq> Journal<K> {
         self.release(last);
     }
 
-    /// Ends an owner whose last full entry was at `last`.
+    /// Marks the full entry at `last` as no longer needed, because its owner has finished or has written a
+    /// later one.
     #[inline]
     pub fn release(&mut self, last: Option<u64>) {
         let found = last.and_then(|last| self.find(last)).and_then(|at| self.owners.get_mut(at));
@@ -202,10 +213,11 @@ impl<K: Copy + PartialEq> Journal<K> {
         }
     }
 
-    /// The position of the full entry at `index`.
+    /// The position in `owners` of the full entry whose log index is `index`.
     #[inline]
     fn find(&self, index: u64) -> Option<usize> {
-        // The first guess is right as long as all entries are full ones.
+        // If the log contains only full entries, their indices are consecutive and we can compute the
+        // position. Try that before searching.
         let guess = usize::try_from(index.checked_sub(self.owners.front()?.0)?).ok()?;
         match self.owners.get(guess) {
             Some((found, _)) if *found == index => Some(guess),
@@ -264,7 +276,7 @@ impl<K: Copy + PartialEq> Journal<K> {
     }
 }
 
-/// Entries that are no longer needed do not count.
+/// Equality ignores full entries that are no longer needed, and the counters that pace compaction.
 impl<K: PartialEq> PartialEq for Journal<K> {
     fn eq(&self, other: &Self) -> bool {
         (self.first, self.next) == (other.first, other.next)
@@ -314,7 +326,8 @@ fn compact_to<M: Machine, K: Copy + PartialEq, C: Context<M>>(
     loop {
         let log = journal(machine);
         let head = log.owners.front().copied();
-        // The last entry always stays.
+        // Advance `first` to the oldest entry that is still needed. Always keep the last entry, because
+        // recovery derives the next index from it.
         log.first = head.map_or(log.next, |(index, _)| index).min(log.next.saturating_sub(1));
         let most = if log.len() > limits.max { needed.max(paid) } else { paid };
         if log.len() > WEIGHED_ENTRIES_MAX {
@@ -335,7 +348,7 @@ fn compact_to<M: Machine, K: Copy + PartialEq, C: Context<M>>(
     }
 }
 
-/// For state-space reduction.
+/// Lets a model checker treat journals as equal if they differ only in their indices.
 impl<K: Copy + Ord> Journal<K> {
     /// Rewrites the journal as if its durable entries were one for each owner, from index 1 on. `durable` is the journal
     /// that recovery restores, and `indices` are the last full entries of all owners. Returns by how much the indices of
@@ -381,8 +394,8 @@ mod tests {
     use crate::machine::{Effect, Input, InputOf, Never};
     use crate::time::Time;
 
-    /// Adds numbers up, for each owner. Its journal has at most `limit` entries, or a soft limit that falls when owners
-    /// end.
+    /// A test machine that keeps a running sum for each owner. Its journal has a hard limit of `limit`
+    /// entries or, if `soft` is set, a soft limit that shrinks when owners finish.
     #[derive(Clone, Debug, Default, PartialEq)]
     struct Sums {
         limit: u64,

@@ -1,11 +1,12 @@
-//! When a read of a store is repeated.
+//! Decides whether to retry a failed read from a store, and how long to wait first.
 
 use core::time::Duration;
 
-/// The pauses before the repetitions, in milliseconds. Together they stay below the default `disk_timeout`.
+/// The delay before each retry, in milliseconds. The sum is below Raft's default `disk_timeout`, after which
+/// a leader that waits for its disk steps down.
 const PAUSES_MS: [u64; 6] = [1, 10, 50, 200, 400, 800];
 
-/// The attempts of one read.
+/// Counts the failed attempts of one read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReadAttempts {
     failures: usize,
@@ -15,15 +16,16 @@ pub struct ReadAttempts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "no part of the interface")]
 pub struct ReadFailure {
-    /// The operating system has refused the read. Otherwise its bytes were wrong, and would be so again.
+    /// The operating system returned an error, which may be transient. If false, the read succeeded but the
+    /// data is corrupt, so a retry would not help.
     pub is_refusal: bool,
-    /// An earlier read of the same log has failed for good.
+    /// An earlier read of the same log has failed permanently.
     pub has_known_damage: bool,
 }
 
 impl ReadAttempts {
-    /// The pause before the next attempt, or `None` if the failure is final. Writes wait meanwhile, so a log with known damage gets
-    /// one attempt.
+    /// The delay before the next attempt, or `None` to give up. Writes are blocked while we wait, so we do
+    /// not retry on a log that is already known to be corrupt.
     pub fn on_failure(&mut self, failure: ReadFailure) -> Option<Duration> {
         if !failure.is_refusal || failure.has_known_damage {
             return None;

@@ -1,11 +1,13 @@
-//! Reads the durable state of an [`Either`](super::Either) as that of one kind of machine.
+//! Unwraps the durable state of an [`Either`](super::Either), so that the left or the right machine can
+//! recover from it.
 
 use crate::durable::{DurableState, RecoverError};
 use crate::id::{CellId, LogId};
 
 const OTHER: RecoverError = RecoverError::Inconsistent("a record of another kind of machine");
 
-/// The stored records as those of one kind. A record of the other kind is an error.
+/// A view of a store that unwraps the `Either` around each cell and entry. Reading a value that belongs to
+/// the other kind of machine is an error.
 pub(super) struct StoredSide<'a, S: ?Sized, V, W, E, D> {
     stored: &'a S,
     cell: fn(V) -> Option<W>,
@@ -13,7 +15,8 @@ pub(super) struct StoredSide<'a, S: ?Sized, V, W, E, D> {
 }
 
 impl<'a, S: ?Sized, V, W, E, D> StoredSide<'a, S, V, W, E, D> {
-    /// `cell` and `entry` extract the values of this kind.
+    /// `cell` and `entry` unwrap a stored value, and return `None` if it belongs to the other kind of
+    /// machine.
     pub(super) const fn new(stored: &'a S, cell: fn(V) -> Option<W>, entry: fn(E) -> Option<D>) -> Self {
         Self { stored, cell, entry }
     }

@@ -152,7 +152,8 @@ impl<T: Permute, const N: usize> Permute for [T; N] {
     }
 }
 
-// Other crates may implement the trait for a `Box` of their own type, so an implementation for each `Box<T>` would collide.
+// Other crates may implement `Permute` for a `Box` of their own type. A blanket implementation for `Box<T>`
+// would conflict with theirs, so we only cover specific boxes.
 impl<T: Permute> Permute for Box<[T]> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.as_mut().permute(by);

@@ -1,4 +1,4 @@
-//! What the adapter of the keyspace and its models need.
+//! The private items of `coordination` that its driver adapter and its models need.
 
 use alloc::string::String;
 

@@ -1,4 +1,5 @@
-//! The parts of [`TypedNode::poll`], for an event loop that shares its time among many nodes.
+//! Exposes the individual stages of [`TypedNode::poll`]. The driver's event loop runs many nodes, and calls
+//! the stages itself to divide its time among them.
 
 use alloc::vec::Vec;
 

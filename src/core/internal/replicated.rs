@@ -1,9 +1,9 @@
-//! What services, their backups and their hosts need of a replica.
+//! The private items of `replicated` that the driver needs for services, backups and hosts of many groups.
 
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 
-/// A state on disk.
+/// Items for a service whose state lives in a database on disk instead of in memory.
 pub mod disk {
     pub use crate::replicated::backup::disk::{CopyWriter, Database, Rebuild, last_entry};
     pub use crate::replicated::disk::{
@@ -29,7 +29,8 @@ pub use crate::replicated::watch::Watch;
 #[cfg(feature = "std")]
 pub use functions::*;
 
-/// Whether two replicas agree in all that their logs decide: the application's state, the sessions, the version and the rules.
+/// Whether two replicas agree on everything that is derived from the log: the application's state, the client
+/// sessions, the version, and the limits for sessions.
 #[cfg(feature = "check")]
 pub fn have_equal_states<S>(
     one: &crate::replicated::Replica<S>,
@@ -54,7 +55,8 @@ mod functions {
         Encoded::with(encoding, value)
     }
 
-    /// Wraps bytes that are no command: the notes between hosts have the same format.
+    /// Wraps raw bytes as an `Encoded`. Hosts use this for their own messages to each other, which are not
+    /// commands but travel in the same format.
     pub const fn wrap_bytes(bytes: Arc<[u8]>) -> Encoded {
         Encoded(bytes)
     }
@@ -79,7 +81,8 @@ mod functions {
         replica.applier.raft.set_share(entries, bytes, is_paced);
     }
 
-    /// Limits the room and the trailing entries of a group to its share of the host's disk.
+    /// Restricts a group to its share of the host's disk. `room` limits the bytes of further commands, and
+    /// `trailing_bytes` limits the entries that stay in the log after a snapshot.
     pub const fn set_allowance<S: Application>(
         replica: &mut Replica<S>,
         room: u64,

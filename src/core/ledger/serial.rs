@@ -1,4 +1,4 @@
-//! Deserialization of ledgers and timers, with their invariants.
+//! Deserializes ledgers and timers, and rejects values that violate their invariants.
 
 use super::{Ledger, PendingEffect, Timers};
 use crate::serial::deserialize_checked;

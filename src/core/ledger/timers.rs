@@ -33,7 +33,7 @@ impl<T: Copy + Ord> Timers<T> {
     /// Sets a timer. Replaces the due time if the timer is already set.
     #[inline]
     pub fn set(&mut self, timer: T, due: Time) {
-        // Fast path: the timer comes after all others, or is the only one.
+        // Fast path: if the set is empty or `timer` sorts after all others, pushing it keeps the set sorted.
         match self.set.last() {
             Some((last, _)) if *last >= timer => self.insert_sorted(timer, due),
             _ => self.set.push((timer, due)),

@@ -1,4 +1,4 @@
-//! The encoding of a driver, for machines that have no serde bounds.
+//! Gives a machine access to its driver's message encoding, without putting serde bounds on the machine.
 
 use alloc::vec::Vec;
 
@@ -41,19 +41,21 @@ impl<M> Codec<M> {
         Self::new(encode, |bytes| crate::wire::decode_in_any_order(bytes).ok(), max_bytes)
     }
 
-    /// As [`wire`](Self::wire), but measures a message without writing it. A caller of `wire` may replace `encode`, and
-    /// this count would then be wrong.
+    /// Like [`wire`](Self::wire), but can also compute the encoded length of a message without allocating the
+    /// bytes. `wire` itself does not do this, because its caller may replace the public field `encode`, and
+    /// the computed length would then be wrong.
     #[cfg(feature = "wire")]
     pub(crate) fn counting_wire(max_bytes: usize) -> Self
     where
         M: serde::Serialize + serde::de::DeserializeOwned,
     {
-        // The version is one more byte. For a message that cannot be encoded, the sum overflows.
+        // Add one byte for the format version. `encoded_bytes` returns `usize::MAX` for a message that cannot
+        // be encoded, so the addition then overflows and gives `None`.
         let count = |message: &M| crate::wire::encoded_bytes(message).checked_add(1);
         Self { count: Some(count), ..Self::wire(max_bytes) }
     }
 
-    /// The length of the encoding of `message`; `None` if it has none.
+    /// The encoded length of `message`, or `None` if it cannot be encoded.
     pub(super) fn encoded_bytes(&self, message: &M) -> Option<usize> {
         match self.count {
             Some(count) => count(message),

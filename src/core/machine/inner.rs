@@ -1,4 +1,4 @@
-//! The context for a machine that another machine steps.
+//! Lets one machine run inside another, by translating the inner machine's effects into the outer machine's.
 
 use super::{Context, EffectOf, Machine};
 use crate::time::Time;
@@ -6,8 +6,9 @@ use crate::time::Time;
 /// The context of a machine inside another one, `Outer`. Passes each effect of the inner machine to `emit`, which
 /// translates it into effects of the outer one.
 ///
-/// It forwards the clock and the choices, and whether a model check forbids random ids. A [`Context`] of your own would lack the last.
-/// If the inner machine has peers, also call [`with_encoding`](Self::with_encoding). The guide to checking wraps Raft in this way.
+/// It forwards the clock and the choices. It also tells the inner machine whether it may generate random ids,
+/// which a model check forbids; a hand-written [`Context`] would not forward that. If the inner machine has
+/// peers, also call [`with_encoding`](Self::with_encoding). The guide to checking wraps Raft in this way.
 #[allow(missing_debug_implementations, reason = "it contains a closure")]
 pub struct InnerContext<'a, Outer: Machine, Cx, F, M> {
     cx: &'a mut Cx,
@@ -33,7 +34,8 @@ impl<'a, Outer: Machine, Cx: Context<Outer>, F, M> InnerContext<'a, Outer, Cx, F
         self
     }
 
-    /// Hides the limit of messages, for a machine whose receivers may be inside the outer one.
+    /// Hides the size limit for messages from the inner machine. Use this if its messages may be addressed to
+    /// other machines inside the outer one, and so never cross the network.
     #[must_use]
     pub const fn without_message_limit(mut self) -> Self {
         self.has_message_limit = false;

@@ -1,23 +1,31 @@
-//! The room for a payload in a message. A machine refuses a request that it could never send.
+//! Computes how large a payload can be and still fit into a message, so that a machine can reject a request
+//! that it could never send.
 //!
-//! The check runs at the request, and changes no configuration. So a node still recovers and receives larger payloads.
+//! To measure a payload, the machine wraps it in a *trial message*, which is encoded but never sent. The
+//! check applies only to new requests and does not change the configuration. So a node can still recover
+//! larger payloads from its disk, and receive them from its peers.
 #![allow(dead_code, reason = "each family uses a part, and each is a feature")]
 
 use super::{Context, Machine};
 
 /// An upper bound for the encoding of a trial message without its payload.
 const TRIAL_BYTES: usize = 64;
-/// Covers [`TRIAL_BYTES`], and the growth of ids and counters between the trial and the last message with the payload.
+/// The bytes that a message reserves for everything but its payload. This is more than [`TRIAL_BYTES`],
+/// because the real messages may have larger ids and counters than the trial message, and those take more
+/// bytes to encode.
 pub(crate) const HEADER_BYTES: usize = 128;
 /// The longest encoding of a `u64`.
 pub(crate) const NUMBER_BYTES: usize = 10;
 
-/// The most bytes of a payload in a message that also has a list of `list_bytes`.
+/// The largest payload that fits into a message, if the message must also carry a list that takes
+/// `list_bytes`.
 pub(crate) fn payload_room<Mc: Machine>(list_bytes: usize, cx: &impl Context<Mc>) -> usize {
     cx.max_message_bytes().saturating_sub(HEADER_BYTES).saturating_sub(list_bytes)
 }
 
-/// The size of the payload of `trial`: what it has `declared`, as far as its encoding agrees.
+/// The size of the payload in the message `trial`. The application has `declared` a size, which may be wrong,
+/// so it is clamped to the range that the encoded length of `trial` allows. If the driver encodes nothing,
+/// `declared` is trusted.
 pub(crate) fn payload_bytes<Mc: Machine>(
     declared: usize,
     trial: &dyn Fn() -> Mc::Message,

@@ -1,6 +1,6 @@
 //! The random numbers of a node: SplitMix64 (Steele, Lea and Flood, 2014). They need not be unpredictable.
 
-/// A generator. Its numbers depend on every value that was mixed in.
+/// A pseudo-random number generator. Its output depends on the seed and on every value passed to `mix`.
 #[derive(Clone, Debug)]
 pub(crate) struct Draws(u64);
 
@@ -9,7 +9,8 @@ impl Draws {
         Self(seed)
     }
 
-    /// Moves to an unrelated place in the sequence. From one state, two different values lead to different places.
+    /// Mixes `value` into the state. Starting from the same state, different values lead to different states,
+    /// and so to unrelated output.
     pub(super) const fn mix(&mut self, value: u64) {
         self.0 = self.next_u64() ^ value;
         self.0 = self.next_u64();

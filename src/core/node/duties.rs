@@ -1,11 +1,14 @@
-//! How a machine is stepped behind its ledger. The functions borrow both, because a node of `testing` has them as public fields.
+//! The code that feeds inputs to a machine and routes the outputs of its ledger. `TypedNode` and
+//! `testing::Node` share it. It borrows the machine and the ledger instead of owning them, because
+//! `testing::Node` exposes both as public fields.
 
 use crate::id::{LogId, NodeId};
 use crate::ledger::{LedgerOf, Output, OutputOf};
 use crate::machine::{Codec, Input, InputOf, Machine, Origin};
 use crate::time::Time;
 
-/// The encoding of messages, as a machine sees it.
+/// What a machine can find out about the driver's message encoding, through `Context::codec` and
+/// `Context::can_encode`.
 pub(crate) struct Format<M> {
     pub(super) codec: Codec<M>,
     /// Whether a message reads back as written.
@@ -19,11 +22,11 @@ pub enum Departure<M, N> {
     Send(NodeId, Option<Origin>, M),
     /// A notice to the application.
     Notify(N),
-    /// A read of a log, from the first index up to the second.
+    /// A read of the log entries from the first index to the second, inclusive.
     Load(LogId, u64, u64),
 }
 
-/// A machine, and what its steps need.
+/// Borrows a machine together with everything needed to step it.
 pub(crate) struct Duties<'a, Mc: Machine, D> {
     pub(crate) me: NodeId,
     pub(crate) machine: &'a mut Mc,
@@ -41,13 +44,15 @@ impl<Mc: Machine, D: FnMut() -> u32> Duties<'_, Mc, D> {
         self.machine.step(input, &mut cx);
     }
 
-    /// Whether a message from the network may be stepped.
+    /// Whether a message from the network may be passed to the machine.
     pub(crate) fn admits(&mut self, from: NodeId, origin: Option<Origin>, message: &Mc::Message) -> bool {
-        // A machine takes a message from itself as proof that its records are durable.
+        // Drop a network message that claims to come from ourselves. The machine would mistake it for a
+        // loopback, which it takes as proof that its records are durable.
         from != self.me && self.machine.admit_message(from, origin, message)
     }
 
-    /// Steps a loopback, and returns any other output.
+    /// If `output` is a loopback, feeds it to the machine and returns `None`. Any other output is returned
+    /// for the caller to carry out.
     #[inline]
     pub(crate) fn route(
         &mut self,

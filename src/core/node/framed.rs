@@ -1,7 +1,9 @@
-//! The node that exchanges bytes, and how it sends.
+//! `WireNode`, which exchanges bytes instead of typed messages, and its sending side. `receive.rs` has the
+//! receiving side.
 //!
-//! Each packet stands alone: a greeting with the sender's capabilities and origin precedes its message. So packets may be lost or
-//! reordered, and a peer may restart or reconnect at any time, without a handshake.
+//! Each packet is self-contained. It starts with a *greeting*, a frame with the sender's capabilities and
+//! origin, and the message follows. So no handshake is needed: packets may be lost or reordered, and a peer
+//! may restart or reconnect at any time.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -71,23 +73,27 @@ pub enum WireAction<Mc: Machine> {
 pub struct WireNode<Mc: Machine> {
     pub(super) typed: TypedNode<Mc>,
     pub(super) options: WireOptions,
-    /// The senders of valid frames. Invariant: at most `options.max_peers`.
+    /// The peers from which we have received a valid frame. Invariant: at most `options.max_peers`.
     pub(super) peers: BTreeMap<NodeId, Peer>,
-    /// Packets that the next polls return.
+    /// Packets for `poll` to return, each with its receiver and whether it is urgent.
     outgoing: VecDeque<(NodeId, Vec<u8>, bool)>,
-    /// Numbers for fragmented packets. They are random, because a peer may still hold fragments from before a restart.
+    /// Generates the number that identifies the fragments of one packet. It is random and not a counter,
+    /// because a peer may still hold fragments that we sent before a restart, and must not combine them with
+    /// new ones.
     packet_numbers: Draws,
-    /// No fragment expires earlier. `None` if no peer has any.
+    /// When `poll` should next discard incomplete packets that have expired. This may be earlier than
+    /// necessary. `None` if there is nothing to expire.
     pub(super) next_expiry: Option<Time>,
 }
 
 /// What a node knows about a peer.
 #[derive(Default)]
 pub(super) struct Peer {
-    /// `None` until it has sent a greeting or a message.
+    /// The optional messages that the peer can decode. `None` until the peer has sent a greeting or a
+    /// message.
     pub(super) capabilities: Option<Capabilities>,
     pub(super) heard_at: Time,
-    /// When a greeting was last sent to it.
+    /// When we last sent the peer a greeting, which announces our capabilities.
     pub(super) greeted_at: Option<Time>,
     pub(super) reassembly: Reassembly,
 }
@@ -163,7 +169,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         }
     }
 
-    /// Queues the packets of a message, and decodes it as a peer would.
+    /// Encodes a message and queues its packets. Also decodes the message on trial, to report one that the
+    /// peer would be unable to read.
     fn send(
         &mut self,
         to: NodeId,
@@ -176,7 +183,9 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         let is_urgent = Mc::is_urgent(&message);
         let capabilities = self.peers.get(&to).and_then(|peer| peer.capabilities);
         let max_body = u32::try_from(self.options.max_message_bytes()).unwrap_or(u32::MAX);
-        // The form for an older release may be too long. That is an error only if the peer turns out to need it.
+        // If we don't know the peer's capabilities yet, `for_peer` converts the message to the form for the
+        // oldest release, which may exceed the size limit although the original fits. That is not an error
+        // yet, because the peer may turn out to understand the original.
         let may_fit_later = capabilities.is_none()
             && Mc::CAPABILITIES != Capabilities::NONE
             && frame::encode(address, &message, max_body, &mut Vec::new()).is_ok();
@@ -185,12 +194,15 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         let mut is_readable = true;
         match adapted.map(|message| frame::encode(address, &message, max_body, &mut packet)) {
             Some(Ok(())) => {
-                // A sample would not do: with `skip_serializing_if`, only some values of a type are unreadable.
+                // Check every message and not just a sample, because with `skip_serializing_if` only some
+                // values of a type fail to decode.
                 let body = packet.get(body_start..).unwrap_or_default();
                 is_readable = decode_in_any_order::<Mc::Message>(body).is_ok();
             }
             Some(Err(error)) if !may_fit_later => return Err(error),
-            // The peer may have more capabilities than this node knows. An empty keep-alive asks for them.
+            // The message has no usable form for the capabilities that we know of, but the peer may have
+            // more. Drop the message and send an empty keep-alive instead, which asks the peer to announce
+            // its capabilities.
             None | Some(Err(_)) => packet.extend(frame::keep_alive(address)),
         }
         self.peers.entry(to).and_modify(|peer| peer.greeted_at = Some(now));
@@ -205,7 +217,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             return;
         }
         let address = self.address_of(to);
-        // The options were validated, so the count fits.
+        // `WireOptions::validate` ensures that no packet needs more than 255 fragments, so `count` fits into
+        // a `u8`.
         let pieces = packet.chunks(self.options.piece_bytes());
         let count = u8::try_from(pieces.len()).unwrap_or(u8::MAX);
         self.packet_numbers.mix(now.0);

@@ -71,16 +71,17 @@ impl WireOptions {
     #[must_use]
     pub fn max_message_bytes(&self) -> usize {
         let bytes = self.max_packet_bytes.saturating_sub(PACKET_OVERHEAD).max(self.max_fragmented_bytes);
-        // The length of a frame has 32 bits.
+        // The length field in a frame header has only 32 bits.
         bytes.min(u32::MAX as usize - PACKET_OVERHEAD - FRAGMENT_OVERHEAD)
     }
 
-    /// The bytes of a packet that one fragment carries.
+    /// How many bytes of a long packet fit into one fragment.
     pub(super) const fn piece_bytes(&self) -> usize {
         self.max_packet_bytes.saturating_sub(FRAGMENT_OVERHEAD)
     }
 
-    /// A machine must not send its messages under the id of another node.
+    /// Checks that the machine is configured with the same node id as these options. Otherwise its messages
+    /// would be sent under another node's id.
     pub(super) fn check_node(&self, configured: Option<NodeId>) -> Result<(), ConfigError> {
         let own = self.identity.node;
         let configured = configured.unwrap_or(own);

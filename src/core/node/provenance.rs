@@ -1,4 +1,5 @@
-//! Who has sent the frames of one connection, or of one datagram.
+//! Tracks who sent the frames of one connection or one datagram, and ensures that they all name the same
+//! sender.
 
 use crate::id::NodeId;
 use crate::machine::Origin;
@@ -19,25 +20,27 @@ impl Provenance {
         Self { certified, sender: None, origin: None }
     }
 
-    /// Whether the next frame may name this sender. Otherwise one node could send under the origin of another.
+    /// Whether the next frame may name `from` as its sender. All frames must name the same sender, because
+    /// otherwise one node's message could be admitted with the origin that another node has announced.
     #[must_use]
     pub fn accepts(&self, from: NodeId) -> bool {
         self.certified.or(self.sender).is_none_or(|sender| sender == from)
     }
 
-    /// Records a frame that was accepted. An origin holds until the next one is announced.
+    /// Records the sender of an accepted frame, and its origin if it announces one. An origin applies to all
+    /// later messages, until another is announced.
     pub fn observe(&mut self, frame: &Frame<'_>) {
         self.sender = Some(frame.address().sender);
         self.origin = frame.origin().or(self.origin);
     }
 
-    /// The sender, from the first frame on.
+    /// The sender. `None` before the first frame.
     #[must_use]
     pub const fn sender(&self) -> Option<NodeId> {
         self.sender
     }
 
-    /// The origin of the next message.
+    /// The most recently announced origin, which applies to the next message.
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin

@@ -8,7 +8,8 @@ use super::PacketError;
 use crate::time::Time;
 use crate::wire::frame::packet::Fragment;
 
-/// A packet counts as lost after so long without a new fragment. On a slow link, all of its fragments may take longer.
+/// An incomplete packet is discarded after this long without a new fragment. The time counts from the latest
+/// fragment and not from the first, because on a slow link the whole packet may take longer.
 pub(super) const EXPIRY: Duration = Duration::from_secs(20);
 
 /// The incomplete packets, oldest first.
@@ -25,7 +26,8 @@ struct Incomplete {
 impl Reassembly {
     /// Adds a fragment, and returns the packet that it completes. No packet may exceed `max_bytes`.
     ///
-    /// Beyond `max_incomplete` packets, a new one replaces the oldest, which has probably lost a fragment.
+    /// If `max_incomplete` packets are already waiting for fragments, a new one evicts the oldest, which has
+    /// probably lost a fragment.
     pub(super) fn add(
         &mut self,
         fragment: Fragment<'_>,
@@ -60,7 +62,7 @@ impl Reassembly {
         Ok(None)
     }
 
-    /// Frees the packets that have expired. Returns when the next one does.
+    /// Discards the incomplete packets that have expired. Returns when the next one will expire.
     pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
         self.0.retain(|incomplete| incomplete.expires_at > now);
         self.0.shrink_to_fit();

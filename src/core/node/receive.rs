@@ -18,9 +18,10 @@ use crate::wire::DecodeError;
 use crate::wire::frame::packet::{PACKET_OVERHEAD, take_frame};
 use crate::wire::frame::{Decoder, Expected, Frame, FrameError};
 
-/// A node that receives messages from a peer sends it a greeting at least this often. So the peer learns of another release.
+/// While we receive messages from a peer, we announce our capabilities to it again at this interval. That is
+/// how the peer finds out if we have been upgraded or downgraded.
 const GREETING_INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest time between two replies on one connection.
+/// The shortest time between two keep-alives that `receive_stream` returns for one connection.
 const REPLY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The receiving side of one connection. See [`WireNode::accept`].
@@ -136,11 +137,13 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         while let Some(frame) =
             decoder.poll(|from| self.accepts(provenance, from)).map_err(PacketError::Frame)?
         {
-            // A reply is a keep-alive with a body, so it causes no further reply.
+            // Reply to every frame except a keep-alive with a body. Our own reply is such a keep-alive, so
+            // two nodes cannot keep replying to each other's replies.
             wants_reply |= !frame.is_keep_alive() || frame.body().is_empty();
             self.receive_frame(provenance, &frame, now)?;
         }
-        // On a slow link a long frame takes seconds, and the driver closes a connection that is silent meanwhile.
+        // Also reply while a long frame is still arriving. On a slow link that takes seconds, and a peer that
+        // runs `quorate::driver` would close the connection if it received nothing in that time.
         wants_reply |= decoder.pending() > self.options.max_fragmented_bytes;
         let is_due = wants_reply && replied_at.is_none_or(|at| now.since(at) >= REPLY_INTERVAL);
         let Some(peer) = provenance.sender().filter(|_| is_due) else { return Ok(None) };
@@ -158,7 +161,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         loop {
             let frame = take_frame(&mut packet, &self.expected(), |from| self.accepts(&provenance, from));
             let frame = frame.map_err(PacketError::Frame)?.ok_or(PacketError::Truncated)?;
-            // Nested fragments could exhaust the stack.
+            // Reject a fragment inside a reassembled packet. Each level of nesting recurses through
+            // `receive_frame`, so deep nesting could overflow the stack.
             if is_reassembled && frame.is_fragment() {
                 return Err(PacketError::Fragment);
             }
@@ -190,14 +194,16 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
             }
         } else if frame.is_message() {
             peer.capabilities.get_or_insert_default();
-            // The greeting precedes the decoding, which fails if the peer overestimates this node's capabilities.
+            // Announce our capabilities before we decode the message. If the peer overestimates them,
+            // decoding fails and we return early, and that is when the peer most needs the correction.
             if peer.greeted_at.is_none_or(|at| now.since(at) >= GREETING_INTERVAL) {
                 self.greet(from, now);
             }
             let message = frame.message().map_err(|error| PacketError::Unreadable { from, error })?;
             self.typed.receive(from, provenance.origin(), message, now);
         } else if frame.body().is_empty() {
-            // The peer asks for the capabilities. The answer has a body, so it causes no further answer.
+            // An empty keep-alive asks for our capabilities. Our greeting has a body, so the peer does not
+            // answer it in turn.
             self.greet(from, now);
         } else if let Some(capabilities) = frame.capabilities() {
             peer.capabilities = Some(capabilities);
@@ -209,7 +215,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
         from != self.options.identity.node && provenance.accepts(from)
     }
 
-    /// Records that a peer has sent a frame.
+    /// Records that `from` has sent a frame, and returns its state. If the table of peers is full, a new peer
+    /// evicts the one that has been silent longest.
     fn hear(&mut self, from: NodeId, now: Time) -> &mut Peer {
         if self.peers.len() >= self.options.max_peers && !self.peers.contains_key(&from) {
             let most_silent = self.peers.iter().min_by_key(|(_, peer)| peer.heard_at).map(|(id, _)| *id);
@@ -221,7 +228,8 @@ impl<Mc: Machine<Message: Serialize + DeserializeOwned>> WireNode<Mc> {
     }
 
     fn expected(&self) -> Expected {
-        // A greeting or a fragment may be longer than a short message.
+        // The limit must also admit greetings and fragments, whose bodies can be longer than
+        // `max_message_bytes` if that is small.
         let max_body = u32::try_from(self.options.max_message_bytes() + PACKET_OVERHEAD).unwrap_or(u32::MAX);
         Expected { cluster: self.options.identity.cluster, receiver: self.options.identity.node, max_body }
     }

@@ -1,4 +1,4 @@
-//! The node that exchanges typed messages.
+//! `TypedNode`, which runs a machine behind its ledger and leaves the encoding of messages to its caller.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,11 +11,13 @@ use crate::ledger::{Ledger, LedgerOf, Output, OutputOf};
 use crate::machine::{Codec, Input, InputOf, Machine, Origin, RecordOf};
 use crate::time::Time;
 
-/// The most records of one batch, by default.
+/// The default limit for the number of records in one write batch.
 const BATCH_RECORDS: usize = 4096;
-/// The most timers of a [`Round`], and the most loopbacks and loads.
+/// The limit for the timers that expire in one [`Round`]. The same limit applies separately to its loopbacks
+/// and loads together.
 const ROUND_WORK: usize = 16;
-/// The longest time between two measurements of the disk. Other programs fill and free it as well.
+/// The longest time between two measurements of free disk space. We also measure after each write, but other
+/// programs can fill and free the disk while we are idle.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a [`TypedNode`] asks its event loop to do.
@@ -68,28 +70,31 @@ pub struct TypedNode<Mc: Machine> {
     draws: Draws,
     format: Option<Format<Mc::Message>>,
     batch_records: usize,
-    /// The buffer of the last batch, for reuse.
+    /// The emptied buffer of the last write batch, kept to save an allocation.
     spare_records: Vec<RecordOf<Mc>>,
     is_started: bool,
     round: Round,
     /// The timers that have expired in this round.
     expired: Vec<Mc::Timer>,
-    /// When to measure the disk; `None` if the machine has no use for that.
+    /// When to next ask for the free disk space. `None` if the machine does not limit its disk usage.
     measure_at: Option<Time>,
     /// The steps since [`take_steps`](Self::take_steps).
     steps: usize,
 }
 
-/// The work since `poll` last returned `None`. It is limited, because one piece can cause the next, for example while a snapshot is
-/// saved. Heartbeats must not wait for the end of that.
+/// Counts the work done since `poll` last returned `None`, which is when the event loop gets to receive
+/// messages.
 ///
-/// A machine continues long work by setting a timer again, or by answering a loopback with another. Each such step may be as long as
-/// the machine allows, so the continuation waits for the next round.
+/// A machine splits long work, such as saving a snapshot, into steps. Each step triggers the next by setting
+/// a timer again or by sending a loopback (a message to itself). If `poll` followed such a chain to its end,
+/// incoming heartbeats would wait for all of it. So the work in a round is limited, and the next step of a
+/// chain waits for the next round.
 #[derive(Default)]
 struct Round {
-    /// The loopbacks and loads.
+    /// The number of loopbacks and loads handled in this round.
     outputs: usize,
-    /// Whether a loopback has made another one ready.
+    /// Whether the last loopback has made another loopback ready. If so, further loopbacks wait for the next
+    /// round.
     has_continuation: bool,
     has_written: bool,
 }
@@ -205,7 +210,8 @@ impl<Mc: Machine> TypedNode<Mc> {
     {
         self.start(now);
         loop {
-            // Each kind of work has its own limit in a round, so none can starve another.
+            // Timers, outputs and writes each have their own limit per round, so none of them can starve the
+            // others.
             if let Some(timer) = self.due_in_round(now) {
                 self.expired.push(timer);
                 self.expire(now, |other| other == timer, || now);
@@ -229,11 +235,13 @@ impl<Mc: Machine> TypedNode<Mc> {
                     }
                 }
             } else if self.measure_at.is_some_and(|at| at <= now) {
-                // The machine learns the space before it writes more.
+                // Measure before starting the next batch, so that the machine knows the free space before
+                // more is written.
                 self.measure_at = Some(now.after(MEASURE_INTERVAL));
                 return Some(TypedAction::Measure);
             } else if !self.round.has_written
-                // A load must not see the records that were emitted after it.
+                // A ready load has been left for the next round. Don't start a write before it, because a
+                // load must not see records that were emitted after it.
                 && !self.ledger.has_ready_load()
                 && let Some(records) = self.next_batch()
             {
@@ -247,7 +255,8 @@ impl<Mc: Machine> TypedNode<Mc> {
         }
     }
 
-    /// The earliest timer that is due, and may still expire in this round.
+    /// The earliest due timer that may still fire in this round. A round fires each timer at most once, and
+    /// at most `ROUND_WORK` in total.
     fn due_in_round(&self, now: Time) -> Option<Mc::Timer> {
         let (due, timer) = self.next_timer(|timer| !self.expired.contains(&timer))?;
         (due <= now && self.expired.len() < ROUND_WORK).then_some(timer)
@@ -263,19 +272,22 @@ impl<Mc: Machine> TypedNode<Mc> {
     }
 }
 
-/// The parts of [`poll`](Self::poll). The driver calls them in its own order, since it shares its time among many nodes.
+/// The individual stages of [`poll`](Self::poll). The driver runs many nodes in one event loop, so it calls
+/// these in its own order.
 impl<Mc: Machine> TypedNode<Mc> {
-    /// Steps [`Input::Start`], unless that has happened.
+    /// Feeds [`Input::Start`] to the machine, unless it has already started.
     #[inline]
     pub(crate) fn start(&mut self, now: Time) {
         if !mem::replace(&mut self.is_started, true) {
-            // If a seed is reused, the clock may still distinguish two starts.
+            // Mix the clock into the seed, so that a node that is restarted with the same seed may still get
+            // different random numbers.
             self.draws.mix(if Mc::DRAWS_FROM_SEED_ALONE { 0 } else { now.0 });
             self.step(Input::Start, now);
         }
     }
 
-    /// The next output that leaves the node. Steps the loopbacks before it.
+    /// Returns the next send, notice or load. Any loopbacks that are queued before it are fed to the machine
+    /// first.
     #[inline]
     pub(crate) fn next_departure(
         &mut self,
@@ -291,7 +303,8 @@ impl<Mc: Machine> TypedNode<Mc> {
         }
     }
 
-    /// Group commit: the pending records, unless a batch is being written.
+    /// Begins the next write batch (group commit) and returns its records. `None` if no record is pending, or
+    /// if a batch is already being written.
     pub(crate) fn next_batch(&mut self) -> Option<Vec<RecordOf<Mc>>>
     where
         RecordOf<Mc>: Clone,
@@ -307,7 +320,7 @@ impl<Mc: Machine> TypedNode<Mc> {
         self.ledger.timers().iter().filter(|(timer, _)| wanted(*timer)).map(|(timer, due)| (due, timer)).min()
     }
 
-    /// Steps the earliest of the `wanted` timers, if it is due by `limit`. Returns whether it was.
+    /// Fires the earliest of the `wanted` timers, if it is due by `limit`. Returns whether a timer fired.
     pub(crate) fn expire(
         &mut self,
         limit: Time,
@@ -320,7 +333,8 @@ impl<Mc: Machine> TypedNode<Mc> {
         true
     }
 
-    /// The number of steps since the last call, for the driver's metrics. It lacks the loopbacks of `poll`.
+    /// The number of steps since the last call, for the driver's metrics. Loopbacks that `poll` handles are
+    /// not counted.
     pub(crate) fn take_steps(&mut self) -> usize {
         mem::take(&mut self.steps)
     }

@@ -11,7 +11,8 @@ use crate::id::NodeId;
 use crate::machine::{Capabilities, Input, InputOf};
 use crate::time::Time;
 
-/// After this many steps without coming to rest, a cluster is taken to loop forever.
+/// If the nodes are still busy after this many messages or timers, we assume that they loop forever, and
+/// panic.
 const STEPS_MAX: usize = 100_000;
 
 /// The applications of all nodes: what they do when they are notified.
@@ -48,7 +49,8 @@ pub struct Cluster<M: Testable, A = ()> {
     pub random: Random,
     /// The virtual time. [`advance`](Self::advance) moves it and expires timers; setting it expires none.
     pub now: Time,
-    /// The virtual time of each node's latest start; `None` if all nodes read the virtual time itself.
+    /// The virtual time at which each node last started, which is the zero of its clock. `None` unless
+    /// `with_restarting_clocks` was called.
     starts: Option<BTreeMap<NodeId, Time>>,
     history: History<M>,
 }
@@ -265,13 +267,16 @@ impl<M: Testable, A: Application<M>> Cluster<M, A> {
         }
     }
 
-    /// Shows the receiver the origin of the sender, as a driver does. Fixtures without random store ids are exempt.
+    /// Asks the receiver whether it admits the message, given the sender's origin, as a real driver does. The
+    /// check is skipped if either node is a test fixture with the store id 0, or if the receiver simulates an
+    /// old release that knows no origins.
     fn admits(&mut self, to: NodeId, from: NodeId, message: &M::Message) -> bool {
         let (Some(sender), receiver) = (self.nodes.get(&from), self.node(to)) else { return true };
         let is_fixture = |node: &Node<M>| node.machine.origin().is_some_and(|origin| origin.store == 0);
         let is_old =
             |node: &Node<M>| node.capabilities == Capabilities::NONE && M::CAPABILITIES != Capabilities::NONE;
-        // A test may forge a loopback.
+        // `admits` rejects a network message from a node to itself, but a test may inject one on purpose, so
+        // let it through.
         if from == to || is_fixture(sender) || is_fixture(receiver) || is_old(receiver) || !receiver.is_up() {
             return true;
         }

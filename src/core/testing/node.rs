@@ -1,4 +1,4 @@
-//! One node: a machine behind the shipped ledger, with a disk in memory.
+//! One test node: a machine behind the same ledger that production uses, with a disk in memory.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -96,7 +96,7 @@ pub struct Node<M: Testable> {
     id: NodeId,
     up: bool,
     notices: Vec<M::Notice>,
-    /// The places in `notices` of those that no call has taken.
+    /// The positions in `notices` of the notices that the test has not taken yet.
     untaken: Vec<usize>,
     check: fn(&M) -> Result<(), &'static str>,
 }
@@ -187,7 +187,8 @@ impl<M: Testable> Node<M> {
         self.check_invariants(&self.machine);
     }
 
-    /// The code that steps the machine of a [`TypedNode`](crate::node::TypedNode).
+    /// Borrows this node as `Duties`, so that tests step the machine with the same code as a
+    /// [`TypedNode`](crate::node::TypedNode).
     pub(super) fn duties(&mut self) -> Duties<'_, M, impl FnMut() -> u32> {
         let Self { id, machine, ledger, random, .. } = self;
         Duties { me: *id, machine, ledger, format: None, draw: || random.draw() }

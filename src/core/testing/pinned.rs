@@ -1,4 +1,5 @@
-//! Golden bytes for the types of an application.
+//! Lets an application pin the encoded bytes of its types in a test, to detect accidental changes of the
+//! format.
 
 use alloc::format;
 use alloc::string::String;

@@ -29,7 +29,8 @@ impl Random {
         }
     }
 
-    /// The source of one more node: another seed, or the same script.
+    /// Derives the random numbers for a new node. A seeded source gives the node a new seed, and the other
+    /// kinds are copied.
     pub(super) fn fork(&mut self) -> Self {
         match self {
             Self::Seeded(_) => Self::Seeded(self.draw()),

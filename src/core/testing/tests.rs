@@ -10,7 +10,8 @@ const SUM: CellId = CellId(0);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
-/// Adds numbers. A second later it sends the sum to the next node, which adds it to its own.
+/// A test machine that adds up numbers. A second later it sends the sum to the next node, which adds it to
+/// its own.
 #[derive(Clone, Debug)]
 struct Adder {
     me: NodeId,

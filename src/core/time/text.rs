@@ -1,5 +1,6 @@
-//! Durations in files: `"250ms"` or `"1h 30m"`, beside serde's own form. Only formats for people are affected, and only
-//! when they are read. The parser is ours, because the usual crate needs the standard library.
+//! Lets configuration files give durations as text, such as `"250ms"` or `"1h 30m"`, as well as in serde's
+//! own form. This only affects reading, and only human-readable formats. We have our own parser because the
+//! usual crate for this needs the standard library.
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -39,7 +40,7 @@ pub(crate) fn optional<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Du
     Ok(Option::<Present>::deserialize(source)?.map(|it| it.0))
 }
 
-/// A range, or one duration for both of its ends.
+/// Deserializes a `Delay` from `min` and `max`, or from a single duration that is used for both.
 #[cfg(feature = "resilience")]
 pub(crate) fn delay<'de, D: Deserializer<'de>>(source: D) -> Result<Delay, D::Error> {
     #[derive(Deserialize)]
@@ -94,7 +95,8 @@ impl<'de, T: Deserialize<'de> + From<Duration>> Visitor<'de> for TextOrFields<T>
     }
 }
 
-/// Numbers with descending units. `None` unless the sum is a whole number of nanoseconds that fits a duration.
+/// Parses numbers with units, such as `1h 30m`. The units must be in descending order. `None` if the text is
+/// invalid, is not a whole number of nanoseconds, or overflows a `Duration`.
 fn parse(text: &str) -> Option<Duration> {
     let (mut rest, mut sum, mut last_unit) = (text.trim(), 0_u128, u128::MAX);
     loop {
@@ -112,7 +114,8 @@ fn parse(text: &str) -> Option<Duration> {
     }
 }
 
-/// The longest prefix whose characters all belong, and the rest without leading spaces.
+/// Splits `text` before the first character for which `belongs` is false, and trims leading whitespace from
+/// the second part.
 fn split_while(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
     let (prefix, rest) = text.split_at(text.find(|it| !belongs(it)).unwrap_or(text.len()));
     (prefix, rest.trim_start())

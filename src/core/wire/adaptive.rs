@@ -1,10 +1,12 @@
-//! The adaptive encoding of the values of sagas: CBOR where it suits the value, and otherwise postcard with a checksum.
+//! The adaptive encoding, which sagas use for their values: CBOR if it can represent the value and is not
+//! much longer than postcard, and otherwise postcard with a checksum.
 //!
-//! Postcard alone would read the bytes of `{ account, cents }` as `{ cents, account }`. The checksum covers each item of the
-//! value with the names and positions of the fields and variants that lead to it, so such a value fails to decode.
+//! Postcard stores no field names, so after a change of the type it would silently read `{ account, cents }`
+//! as `{ cents, account }`. To prevent that, the checksum covers each item of the value together with the
+//! names and positions of the fields and variants that lead to it. Such a value then fails to decode.
 //!
-//! Each form shows how many more bytes than postcard it takes. Limits do not count those, so a value that fits as postcard fits
-//! in every form.
+//! The first bytes of an encoded value tell how much longer it is than plain postcard. Size limits do not
+//! count these extra bytes, so a value that fits as postcard fits in every form.
 //!
 //! | first byte | then |
 //! |---|---|
@@ -22,7 +24,8 @@ use super::{DecodeError, EncodeError, Encoding, VERSION, cbor, fingerprint};
 const CHECKED: u8 = 0xCC;
 const NAMED: u8 = 0xCD;
 
-/// Encodes `value` in CBOR, unless that fails or takes over `slack_bytes` more than postcard.
+/// Encodes `value` in CBOR. Falls back to postcard with a checksum if CBOR fails, or is more than
+/// `slack_bytes` longer than postcard.
 #[cfg_attr(not(feature = "std"), allow(dead_code, reason = "only the driver writes this encoding"))]
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(
     value: &T,
@@ -45,12 +48,12 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(
     Ok(with_header(CHECKED, &checksum.to_le_bytes(), &compact))
 }
 
-/// Replaces the first byte of `encoded`.
+/// Replaces the first byte of `encoded`, which names its format, with `mark` and `header`.
 fn with_header(mark: u8, header: &[u8], encoded: &[u8]) -> Vec<u8> {
     [&[mark], header, encoded.get(1..).unwrap_or_default()].concat()
 }
 
-/// Decodes `bytes`. `None` if they have another encoding.
+/// Decodes the `NAMED` and `CHECKED` forms. `None` if `bytes` starts with neither mark.
 pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Result<T, DecodeError>> {
     match bytes.split_first()? {
         (&NAMED, rest) => {
@@ -68,7 +71,8 @@ fn decode_checked<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T, D
     if is_intact { Ok(value) } else { Err(DecodeError::Lossy) }
 }
 
-/// How many more bytes than postcard this encoded value takes for its names or its checksum.
+/// How much longer `encoded` is than plain postcard, because of its field names or its checksum. Size limits
+/// exclude these bytes.
 #[cfg(feature = "saga")]
 pub(crate) fn extra_bytes(encoded: &[u8]) -> usize {
     match *encoded {

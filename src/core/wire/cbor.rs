@@ -1,9 +1,11 @@
 //! The self-describing encoding: CBOR, with a decoder that never drops stored data.
 //!
-//! serde ignores an unknown field, and fills a missing `Option` with `None`. A renamed field would so lose its value without
-//! an error. Therefore the decoded value is encoded again, and must contain everything that was stored.
+//! serde ignores an unknown field, and fills a missing `Option` with `None`. So after a field is renamed, its
+//! stored value would be lost without an error. To detect that, we encode the decoded value again, and check
+//! that the result contains everything that was stored.
 //!
-//! A message of another program is not written back. Its reader may lack whole fields, but must retain the values of the others.
+//! `UnknownFields::Ignore` relaxes this for messages from other programs, which we only read and never store
+//! again. The type may then lack whole fields, but must keep the values of the fields that it has.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,7 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::{DecodeError, EncodeError, fingerprint};
 
-/// The first byte of a value. It differs from every [`VERSION`](super::VERSION).
+/// The first byte of a CBOR value. A postcard value starts with [`VERSION`](super::VERSION) instead, so the
+/// two must never be equal.
 pub(super) const MARK: u8 = 0xCB;
 
 pub(super) fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -48,13 +51,16 @@ pub(super) fn decode_with<T: Serialize + DeserializeOwned>(
     Ok(value)
 }
 
-/// Checks that `again` has all items of `stored`. This has no type parameter, so that no program compiles it again.
+/// Checks that decoding has lost nothing: `again`, the re-encoded value, must contain all items of `stored`.
+/// This function is not generic, so that it is compiled once and not for every value type.
 fn check_retained(stored: &[u8], again: &[u8], unknown: UnknownFields) -> Result<(), DecodeError> {
     let mut retained = sorted_items(again, |_| true)?.into_iter();
     let required = match unknown {
         UnknownFields::Refuse => sorted_items(stored, |_| true)?,
         UnknownFields::Ignore => {
-            // The elements of an array share their path, and may have several types. Only some of those may lack a field.
+            // Only require the fields that survived decoding as often as they were sent. We count instead of
+            // just checking for presence, because all elements of an array have the same path but may have
+            // different types, and only some of those types may know the field.
             let known = count_fields(again)?;
             let sent = count_fields(stored)?;
             sorted_items(stored, |field| known.get(&field) >= sent.get(&field))?
@@ -64,7 +70,8 @@ fn check_retained(stored: &[u8], again: &[u8], unknown: UnknownFields) -> Result
     if is_retained { Ok(()) } else { Err(DecodeError::Lossy) }
 }
 
-/// How often each field occurs in `bytes`, by the hash of the names that lead to it.
+/// Counts how often each field occurs in `bytes`. A field is identified by the hash of its path, the field
+/// names that lead to it.
 fn count_fields(bytes: &[u8]) -> Result<BTreeMap<Option<u64>, usize>, DecodeError> {
     let mut counts = BTreeMap::new();
     sorted_items(bytes, |field| {
@@ -76,7 +83,8 @@ fn count_fields(bytes: &[u8]) -> Result<BTreeMap<Option<u64>, usize>, DecodeErro
 }
 
 fn read<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
-    // A text that the type only borrows, such as a key or a URL, must fit into this buffer.
+    // ciborium reads a string that the type only borrows, such as a key or a URL, into this buffer. Make it
+    // as large as the input, so that any string fits.
     let mut scratch = alloc::vec![0; bytes.len().max(16)];
     match ciborium::de::from_reader_with_buffer(&mut bytes, &mut scratch) {
         Ok(value) if bytes.is_empty() => Ok(value),
@@ -86,8 +94,11 @@ fn read<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
-/// A hash of each item in `bytes` with the names that lead to it. Positions in arrays do not count: a set may change its order.
-/// `includes` gets the hash of the names that lead to each field, and selects the fields.
+/// Returns a sorted list with one hash for each leaf value and map key in `bytes`. The hash also covers the
+/// item's path, the field names that lead to it. It does not cover positions in arrays, because a set may be
+/// re-encoded in a different order.
+///
+/// `includes` is called with the hash of each field's path, and the field is skipped if it returns false.
 fn sorted_items(
     bytes: &[u8],
     mut includes: impl FnMut(Option<u64>) -> bool,

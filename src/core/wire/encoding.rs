@@ -56,7 +56,9 @@ impl Encoding {
             Self::SelfDescribing | Self::Adaptive => super::cbor::encode(value, &mut bytes)?,
         }
         let read = Self::decode(&bytes);
-        // Only a self-describing format reads an `untagged` enum, whose `Serialize` does not show the variant.
+        // `compare` cannot notice if an `untagged` enum reads back as a different variant, because its
+        // `Serialize` does not show the variant. So compare the discriminants too. Postcard cannot read such
+        // enums at all, and needs no check.
         if self != Self::Postcard && read.as_ref().is_ok_and(|read| discriminant(read) != discriminant(value))
         {
             return Err(EncodeError::Unreadable);

@@ -1,8 +1,10 @@
-//! Compares two values by what their `Serialize` shows: types, names of fields and variants, and content.
+//! Hashes everything that a value's `Serialize` shows: types, names of fields and variants, and content. We
+//! compare these hashes to check that a value reads back as it was written.
 //!
-//! Equal bytes would prove too little. If a field is skipped, the bytes of its neighbour may decode as this field, and the
-//! wrong value encodes to the same bytes. They would also demand too much, because a hashed container changes its order.
-//! So the order inside sequences and maps does not count here; no decoder changes it.
+//! Comparing the encoded bytes instead would miss errors. If serialization skips a field, the bytes of the
+//! next field may be decoded as the skipped one, and that wrong value encodes to the same bytes. It would
+//! also report false errors, because a `HashMap` or `HashSet` changes its order when it is decoded. So the
+//! hash ignores the order within sequences and maps, which no decoder gets wrong.
 
 use postcard::Error;
 use serde::ser::{self, Serialize};
@@ -13,14 +15,16 @@ pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Option<u64> {
     value.serialize(Place::<false>(0)).ok()
 }
 
-/// As [`of`], to compare what two releases read from the same postcard bytes. The positions of fields and variants count too. The
-/// names of types and the widths of integers do not. This hash is stored, so it must never change.
+/// Like [`of`], but for checking that two releases read the same value from the same postcard bytes. This
+/// hash also covers the positions of fields and variants, and ignores the names of types and the widths of
+/// integers. It is stored on disk, so the algorithm must never change.
 #[cfg(feature = "cbor")]
 pub(super) fn of_layout<T: Serialize + ?Sized>(value: &T) -> Option<u64> {
     value.serialize(Place::<true>(0)).ok()
 }
 
-/// A hash of the path from the outermost value to the one that is serialised. `LAYOUT` selects the rules of `of_layout`.
+/// A serializer that returns a hash. It holds the hash of the path from the outermost value to the value
+/// being serialized. `LAYOUT` selects the rules of `of_layout`.
 #[derive(Clone, Copy)]
 struct Place<const LAYOUT: bool>(u64);
 
@@ -175,10 +179,11 @@ impl<const LAYOUT: bool> ser::Serializer for Place<LAYOUT> {
     }
 }
 
-/// The sum of the hashes of the parts of a compound value.
+/// Hashes a compound value, such as a struct or a sequence, by adding up the hashes of its parts. A sum does
+/// not depend on their order.
 struct Parts<const LAYOUT: bool> {
     place: Place<LAYOUT>,
-    /// The place of the next value of a map.
+    /// The path for the next value of a map, which is derived from the key before it.
     key: Place<LAYOUT>,
     sum: u64,
 }
@@ -190,7 +195,8 @@ impl<const LAYOUT: bool> Parts<LAYOUT> {
         Ok(())
     }
 
-    /// A place that depends on the earlier parts, so that their order counts.
+    /// The path for the next part, if order matters, as in a tuple. It mixes in the hashes of the earlier
+    /// parts, so that swapping two parts changes the result.
     #[inline]
     const fn next_place(&self) -> Place<LAYOUT> {
         Place(self.place.0 ^ self.sum)

@@ -49,9 +49,11 @@ pub const VERSION: u8 = 1;
 pub const HEADER_LEN: usize = 40;
 /// The default limit for the length of a body, in bytes.
 pub const DEFAULT_MAX_BODY: u32 = 8 << 20;
-/// The start of a keep-alive's body before a host name: no capabilities, and an invalid varint in the place of an origin.
+/// Marks a keep-alive that carries a host name. It consists of empty capabilities, and then an invalid varint
+/// where an origin would be, so that no receiver decodes an origin from it.
 const NAME_PREFIX: &[u8] = b"\0\0\0\0\0\0\0\0\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF";
-/// The length of the body of an [`origin_announcement`]. Capabilities with an origin are shorter.
+/// The fixed body length of an [`origin_announcement`]. A keep-alive that carries both capabilities and an
+/// origin is shorter, so the length distinguishes the two.
 const ORIGIN_BODY: usize = 32;
 
 /// The cluster, sender and receiver of a frame.
@@ -172,13 +174,15 @@ pub fn announcement(address: Address, capabilities: Capabilities) -> Vec<u8> {
 #[must_use]
 pub fn origin_announcement(address: Address, origin: Origin) -> Vec<u8> {
     let mut body = [0; ORIGIN_BODY];
-    // Two varints and a tag take at most 21 bytes.
+    // An `Origin` is two varints and an `Option` tag, at most 21 bytes. So it fits behind the 8 zero bytes,
+    // and this cannot fail.
     let _ = postcard::to_slice(&([0_u8; 8], origin), &mut body);
     [&Header { kind: Kind::KeepAlive, length: 32, checksum: 0, address }.to_bytes(&body)[..], &body].concat()
 }
 
-/// A keep-alive that announces the host name and port of its sender. A release without host names ignores it, whereas it would
-/// close the connection after an introduction with a name.
+/// A keep-alive that announces the host name and port of its sender. We don't put the name into an
+/// introduction frame, because an older release expects an IP address there and would close the connection.
+/// It ignores this keep-alive.
 #[cfg(feature = "std")]
 pub(crate) fn name_announcement(address: Address, name: &str) -> Vec<u8> {
     let mut out = [&[0; HEADER_LEN], NAME_PREFIX, name.as_bytes()].concat();
@@ -418,7 +422,7 @@ impl Decoder {
         self.buffer.len().saturating_sub(self.used)
     }
 
-    /// Checks the next frame and returns the range of its body.
+    /// Validates the next frame. If it is complete, returns its header and the range of its body in `buffer`.
     fn next(&self, known: impl FnOnce(NodeId) -> bool) -> Result<Option<(Header, usize, usize)>, FrameError> {
         let unread = self.buffer.get(self.used..).unwrap_or_default();
         let start = self.used.saturating_add(HEADER_LEN);

@@ -34,7 +34,9 @@ pub struct SelfDescribing<T>(Arc<Decoded<T>>);
 
 struct Decoded<T> {
     value: T,
-    /// A release with a newer `T` passes the same bytes on, so the encoding stays canonical.
+    /// The bytes that `value` was created with or decoded from. We serialize these instead of encoding
+    /// `value` again. So a release whose `T` has more fields forwards exactly the bytes that it received, and
+    /// the enclosing message stays canonical.
     bytes: ByteBuf,
 }
 

@@ -1,4 +1,5 @@
-//! A graceful stop in a cluster. The test is here because only this layer may name both a protocol and `testing`.
+//! Tests a graceful stop in a cluster. The test is here because the layering rules allow only this module to
+//! import both a protocol and `testing`.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The machine of the conformance suite.
+//! `Probe`, the machine that the conformance suite runs on the driver under test.
 
 use core::time::Duration;
 
@@ -16,7 +16,7 @@ pub(super) const REFUSED: u64 = 1_000_002;
 /// The sender turns this message into [`ADAPTED`] for a capable peer, and into 0 for another one.
 pub(super) const UNADAPTED: u64 = 1_000_004;
 pub(super) const ADAPTED: u64 = 1_000_006;
-/// The receiver draws random numbers.
+/// This message makes the receiver generate random numbers and report them.
 pub(super) const DRAW: u64 = 1_000_008;
 
 /// A machine that emits the effects in each request, and reports all other inputs at once. Odd messages are urgent.
@@ -26,7 +26,8 @@ pub(super) const DRAW: u64 = 1_000_008;
 pub struct Probe {
     recovered: Observation,
     last_request: Time,
-    /// Whether it has sent [`WITH_ORIGIN`]. That changes its origin.
+    /// Whether this node has sent [`WITH_ORIGIN`]. Doing so changes its origin, which lets the suite check
+    /// that the driver transmits the current one.
     has_shown_origin: bool,
     /// The origin that `admit_message` has seen since the last step.
     admitted: Option<Origin>,
@@ -111,6 +112,8 @@ impl Machine for Probe {
                 return script.into_iter().for_each(|effect| cx.emit(effect));
             }
         };
+        // The suite must see each input when it arrives, even while the disk is paused. The notice says
+        // nothing about pending writes, so it need not wait for them.
         cx.notify_immediate(observation);
     }
 }

@@ -1,4 +1,5 @@
-//! The rules of the conformance suite. A slow driver violates none: no rule has a deadline other than [`PATIENCE`].
+//! The rules of the conformance suite, with one test for each. A driver does not fail just for being slow,
+//! because the only deadline is the generous [`PATIENCE`].
 
 use core::time::Duration;
 
@@ -49,7 +50,8 @@ pub(super) fn run(driver: &mut dyn Driver, test: Test) -> Outcome {
 }
 
 fn stays_awake(driver: &mut dyn Driver) -> Outcome {
-    // No timer is set and no message arrives, so nothing else wakes the node after its write.
+    // No timer is set and no message arrives. So a driver that goes to sleep after the write, without
+    // checking for released outputs, never delivers the notice.
     driver.request(ONE, vec![put(1), mark(1, AfterPersist)]);
     expect(driver, ONE, &Mark(1))
 }
@@ -65,7 +67,7 @@ fn order(driver: &mut dyn Driver) -> Outcome {
 fn notices_wait(driver: &mut dyn Driver) -> Outcome {
     driver.set_disk(ONE, Disk::Paused);
     driver.request(ONE, vec![put(1), mark(1, AfterPersist)]);
-    // The rule also holds across steps.
+    // This second step writes nothing, but its notice must still wait for the record of the first.
     driver.request(ONE, vec![mark(2, AfterPersist)]);
     expect_nothing(driver, ONE)?;
     driver.set_disk(ONE, Disk::Working);
@@ -87,7 +89,8 @@ fn immediate_effects(driver: &mut dyn Driver) -> Outcome {
 }
 
 fn messages_wait(driver: &mut dyn Driver) -> Outcome {
-    // Connect first, so that an early message is not simply lost.
+    // Establish the connection first. Otherwise a message that is wrongly sent before the write completes
+    // could be lost while connecting, and we would miss the violation.
     (0..2).try_for_each(|message| transmit(driver, message, AfterPersist))?;
     driver.set_disk(ONE, Disk::Paused);
     driver.request(ONE, vec![put(1), send(TWO, 4, AfterPersist), send(TWO, 5, AfterPersist)]);
@@ -169,21 +172,23 @@ fn reconnects(driver: &mut dyn Driver) -> Outcome {
 }
 
 fn origins(driver: &mut dyn Driver) -> Outcome {
-    // Connect first: the origin then changes on an open connection.
+    // Connect first, so that the origin changes while the connection is open. This catches a driver that
+    // sends the origin only when it connects.
     transmit(driver, 0, AfterPersist)?;
     let origin = Some(probe::origin(true));
     repeat_until(driver, &[WITH_ORIGIN], AfterPersist, &Admitted(origin), 0)
 }
 
 fn admission(driver: &mut dyn Driver) -> Outcome {
-    // Several rounds, since any one message may be lost.
+    // A `REFUSED` message that is lost in the network proves nothing, so try several times.
     (1..=4).try_for_each(|round| {
         repeat_until(driver, &[REFUSED, 2 * round], AfterPersist, &Received(ONE, 2 * round), 2 * round)
     })
 }
 
 fn adaptation(driver: &mut dyn Driver) -> Outcome {
-    // Until the sender knows the capabilities, the message arrives as 0.
+    // Until the sender has learnt the receiver's capabilities, `for_peer` turns the message into 0. Ignore
+    // those, and retry until `ADAPTED` arrives.
     repeat_until(driver, &[UNADAPTED], AfterPersist, &Received(ONE, ADAPTED), 0)
 }
 
@@ -192,7 +197,8 @@ fn random_numbers(driver: &mut dyn Driver) -> Outcome {
     if first == draw(driver, TWO)? {
         return Err(format!("{ONE} and {TWO} both drew {first:?}"));
     }
-    // Time passes, for a driver that takes its seed from the clock.
+    // This call waits for a moment, so that a driver that seeds from the clock gets a new seed after the
+    // restart.
     expect_nothing(driver, ONE)?;
     restart(driver, ONE, &Started(None, Vec::new()))?;
     if first == draw(driver, ONE)? {
@@ -209,12 +215,14 @@ fn draw(driver: &mut dyn Driver, node: NodeId) -> Result<[u32; 4], String> {
     }
 }
 
-/// Sends `message` from the first node to the second until it arrives. Lower messages are late copies; higher ones are early.
+/// Sends `message` from `ONE` to `TWO` until it arrives. Messages with lower numbers are late duplicates and
+/// are ignored. A message with a higher number was released too early, which is an error.
 fn transmit(driver: &mut dyn Driver, message: u64, release: Release) -> Outcome {
     repeat_until(driver, &[message], release, &Received(ONE, message), message)
 }
 
-/// Sends `messages` from the first node to the second until that reports `expected`. Ignores the messages up to `ignored`.
+/// Resends `messages` from `ONE` to `TWO` until `TWO` reports `expected`. Received messages with a number up
+/// to `ignored` are skipped, and any other notice is an error.
 fn repeat_until(
     driver: &mut dyn Driver,
     messages: &[u64],

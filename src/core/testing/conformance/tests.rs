@@ -1,4 +1,4 @@
-//! Each rule detects a driver that violates it.
+//! Tests that each rule of the conformance suite detects a driver that violates it.
 
 use super::probe::{REFUSED, UNADAPTED};
 use super::*;

@@ -1,4 +1,5 @@
-//! The frames of a packet: a greeting before each message, and the fragments of a packet that is too long for its transport.
+//! The frames that a `WireNode` adds to its messages. A *packet* is a greeting followed by a message. A
+//! packet that is too long for the transport is split into fragments.
 
 use alloc::vec::Vec;
 
@@ -6,17 +7,19 @@ use super::{Address, Decoder, Expected, Frame, FrameError, HEADER_LEN, Kind, che
 use crate::id::NodeId;
 use crate::machine::{Capabilities, Origin};
 
-/// The longest body of a greeting: capabilities, two varints and a tag.
+/// The longest body of a greeting: 8 bytes of capabilities, and an `Origin`, which is two varints and an
+/// `Option` tag.
 const GREETING_BODY: usize = 8 + 21;
-/// The most bytes of a packet besides its message.
+/// The most bytes that a packet adds to its message: the greeting frame, and the header of the message's
+/// frame.
 pub(crate) const PACKET_OVERHEAD: usize = HEADER_LEN + GREETING_BODY + HEADER_LEN;
-/// The bytes of a fragment besides its piece.
+/// The bytes that a fragment adds to its data: a frame header, the packet number, the index and the count.
 pub(crate) const FRAGMENT_OVERHEAD: usize = HEADER_LEN + 8 + 2;
 
 /// A piece of a packet.
 #[derive(Clone, Copy)]
 pub(crate) struct Fragment<'a> {
-    /// Distinguishes the packets of one sender.
+    /// Identifies the packet that this fragment belongs to, among the packets of the same sender.
     pub(crate) packet: u64,
     pub(crate) index: u8,
     pub(crate) count: u8,
@@ -28,13 +31,15 @@ impl Fragment<'_> {
         let mut out =
             [&[0; HEADER_LEN][..], &self.packet.to_le_bytes(), &[self.index, self.count], self.piece]
                 .concat();
-        // A piece is shorter than a message, so this cannot fail.
+        // `write_header` only fails if the body length exceeds 32 bits, and `WireOptions` keeps packets
+        // shorter than that.
         let _ = write_header(Kind::Fragment, address, 0, &mut out);
         out
     }
 }
 
-/// A keep-alive with the capabilities and the origin of its sender. Its body is never empty.
+/// Encodes a greeting: a keep-alive frame with the sender's capabilities and origin. Its body is never empty,
+/// so the receiver does not mistake it for the empty keep-alive that asks for capabilities.
 pub(crate) fn greeting(address: Address, capabilities: Capabilities, origin: Option<Origin>) -> Vec<u8> {
     let mut buffer = [0; GREETING_BODY];
     let origin = origin.and_then(|origin| postcard::to_slice(&origin, &mut buffer).ok());
