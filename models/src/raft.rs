@@ -1,5 +1,14 @@
-//! Model checking of Raft: its safety and liveness properties, and the worlds (bounded clusters) in which they are
-//! checked.
+//! Model checking of Raft: its safety and liveness properties, and the worlds (bounded clusters) in which
+//! they are checked.
+//!
+//! Some terms recur in these files:
+//! - An *observed* property checks one event at one node. An *always* property checks each state of the whole
+//!   cluster. A *sometimes* property must hold in at least one state.
+//! - A property's *premise* is the situation in which it makes a claim. The checker tracks whether that
+//!   situation is reached, so that a property cannot pass vacuously without anyone noticing.
+//! - A *trial* feeds extra inputs to a copy of a node, to see how it would react (see `trial.rs`).
+//! - A *prologue* is a fixed sequence of actions that leads to the state in which the search begins.
+//! - Most worlds have quick, standard and deep *bounds*, which explore more and more states.
 
 // | file | concern |
 // |---|---|
@@ -79,7 +88,7 @@ pub use spec::{Expect, RaftSpec};
 pub use walks::{Swarm, changing_cluster, cluster};
 pub use worlds::protocol;
 
-/// A command without an application: a byte that tells commands apart.
+/// The command type when there is no application: a byte that only serves to distinguish commands.
 pub type Command = u8;
 /// The machine under check, as it is shipped.
 pub type Raft = RaftOf<NoApplication>;

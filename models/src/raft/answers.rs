@@ -1,4 +1,5 @@
-//! What the leader answers to a proposal is true, also for proposals that were appended together.
+//! Checks that a leader's answer to a proposal matches what happened to it, even if several proposals were
+//! appended as one batch.
 
 use quorate::id::RequestId;
 use quorate::ledger::Output;
@@ -12,7 +13,7 @@ use quorate_check::spec::{Observation, Property, ensure};
 /// An accepted command is at the index and in the term that the answer names. A refused one is not in the node's log.
 pub const ANSWERS_ARE_TRUE: &str = "an answer says what happened to the proposal";
 
-/// The first id of the proposals with which a simulation ends.
+/// The first request id of the `PROBE` proposals, with which a simulation tests for recovery at its end.
 const PROBES: u64 = 1 << 32;
 
 /// The command of the proposal `id`, in worlds without an application.
@@ -44,7 +45,8 @@ pub(super) fn observe<A: Application>(
 ) -> Result<(), &'static str> {
     let is_true = |output: &Output<_, Notice<A::Command>>| match output {
         Output::Notify(Notice::Accepted { id, index, term }) => {
-            // Another leader may have overwritten the entry since.
+            // Check the entry only if it still has the accepted term, because another leader may have
+            // overwritten it since.
             let entry = known_entry(seen, *index).filter(|entry| entry.term == *term);
             let requested = application.requested(*id);
             entry.zip(requested).is_none_or(|(entry, command)| entry.command() == Some(&command))

@@ -90,7 +90,8 @@ impl Application for NoApplication {
     }
 }
 
-/// Commands of several sizes: the first has two bytes, the others have one.
+/// An application whose commands differ in size, for testing limits in bytes: the first command has two
+/// bytes, and the others have one.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Sizes;
 
@@ -109,7 +110,8 @@ impl Application for Sizes {
     }
 }
 
-/// Whether the replicas of `A` have any state. Those of plain Raft have none, and its worlds check more of Raft itself.
+/// Whether the replicas of `A` have any state. If not, the world is about Raft alone, and also checks its
+/// availability properties and operator mistakes.
 pub(super) const fn has_state<A: Application>() -> bool {
     size_of::<A::Replica>() > 0
 }

@@ -34,11 +34,12 @@ pub const LEADER_STICKINESS: &str = "a node with a leader does not adopt a candi
 /// A heartbeat names no entry that its receiver may not have yet. Otherwise it could not overtake appends, and would prove
 /// losses that did not happen.
 pub const NAMES_ACKNOWLEDGED: &str = "a heartbeat names only acknowledged entries";
-/// No timer of a leader repeats entries that were sent and not acknowledged.
+/// While a leader waits for the reply to an append that probes a follower's log, its timers do not retransmit
+/// entries to that follower.
 pub const NO_REPEATED_ENTRIES: &str = "unanswered entries are not repeated";
 /// A follower is reported to have lost entries only if it was started with an older copy of its disk, and only once.
 pub const LOSSES_ARE_REAL: &str = "a follower that lost no entries is never reported";
-/// A voter that knows another store refuses a node only if the node's disk was emptied.
+/// A node's registration is rejected for having the wrong store id only if its disk was really wiped.
 pub const REGISTRATION_ACCEPTED: &str = "a node that kept its disk is not refused";
 
 type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
@@ -152,7 +153,8 @@ fn forgets_leader_in_time<A: Application>(seen: &RaftObservation<'_, A>) -> bool
             let waits = seen.timers_set.iter().rev().find(|(timer, _)| *timer == Timer::Election);
             !protects || waits.is_some_and(|(_, delay)| delay.max <= shortest)
         }
-        // The node does not ask for votes yet: it only lets others do so.
+        // On this first timeout the follower must only forget its leader, so that it can vote for others. It
+        // must not campaign yet.
         _ if protects && is_leader_timeout(seen) => {
             seen.after.leader().is_none() && sent_messages(seen).next().is_none()
         }
@@ -208,7 +210,8 @@ pub(super) fn observe_time(
         {
             timeline.mark(to, term.0);
         }
-        // A leader that asks has crashed or stepped down.
+        // Skip a pre-vote request from the receiver's own leader. That node has crashed or stepped down, so
+        // granting it is fine.
         Message::PreVote { .. } if raft.leader() != Some(from) => {
             let grants = |output: &&OutputOf<RaftOf<NoApplication>>| {
                 matches!(output, Output::Send { message: Message::PreVoteReply { granted: true, .. }, .. })

@@ -142,14 +142,15 @@ impl<A: Application> ConfigCheck<A> {
     }
 }
 
-/// The first voter leads, and has just received a command.
+/// Starts the world with the first voter as the leader, which has just received a command, and requires that
+/// the command can commit.
 fn with_command<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
     spec.starts_with_leader = true;
     spec.expect.commits = true;
     spec
 }
 
-/// The last voter may campaign in the second term.
+/// Allows a second term, in which only the last voter may campaign, and requires that it can win.
 fn with_second_term<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
     spec.max_term = 2;
     spec.expect.reelects = true;
@@ -157,7 +158,7 @@ fn with_second_term<A: Application>(mut spec: RaftSpec<A>) -> RaftSpec<A> {
     spec.with_candidates(&[(2, last)])
 }
 
-/// One request, one crash, and room for one broadcast.
+/// Allows one request, one crash, and enough messages in flight for one broadcast to all peers.
 fn limits<A>(spec: &RaftSpec<A>) -> Limits {
     let peers = spec.config.voters.len() as u64 - 1;
     Limits {

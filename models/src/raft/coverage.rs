@@ -1,5 +1,6 @@
-//! Coverage of Raft: the phases, inputs and outcomes of a node that runs should reach, and the premise of each
-//! property.
+//! Coverage of Raft: labels for the roles, inputs and outcomes of a node that the checks should reach. The
+//! predicates at the end are the premises of the safety properties: the situations in which each property is
+//! really put to the test.
 
 use quorate::ledger::Output;
 use quorate::raft::{Message, Notice, Outcome, Refusal, Rejection, Request, Role, Term, Timer};
@@ -66,7 +67,8 @@ by_term! {
 const SAME_TERM: usize = 1;
 const NEW_TERM: usize = 2;
 
-/// The worlds send requests to leaders only, with one command each. Tests cover the others.
+/// Why some combinations never occur: the worlds propose only to leaders, and only one small command at a
+/// time. Ordinary tests cover the other cases.
 const NEVER_REQUESTED: &str = "the worlds ask for one small command, and leaders only";
 
 const VOCABULARY: Vocabulary = Vocabulary {
@@ -122,7 +124,8 @@ const VOCABULARY: Vocabulary = Vocabulary {
     ],
     impossible_outcomes: &[
         (&["refused: too large", "refused: empty", "refused: unreadable"], NEVER_REQUESTED),
-        // The fuzz targets cause these.
+        // Only a faulty peer or driver causes these, so they are covered by the fuzz targets and not by the
+        // worlds.
         (
             &[
                 "rejected: not a member",

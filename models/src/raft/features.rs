@@ -1,4 +1,5 @@
-//! The features of Raft whose pairs a simulation reports.
+//! Predicates for the features of Raft that can be active in a state. A simulation reports which pairs of
+//! them it has seen active together.
 
 use quorate::raft::{Mode, Role, Status};
 

@@ -1,7 +1,9 @@
-//! Messages of a foreign cluster, which has the same cluster id and node ids and reuses an address.
+//! Checks that a node rejects the messages of a foreign cluster, which has the same cluster id and node ids
+//! and has reached it through a reused address.
 //!
-//! The worst such cluster is a twin: each of its messages fits the state of the receiver. So every message that a node
-//! receives is also tried as one of a twin, which differs only in its stores and its identity.
+//! The hardest case is a *twin* of our cluster, which differs only in its store ids and its identity, so that
+//! each of its messages fits the receiver's state. We don't model a second cluster. Instead, every message
+//! that a node receives is also tried on a copy of the node, as if the twin had sent it.
 
 use quorate::machine::{Input, Machine as _, Origin};
 use quorate::raft::Message;
@@ -10,7 +12,8 @@ use super::trial::Trial;
 use super::{Application, RaftOf, RaftSpec};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// A transport with origins admits no such message. Without origins, a foreign leader still changes nothing.
+/// `admit_message` rejects a message with a foreign origin. A foreign leader's messages change nothing even
+/// if the transport carries no origins.
 const FOREIGN_REJECTED: &str = "messages of a foreign cluster are rejected";
 
 /// The identity of the cluster under check.
@@ -28,7 +31,7 @@ pub(super) fn observe<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Re
     let mut trial = Trial::new(raft, seen.node_after.now);
     let is_rejected = match &mut message {
         _ if from == seen.node => true,
-        // To a registration, a twin is a node with an emptied disk.
+        // Skip these: registration treats a twin like a node whose disk was wiped, which other worlds cover.
         Message::Register { .. } | Message::RegisterReply { .. } => true,
         Message::AppendEntries { session, .. }
         | Message::Heartbeat { session, .. }
@@ -38,7 +41,8 @@ pub(super) fn observe<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Re
             let state = |raft: &RaftOf<A>| (raft.term(), raft.leader(), raft.last(), raft.commit());
             state(&trial.raft) == state(raft)
         }
-        // A node without an identity knows only the stores of members.
+        // A node without a cluster identity can only recognise its members, by their store ids. It cannot be
+        // expected to reject any other sender.
         _ if raft.cluster_identity().is_none() && raft.membership().get(from).is_none() => true,
         message => [Some(FOREIGN), None]
             .into_iter()

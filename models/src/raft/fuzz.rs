@@ -27,7 +27,7 @@ pub fn hostile(bytes: &[u8]) -> Outcome {
     inputs::<OneNode>(bytes)
 }
 
-/// The bytes of a node's encoding that do not depend on its limits.
+/// An upper bound for the part of a serialized node that does not grow with its log or its queues.
 const FIXED_BYTES: usize = 512;
 /// The most bytes that a pair of numbers, such as an index and a size, takes in an encoding.
 const PAIR_BYTES: usize = 20;
@@ -75,7 +75,8 @@ impl Subject for OneNode {
             Notice::Committed { first, entries } => {
                 Err(format!("{} entries from {first} on were delivered after {applied}", entries.len()))
             }
-            // The application restores the snapshot at once.
+            // The fuzzer's application restores a snapshot instantly, so it has now applied everything up to
+            // the snapshot's end.
             Notice::Restore { snapshot } => Ok(applied.max(snapshot.last.index.0)),
             _ => Ok(applied),
         }
@@ -95,8 +96,9 @@ impl Subject for OneNode {
         Ok(node.check()?)
     }
 
-    /// Checks the node's memory. It may hold only cached entries, appends in flight, uncommitted entries, pending reads,
-    /// the rounds of a lease, and the first index of each term.
+    /// Checks that the node's memory is bounded, using the size of its serialized state as a measure. That
+    /// may grow only with cached entries, appends in flight, uncommitted entries, pending reads, the rounds
+    /// of a lease, and the number of terms in the log.
     fn check_limits(&self, node: &Node) -> Result<(), String> {
         let config = node.config();
         let cached: usize = node.cached().map(|(_, entry)| PAIR_BYTES + payload_bytes(entry)).sum();

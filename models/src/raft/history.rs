@@ -1,6 +1,8 @@
-//! Ghost state for Raft's properties: the past events that they need.
+//! Ghost state for Raft's properties: a record of past events that the properties need, but that no node
+//! keeps.
 //!
-//! It is kept small, since two states that differ only in their history must both be explored.
+//! We keep it as small as possible, because two states that differ only in their history must both be
+//! explored.
 
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::raft::{Entry, Term};
@@ -10,7 +12,7 @@ use super::Command;
 use super::reads::ReadHistory;
 use super::recovery::Acknowledgements;
 
-/// A set of nodes, of the first 64.
+/// A set of nodes with ids below 64, as a bit mask.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct NodeSet(u64);
 
@@ -37,7 +39,7 @@ impl NodeSet {
         Self(self.0 & other.0)
     }
 
-    /// The first `nodes`.
+    /// The set of the nodes with ids `0..nodes`.
     pub(super) fn first(nodes: usize) -> Self {
         Self(
             u32::try_from(nodes).ok().and_then(|nodes| 1_u64.checked_shl(nodes)).unwrap_or(0).wrapping_sub(1),
@@ -92,11 +94,12 @@ pub struct History<C = Command, R = ()> {
     pub leaders: SmallVec<[(Term, NodeId); 4]>,
     /// The committed log: index 1 is first.
     pub committed: SmallVec<[CommittedEntry<C>; 4]>,
-    /// The last vote that each node has sent, by node: its term and its candidate. Removed once the node's disk is past
-    /// that term, since a disk's term never decreases (which is a property of its own).
+    /// The last vote that each node has sent, as its term and candidate, indexed by node. A vote is forgotten
+    /// once the node's disk has a later term, because the node can then never vote in that term again. A
+    /// separate check ensures that terms never decrease.
     pub votes: SmallVec<[Option<(Term, NodeId)>; 5]>,
-    /// The nodes whose disks were emptied and that have not taken part since. Committed entries count as durable on
-    /// them.
+    /// The nodes whose disks were wiped, and that have not taken part since. They count as still holding the
+    /// committed entries, because a node that stays out cannot help to elect a leader without them.
     pub emptied: NodeSet,
     /// The nodes that were started with an older copy of their disks. Entries that they acknowledged before may be
     /// lost.
@@ -194,7 +197,8 @@ impl<C, R> History<C, R> {
     }
 }
 
-/// Neither commands nor replicas name a node.
+/// Commands and replica states contain no node ids, so they only move with their nodes and need no renaming
+/// inside.
 impl<C, R: Clone> Permute for History<C, R> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.leaders.iter_mut().for_each(|(_, node)| node.permute(by));

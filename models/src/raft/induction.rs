@@ -1,8 +1,9 @@
-//! A bounded step of induction: one term of Raft, from every small set of three disks.
+//! A bounded induction step: runs one more term of Raft, starting from every combination of three small logs.
 //!
-//! A search from empty disks ends before the logs have diverged much. So this world assumes the safety properties for three terms,
-//! and checks that a fourth preserves them. [`LATER_TERMS_HAVE_COMMITTED`](super::properties::LATER_TERMS_HAVE_COMMITTED) makes
-//! one term enough: a wrong commit violates it at once, before another leader overwrites the entry.
+//! A search from empty disks runs out of states before the logs have diverged much. So this world assumes
+//! that the safety properties have held for three terms, and checks that a fourth term preserves them. One
+//! term is enough because of [`LATER_TERMS_HAVE_COMMITTED`](super::properties::LATER_TERMS_HAVE_COMMITTED): a
+//! wrong commit violates it immediately, without waiting for another leader to overwrite the entry.
 
 use super::worlds::limits;
 use super::{Expect, RaftSpec};
@@ -13,10 +14,11 @@ const MAX_ENTRIES: usize = 3;
 /// The term of each initial disk, and the latest term of an entry.
 const TERM: u64 = 3;
 
-/// The term of each entry.
+/// A log, represented by the term of each entry.
 type Log = Vec<u64>;
 
-/// An append has one entry, so that an entry of an old term is acknowledged without one of the new term.
+/// Each append holds one entry, so that an entry of an old term can be acknowledged without one of the new
+/// term, as in figure 8 of the Raft paper.
 pub(super) fn world(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec {
         initial_disks: triples().into_iter().flatten().map(|log| (TERM, log)).collect(),
@@ -27,7 +29,8 @@ pub(super) fn world(level: Level) -> (RaftSpec, Limits) {
     (spec.configured(|config| config.max_append_entries = 1), limits(2, 1, 0, 0))
 }
 
-/// The longest prefix that may be committed: its last entry is on a majority of `disks`, and on each one with a later entry.
+/// The longest log prefix that could have been committed in the past. Its last entry must be on a majority of
+/// `disks`, and on every disk that has an entry of a later term.
 pub(super) fn longest_committed(disks: &[(u64, Log)]) -> &[u64] {
     let logs = || disks.iter().map(|(_, log)| log);
     let may_be_committed = |prefix: &&[u64]| {
@@ -39,7 +42,7 @@ pub(super) fn longest_committed(disks: &[(u64, Log)]) -> &[u64] {
     prefixes.filter(may_be_committed).max_by_key(|prefix| prefix.len()).unwrap_or_default()
 }
 
-/// Every three matching logs, up to the renaming of nodes and terms.
+/// Every combination of three logs that satisfies log matching, up to the renaming of nodes and terms.
 fn triples() -> Vec<[Log; 3]> {
     let logs = extensions(&[]);
     let mut triples = Vec::new();
@@ -50,7 +53,8 @@ fn triples() -> Vec<[Log; 3]> {
             }
         }
     }
-    // Only the order of terms matters, so a triple that skips a term repeats another one.
+    // Only the order of terms matters, so a triple that skips a term number is equivalent to one that does
+    // not. Drop it.
     triples.retain(|triple| {
         let terms = triple.concat();
         terms.iter().all(|term| *term == 1 || terms.contains(&(term - 1)))
@@ -69,7 +73,8 @@ fn extensions(prefix: &[u64]) -> Vec<Log> {
     logs
 }
 
-/// A term has one leader, so its entries follow the same prefix in each log. That implies log matching.
+/// Whether two logs can coexist. A term has only one leader, so if both logs have entries of a term,
+/// everything before those entries must be equal. That implies log matching.
 fn logs_match(a: &[u64], b: &[u64]) -> bool {
     a.iter().filter(|term| b.contains(term)).all(|term| {
         let is_earlier = |other: &&u64| *other < term;

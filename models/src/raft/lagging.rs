@@ -1,4 +1,5 @@
-//! A follower that needs a snapshot holds up neither the leader's log nor its commits. Each property is a trial at the leader.
+//! Checks that a follower which needs a snapshot blocks neither the leader's log compaction nor its commits.
+//! Each property tries a request on a copy of the leader (see `trial.rs`).
 
 use std::time::Duration;
 
@@ -12,12 +13,15 @@ use super::trial::{Trial, peers, progress};
 use super::{Application, RaftOf, RaftSpec, snapshots};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// Otherwise the log grows, and the application copies its state in vain.
+/// A follower that has stopped replying does not make the leader refuse a new snapshot. Otherwise the log
+/// would keep growing, and the application would copy its state for nothing.
 const SILENCE_DELAYS_NOTHING: &str = "a silent follower delays no snapshot";
-/// Unless the change is forced. Nothing would commit until the transfer ends.
+/// A leader refuses to remove a voter if the remaining quorum would need a follower that is still receiving a
+/// snapshot, unless the change is forced. Otherwise nothing could commit until the transfer ends.
 const NEW_VOTERS_HAVE_LOG: &str = "no removal makes a quorum depend on a snapshot in transit";
 
-/// Longer than any timeout, and than any step of a clock.
+/// How far the trial advances the clock to make followers look silent. It is longer than any timeout, and
+/// than any simulated clock step.
 const SILENCE: Duration = Duration::from_secs(365 * 86_400);
 
 type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
@@ -43,7 +47,8 @@ pub(super) fn observe<A: Application>(
     ensure(needed_voter(seen).is_none_or(|node| refuses_removal(seen, node)), NEW_VOTERS_HAVE_LOG)
 }
 
-/// Neither property depends on an application.
+/// Whether to check these properties in this world. They need snapshots, and do not depend on the
+/// application, so worlds with an application skip them.
 fn applies_to<A: Application>(spec: &RaftSpec<A>) -> bool {
     !has_state::<A>() && (spec.saves_snapshots || !spec.initial_snapshots.is_empty())
 }
@@ -52,7 +57,8 @@ fn receives_snapshot<A: Application>(raft: &RaftOf<A>, node: NodeId) -> bool {
     progress(raft, node).is_some_and(|peer| matches!(peer.mode, Mode::Snapshot(_)))
 }
 
-/// A leader has read from its disk during a transfer.
+/// Whether a leader has just completed a disk read while it is sending a snapshot. The trials run only at
+/// these moments.
 fn is_transferring<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     matches!(seen.event, Event::Loaded)
         && peers(seen.after).any(|node| receives_snapshot::<A>(seen.after, node))
@@ -76,7 +82,8 @@ fn saves_after_silence<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     })
 }
 
-/// The only follower that has the log, in a cluster of three voters.
+/// In a cluster of three voters in which one follower is receiving a snapshot, the other follower, which the
+/// leader needs for a quorum.
 fn needed_voter<A: Application>(seen: &RaftObservation<'_, A>) -> Option<NodeId> {
     let members = seen.after.membership().members();
     let has_three_voters = members.len() == 3 && members.iter().all(|member| member.status == Status::Voter);

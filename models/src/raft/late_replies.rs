@@ -1,6 +1,8 @@
-//! State-space reduction: the replies that can no longer change their receiver, and so need not stay in flight.
+//! State-space reduction: identifies replies that can no longer affect their receiver, so that the checker
+//! can remove them from the network.
 //!
-//! A leader records each reply of its term as a sign of life, even a refused vote. So the kind of a reply alone never suffices.
+//! A leader records every reply of its term as a sign of life, even a rejected vote. So the type of a reply
+//! alone never shows that it has no effect.
 
 use quorate::Payload;
 use quorate::id::NodeId;
@@ -28,17 +30,19 @@ pub(crate) fn is_stale_reply<C: Payload>(raft: &Raft<C>, durable: Term, message:
     }
 }
 
-/// Whether `message` only shows a leader what it has already recorded: that `from` replies, or that its disk works.
+/// Whether `message` only tells a leader what it has already recorded: that `from` is alive, or that its disk
+/// works.
 ///
-/// This is sound only while the clock stands still, and if `from` cannot be removed and added again. Once the leadership ends, the
-/// reply is [stale](is_stale_reply).
+/// This is sound only if the clock stands still, and if `from` cannot be removed and added again, because the
+/// leader's record then stays valid. Once the leadership ends, the reply is [stale](is_stale_reply).
 pub(super) fn is_redundant_reply<C: Payload>(raft: &Raft<C>, from: NodeId, message: &Message<C>) -> bool {
     let Some(peer) = progress(raft, from).filter(|peer| peer.last_reply().is_some()) else { return false };
     match message {
         Message::PreVoteReply { term, .. } | Message::RequestVoteReply { term, granted: false, .. } => {
             *term == raft.term()
         }
-        // A granted vote was stored, but so was an acknowledged entry.
+        // A granted vote also shows that the peer's disk works. That is redundant only if the peer has
+        // already acknowledged an entry.
         Message::RequestVoteReply { term, .. } => *term == raft.term() && peer.matched > Index(0),
         Message::HeartbeatReply { term, round: 0, priority: 0, .. } => {
             *term == raft.term() && !raft.config().check_quorum
@@ -47,9 +51,11 @@ pub(super) fn is_redundant_reply<C: Payload>(raft: &Raft<C>, from: NodeId, messa
     }
 }
 
-/// For a prologue: the loss of a reply that `candidate` does not need to win. `to_raft` finds Raft's message in that of a node.
+/// For a prologue: an action that drops a vote reply which `candidate` does not need in order to win.
+/// `to_raft` extracts the Raft message from the message type of the world.
 ///
-/// Such a reply would leave no room in flight for the first appends, and a prologue ends at a step that does not fit.
+/// Such a reply would use up the bound on messages in flight, so the new leader could not send its first
+/// appends, and the prologue would end too early.
 pub(crate) fn lose_spare_vote<S: Spec, C: Payload>(
     world: &World<S>,
     candidate: &Raft<C>,

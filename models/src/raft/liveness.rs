@@ -18,8 +18,9 @@ pub const CATCHES_UP: &str = "followers catch up with their leader";
 const APPLIES: &str = "committed entries are applied";
 
 impl<A: Application> Liveness<Self> for RaftSpec<A> {
-    /// A node handles entries that it has read from disk, and a timer of a leader expires, even if the bound on messages in
-    /// flight withholds this again and again (strong fairness).
+    /// A node's pending inputs and a leader's timers get strong fairness: they eventually happen if they are
+    /// enabled again and again. Weak fairness would not be enough, because the bound on messages in flight
+    /// keeps disabling them.
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Inbox(..) | Action::Fire(_, Timer::Heartbeat | Timer::Probe, _) => Fairness::Strong,
@@ -28,7 +29,8 @@ impl<A: Application> Liveness<Self> for RaftSpec<A> {
     }
 
     fn leads_to(&self) -> Vec<LeadsTo<Self>> {
-        // These options withhold the messages by which a leader repairs a loss, or reaches its followers at all.
+        // Claim no liveness in worlds that suppress heartbeats or probes, cut links, or stop at an election.
+        // A leader there cannot reach all followers, or cannot recover from a lost message.
         if !self.has_heartbeats || !self.has_probes || !self.cut_links.is_empty() || self.ends_with_election {
             return Vec::new();
         }
@@ -47,13 +49,16 @@ impl<A: Application> Liveness<Self> for RaftSpec<A> {
             },
             LeadsTo {
                 name: APPLIES,
-                // Under some limits, the step that commits an entry always applies it too. So the claim begins before the commit.
+                // With some limits, the step that commits an entry always applies it too, so "committed but
+                // not applied" would never occur and the claim would be vacuous. So it already starts when an
+                // entry is uncommitted.
                 from: |world| has_uncommitted_entries(world) || has_unapplied_entries(world),
                 to: |world| !has_uncommitted_entries(world) && !has_unapplied_entries(world),
                 allowed_forever: is_fault_free,
             },
         ];
-        // A single node has no follower, and a node that is no member receives nothing.
+        // `CATCHES_UP` makes sense only if there are followers, and if every node is a member throughout,
+        // because a non-member receives no entries.
         let all_follow = self.config.voters.len() > 1 && self.joiners == 0 && self.member_changes.is_empty();
         claims.retain(|claim| all_follow || claim.name != CATCHES_UP);
         claims

@@ -11,17 +11,23 @@ use super::trial::{Trial, peers, progress};
 use super::{Application, HistoryOf, RaftSpec};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// Also after a truncation, the installation of a snapshot, and recovery.
+/// A node always uses the latest membership in its log, including after a truncation, a snapshot installation
+/// or a restart.
 const MEMBERS_FOLLOW_LOG: &str = "a node uses the latest members in its log";
-/// On disk and in each chunk that a leader sends.
+/// A snapshot carries the membership in effect at its last index, both on disk and in each chunk that a
+/// leader sends.
 const SNAPSHOT_MEMBERS: &str = "a snapshot has the members of its last index";
-/// At each change, and at the start. The application needs their addresses.
+/// The application is notified of the membership at each change and after each start, because it needs the
+/// members' addresses.
 const MEMBERS_NOTIFIED: &str = "the application is notified of the members in the log";
-/// The earlier members are committed, and their new voters are the old voters of the next ones.
+/// A leader appends a membership only when the previous one is committed, and the previous new voters are its
+/// old voters. So consecutive quorums overlap.
 const CHANGES_OVERLAP: &str = "voters change in committed joint steps";
-/// Elections, commits and the quorum check need both majorities. Acknowledgements stay with their members in a change.
+/// Elections, commits and check-quorum need a majority of both the old and the new voters. When a change
+/// moves members to other slots, none inherits another's acknowledgements.
 const VOTERS_DECIDE: &str = "only a quorum of voters decides";
-/// Unless the change is forced. Otherwise an operator who removes the wrong node would stop the cluster.
+/// A leader refuses a change if most of the new voters are not replying, unless it is forced. Otherwise an
+/// operator who removes the wrong node would stop the cluster.
 const NEW_VOTERS_REPLY: &str = "voters change only if most of the new ones reply";
 
 type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
@@ -87,7 +93,8 @@ fn leader_commits<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     seen.after.is_leader() && seen.after.commit() > seen.before.commit()
 }
 
-/// Whether a leader with several other voters refuses to remove the only one that still replies.
+/// Lets all peers but one fall silent on a copy of the leader, and asks to remove that one. Returns whether
+/// the leader refuses. Trivially true if it has fewer than two other voters.
 fn keeps_last_peer<C: Payload>(mut trial: Trial<C>) -> bool {
     let members = Membership::clone(trial.raft.membership());
     let Some(node) = voters(&members, MAJORITIES[1]).filter(|node| *node != trial.raft.id()).nth(1) else {
@@ -137,7 +144,8 @@ fn has_quorum<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
             || is_quorum(members, |node| matched(after, node) >= after.commit()))
 }
 
-/// Whether the quorum check deposes a leader that receives replies from all members but half of either set of voters.
+/// Whether check-quorum deposes a copy of the leader if half of the old voters are silent and all other
+/// members reply, and likewise for the new voters.
 fn needs_quorum<C: Payload>(leader: Trial<C>) -> bool {
     let raft = &leader.raft;
     let steps_down = |majority| {

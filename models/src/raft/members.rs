@@ -1,6 +1,7 @@
-//! Changes of the members: nodes that join, the requests of an operator, and who decides.
+//! Models membership changes: the nodes that join, the operator's requests, and the quorums that result.
 //!
-//! Which members are a majority is computed here and not by the crate, so that a wrong majority in the crate is found.
+//! This module computes majorities itself instead of calling the crate under test, so that a bug in the
+//! crate's quorum logic is detected.
 
 use std::sync::Arc;
 
@@ -41,7 +42,8 @@ impl<A: Application> RaftSpec<A> {
             || self.script.iter().flatten().any(|call| matches!(call, Call::Change(_)))
     }
 
-    /// The next step of the changes that precede a script, once the leader is idle.
+    /// For the prologue: the next action that carries out `member_changes` before the script begins. That is
+    /// the next request, or the probe timer if a learner is waiting for promotion.
     pub(super) fn prepare_members(&self, world: &World<Self>) -> Option<ActionOf<Self>> {
         let leader = world.machines().find(|raft| raft.is_leader() && self.checks_reads)?;
         if leader
@@ -71,14 +73,16 @@ impl<A: Application> RaftSpec<A> {
     /// The next request of the operator, if `leader` can carry it out now.
     pub(super) fn next_change(&self, world: &World<Self>, leader: &RaftOf<A>) -> Option<Request<A::Command>> {
         let asked = usize::try_from(world.spent().requests).unwrap_or(usize::MAX);
-        // A saved snapshot counts as a request, too.
+        // The request count also includes saving a snapshot, so allow for one of those.
         let asked = if self.saves_snapshots { asked.saturating_sub(1) } else { asked };
         let changes = self.member_changes.get(asked).filter(|_| !leader.is_changing_members())?;
         Some(forced(changes))
     }
 }
 
-/// A search forces its changes, since the times of replies are no part of a state. Simulations do not.
+/// A request for `changes` that skips the check for live voters. Exhaustive searches use it, because that
+/// check depends on when each peer last replied, and they do not model those times. Simulations send unforced
+/// changes.
 pub(super) fn forced<C>(changes: &[MemberChange]) -> Request<C> {
     Request::ChangeMembers { id: REQUEST, changes: [changes, &[MemberChange::Force]].concat() }
 }
@@ -101,13 +105,13 @@ pub(super) fn committed<C, R>(history: &History<C, R>) -> Option<(Index, &Member
     committed_up_to(history, Index(u64::MAX))
 }
 
-/// The same among the entries up to `last`.
+/// The latest committed membership at or before `last`, and its index.
 pub(super) fn committed_up_to<C, R>(history: &History<C, R>, last: Index) -> Option<(Index, &Membership)> {
     let entries = history.committed.iter().take(usize::try_from(last.0).unwrap_or(usize::MAX));
     entries.enumerate().rev().find_map(|(before, chosen)| members_in((before as u64 + 1, &chosen.entry)))
 }
 
-/// The members in a node's log, once its pending records are durable.
+/// The membership entries that a node's log will have once its pending records are durable.
 pub(super) fn logged<A: Application>(node: &Node<RaftSpec<A>>) -> Vec<(Index, &Membership)> {
     let mut all: Vec<_> = node.disk().log(LOG).filter_map(members_in).collect();
     for record in node.pending_records() {
@@ -140,14 +144,15 @@ pub(super) fn has_joining<C: Payload>(raft: &Raft<C>) -> bool {
     raft.membership().members().iter().any(|member| member.status == Status::Joining)
 }
 
-/// Whether the nodes that `agree` are both majorities.
+/// Whether the nodes that `agree` are a majority of both the old and the new voters.
 pub(super) fn is_quorum(members: &Membership, agree: impl Fn(NodeId) -> bool) -> bool {
     MAJORITIES.into_iter().all(|majority| {
         voters(members, majority).filter(|node| agree(*node)).count() > voters(members, majority).count() / 2
     })
 }
 
-/// A test of lost nodes: whether the others are a quorum of the committed members, and of later ones in any log.
+/// Returns a predicate on a set of lost nodes: whether the remaining nodes form a quorum of the committed
+/// membership, and also of every later membership in any node's log.
 pub(super) fn has_quorum_without<A: Application>(world: &World<RaftSpec<A>>) -> impl Fn(&[NodeId]) -> bool {
     let since = committed(world.history()).map_or(Index(0), |(index, _)| index);
     let logs = world
@@ -164,10 +169,12 @@ pub(super) fn has_quorum_without<A: Application>(world: &World<RaftSpec<A>>) -> 
     }
 }
 
-/// Who must hold the committed entries: for each set of voters, the last index that a majority of it must hold.
+/// Which voters must hold the committed entries. Returns the new and the old voters, each with the index up
+/// to which a majority of them must hold the log.
 ///
-/// The new voters hold all committed entries. The old ones hold the entries up to the latest committed members: after these,
-/// a leader may have appended the end of the joint change, which needs the new ones only.
+/// A majority of the new voters must hold all committed entries. The old voters only need to hold those up to
+/// the latest committed membership entry. After that entry, a leader may have ended the joint change, and
+/// then commits with the new voters alone.
 pub(super) fn holders<A: Application>(world: &World<RaftSpec<A>>) -> [(NodeSet, Index); 2] {
     let all = Index(u64::MAX);
     let Some((index, members)) = committed(world.history()) else {
@@ -222,7 +229,8 @@ pub(super) fn any_change<C>(nodes: &[NodeId], dice: &mut Rng) -> Request<C> {
     Request::ChangeMembers { id: REQUEST, changes }
 }
 
-/// A change that fits the status of a random node, as `raft` knows it.
+/// A random change that is likely to be accepted, because it suits the status that `raft` has on record for
+/// the chosen node.
 pub(super) fn fitting_change<C: Payload>(raft: &Raft<C>, nodes: &[NodeId], dice: &mut Rng) -> Request<C> {
     let node = dice.pick(nodes).copied().unwrap_or_default();
     let replaces =
@@ -241,7 +249,8 @@ pub(super) fn fitting_change<C: Payload>(raft: &Raft<C>, nodes: &[NodeId], dice:
     Request::ChangeMembers { id: REQUEST, changes }
 }
 
-/// As many changes as a walk has requests, of every kind. Some are refused, depending on those before.
+/// A cycle through every kind of membership change, with one for each request of a random walk. Some will be
+/// refused, depending on which earlier ones took effect.
 pub(super) fn every_kind_of_change() -> Vec<Vec<MemberChange>> {
     let kinds = [
         vec![add(2), promote(2, None)],
@@ -265,13 +274,14 @@ fn changing(nodes: u64, joiners: u64, terms: u64, changes: &[&[MemberChange]]) -
     RaftSpec { joiners, member_changes, starts_with_leader: true, ..RaftSpec::new(nodes, terms) }
 }
 
-/// One voter, and a node that first learns and then votes.
+/// The smallest membership change: a single voter adds a learner, and promotes it.
 pub(super) fn learner(level: Level) -> (RaftSpec, Limits) {
     let spec = changing(1, 1, 2, &[&[add(1), promote(1, None)]]);
     (spec, limits(2, by_level(level, 1, 2, 2), by_level(level, 0, 1, 1), 1))
 }
 
-/// As [`learner`], but the new node may need a snapshot. It may contain the change, or not.
+/// Like [`learner`], but the new node may have to catch up from a snapshot, which may or may not contain the
+/// membership change.
 pub(super) fn learner_snapshot(level: Level) -> (RaftSpec, Limits) {
     let spec = learner(level).0.configured(|config| config.trailing_entries = 0).without_heartbeats();
     (
@@ -280,20 +290,22 @@ pub(super) fn learner_snapshot(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// A new node replaces a voter.
+/// A new node replaces one of two voters, so the old and the new majority differ during the joint change.
 pub(super) fn joint(level: Level) -> (RaftSpec, Limits) {
     let spec = changing(2, 1, 2, &[&[add(2), promote(2, Some(NodeId(1)))]]);
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 1))
 }
 
-/// The leader removes itself.
+/// The leader removes itself. It must commit the change without counting its own vote in the new majority,
+/// and then hand over.
 pub(super) fn membership(level: Level) -> (RaftSpec, Limits) {
     let spec = changing(3, 0, 2, &[&[remove(0)]]);
     let spec = RaftSpec { expect: Expect { reelects: true, ..Expect::default() }, ..spec };
     (spec.without_heartbeats(), limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 1))
 }
 
-/// A member is removed, dropped from the list, and added again in one term. Its replies may arrive late.
+/// A member is removed, dropped from the list, and added again, all in one term. Late replies from before its
+/// removal must not count afterwards.
 pub(super) fn rejoin(level: Level) -> (RaftSpec, Limits) {
     let drops = MemberChange::Move { node: NodeId(0), address: quorate::Run::EMPTY };
     let changes: [&[MemberChange]; 3] = [&[remove(1)], &[drops], &[add(1)]];

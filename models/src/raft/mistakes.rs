@@ -1,5 +1,5 @@
-//! Operator errors when a Raft node is started (emptied, outdated or wrong disk, wrong peers), and how many of them a
-//! cluster survives.
+//! Models an operator who starts a Raft node wrongly: with a wiped disk, an older copy of its disk, another
+//! node's disk, or the wrong voters. Also defines which of these mistakes a cluster must survive.
 
 use std::sync::Arc;
 
@@ -17,12 +17,14 @@ use quorate_check::node::ImageOf;
 use quorate_check::spec::{Event, Observation, Property};
 use quorate_check::world::{FoundState, Limits, Mistake, World, disk_of};
 
-/// The identity on a disk names its node and the voters.
+/// Recovery fails if the node id or the voters recorded on the disk differ from the configuration.
 const WRONG_START_REFUSED: &str = "a start with another node's disk or other voters is refused";
 
-/// A store after the node's first step: with an id of its own, and not registered.
+/// A disk as it is after a new node's first step: it has a store id, but has not registered it with the other
+/// voters.
 ///
-/// A real node draws the id at random. Here it is a parameter, since the model checker cannot try all ids.
+/// A real node generates the id at random. Here it is a parameter, because the model checker cannot try all
+/// ids.
 pub(super) fn new_disk<A: Application>(
     spec: &RaftSpec<A>,
     node: NodeId,
@@ -46,7 +48,8 @@ pub(super) fn wrong_start<A: Application>(
     disk: &ImageOf<RaftSpec<A>>,
     applied: u64,
 ) -> Option<FoundState<RaftSpec<A>>> {
-    // Not offered with an application: its losses would have to be part of the history.
+    // Don't offer mistakes if the application has state, because the history would then have to model what
+    // the application loses along with the disk.
     if has_state::<A>() {
         return None;
     }
@@ -60,7 +63,9 @@ pub(super) fn wrong_start<A: Application>(
         }
         Mistake::OlderDisk(lost) => {
             let kept = disk.last_index(LOG)?.checked_sub(lost)?;
-            // An older copy of the whole disk would have an earlier snapshot, or none. The present one must fit the log.
+            // We build the older copy by truncating the log, and keep the current snapshot. Skip the case in
+            // which the snapshot would then end after the log, because a real older copy could not look like
+            // that.
             if matches!(disk.get(SNAPSHOT), Some(Cell::Snapshot { snapshot, .. }) if snapshot.last.index.0 > kept)
             {
                 return None;
@@ -85,15 +90,17 @@ pub(super) fn wrong_start<A: Application>(
     }
 }
 
-/// The term of an entry that the node may have had at `index` before the present one, which replaced it: one between the
-/// terms of the entries there and before.
+/// Invents a term for an entry that the node could have had at `index`, before the current entry overwrote
+/// it. The term lies strictly between the terms of the previous entry and the current one. `None` if there is
+/// no such term.
 fn overwritten_term<A: Application>(disk: &ImageOf<RaftSpec<A>>, index: u64) -> Option<Term> {
     let term_at = |index| disk.entry(LOG, index).map_or(0, |entry| entry.term.0);
     let term = term_at(index).checked_sub(1)?;
     (term > term_at(index - 1)).then_some(Term(term))
 }
 
-/// The configuration names wrong peers: the node is alone or, if it really is alone, has a peer.
+/// A copy of `config` with the wrong voters: only `node`, or an additional peer if `node` really is the only
+/// voter.
 fn with_other_peers(config: &Config, node: NodeId) -> Config {
     let mut config = config.clone();
     config.voters = if config.voters.len() > 1 { vec![node] } else { vec![node, NodeId(node.0 + 1)] };
@@ -102,12 +109,13 @@ fn with_other_peers(config: &Config, node: NodeId) -> Config {
 
 /// Whether Raft promises to survive this mistake at `node`.
 ///
-/// - A minority of the disks may be emptied. Those nodes never take part again, and every quorum of the others includes
-///   a node that has the committed entries.
-/// - An older copy of a disk may lack entries that are committed and on a majority of disks without it. It must not
-///   lack an acknowledged entry that is not committed yet: the leader still counts the acknowledgement. An overwritten
-///   entry in the copy is invented, so no real leader may have had that term.
-/// - A start that recovery refuses does no harm.
+/// - A minority of the disks may be wiped. Those nodes never take part again, and every quorum of the others
+///   includes a node that has the committed entries.
+/// - An older copy of a disk may lack entries that are committed, if a majority of all disks still has
+///   them. It must not lack an acknowledged entry that is not committed yet, because the leader still counts
+///   the acknowledgement. If the copy contains an invented entry (see `overwritten_term`), no real leader may
+///   have had that term.
+/// - A start that recovery rejects does no harm.
 pub(super) fn survives<A: Application>(world: &World<RaftSpec<A>>, node: NodeId, mistake: Mistake) -> bool {
     let (history, voters) = (world.history(), world.nodes().len());
     let minority = voters.saturating_sub(1) / 2;
@@ -134,8 +142,8 @@ pub(super) fn survives<A: Application>(world: &World<RaftSpec<A>>, node: NodeId,
     }
 }
 
-/// Records the disks that lost data. A node that takes part again on an emptied disk counts as any other, so a
-/// committed entry that was on its old disk counts as missing there.
+/// Records in the history which disks have lost data. If a node with a wiped disk ever completes
+/// registration, it loses its exemption, so the properties then notice the committed entries that it lacks.
 pub(super) fn record_disk_loss<A: Application>(
     seen: &Observation<'_, RaftSpec<A>>,
     history: &mut HistoryOf<A>,
@@ -180,7 +188,8 @@ pub(super) fn observe<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Re
     if contradicts_identity(seen) == Some(false) { Err(WRONG_START_REFUSED) } else { Ok(()) }
 }
 
-/// Whether a start that contradicts the identity on the disk was refused; `None` if this is no such start.
+/// For a start with another node's disk or the wrong voters, whether recovery rejected it. `None` for any
+/// other event.
 fn contradicts_identity<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Option<bool> {
     match seen.event {
         Event::WrongStart { mistake: Mistake::DiskOf(_) | Mistake::OtherPeers, refused } => Some(refused),
@@ -188,15 +197,15 @@ fn contradicts_identity<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> 
     }
 }
 
-/// One term, in which a leader commits its first entry and an operator starts one node by mistake. It may be any node,
-/// at any time.
+/// Checks that one operator mistake does no harm. In a single term, a leader commits its first entry, and any
+/// one node may be started wrongly at any time.
 pub(super) fn emptied_disk(level: Level) -> (RaftSpec, Limits) {
     let limits = Limits { requests: Some(0), ..Limits::faults(2, by_level(level, 0, 0, 1), 0) };
     (RaftSpec::new(3, 1), Limits { wrong_starts: Some(1), ..limits })
 }
 
-/// A leader commits its first entry, and an operator starts one node with an older copy of its disk. The copy has another
-/// entry at that index.
+/// A leader commits its first entry, and one node is restarted from an older copy of its disk that has a
+/// different entry at that index. That node must not take the old entry for the committed one.
 pub(super) fn older_disk(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { has_probes: level != Level::Quick, ..RaftSpec::new(3, 3) };
     let spec = spec.with_initial_disks(&[(2, &[1][..]); 3]).with_candidates(&[(3, 0)]);
@@ -204,7 +213,8 @@ pub(super) fn older_disk(level: Level) -> (RaftSpec, Limits) {
     (spec.configured(|config| config.eager_commit = true), Limits { wrong_starts: Some(1), ..limits })
 }
 
-/// Nodes with new stores, which register with each other before any of them takes part.
+/// The first start of a cluster: the nodes have new stores, and must register with each other before any of
+/// them takes part.
 pub(super) fn first_start(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { has_new_stores: true, ..RaftSpec::new(3, 1) };
     (
@@ -213,7 +223,7 @@ pub(super) fn first_start(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// Nodes with new stores, one of which is emptied at any time.
+/// Like `first_start`, but one disk may be wiped at any time, even in the middle of registration.
 pub(super) fn first_start_emptied(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { has_new_stores: true, ..RaftSpec::new(3, 1) };
     let limits = Limits { requests: Some(0), ..Limits::faults(by_level(level, 2, 2, 3), 0, 0) };

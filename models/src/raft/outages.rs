@@ -1,7 +1,8 @@
-//! States from which a cluster would never recover. Each property is a trial of a future without faults.
+//! Finds states from which a cluster would never recover. Each property runs a trial: it plays a future
+//! without faults on copies of the nodes, and checks that they make progress.
 //!
-//! Timers may split votes for ever, so the election of a leader is no liveness property. That a leader *can* be elected
-//! is a property of each state.
+//! "A leader is eventually elected" cannot be a liveness property, because unlucky timers can split the vote
+//! forever. Instead we check in each state that a leader *can* be elected.
 
 use std::collections::VecDeque;
 
@@ -17,16 +18,18 @@ use super::{Application, RaftOf, RaftSpec};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
-/// Whichever nodes are lost during a change, the others can elect a leader if they are a quorum of all members that may count.
+/// If nodes are lost during a membership change, the survivors can elect a leader, provided that they form a
+/// quorum of every membership that may be in effect.
 pub(super) const ELECTABLE: &str = "every quorum can elect a leader";
-/// A leader that stepped down because of a slow read or write does not stay out.
+/// A leader that stepped down because its disk hung campaigns again once the disk responds.
 const CAMPAIGNS_AGAIN: &str = "a voter whose disk works again campaigns";
-/// Proposals never pause, and a round trip takes longer than a heartbeat interval.
+/// A learner is promoted even if proposals never pause and a round trip takes longer than a heartbeat
+/// interval, so that it never has the whole log.
 const PROMOTED_UNDER_LOAD: &str = "a learner that keeps pace with the voters is promoted";
 
 /// How often the timer of each node expires in a trial.
 const TIMEOUTS: usize = 12;
-/// The heartbeat intervals of a round trip under load.
+/// The duration of a round trip in the trial under load, in heartbeat intervals.
 const ROUND_TRIP: usize = 2;
 
 type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
@@ -39,10 +42,11 @@ pub(super) fn properties<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<Raf
     if !has_state::<A>() {
         all.push(Property::observed(CAMPAIGNS_AGAIN).with_premise(|seen, _| disk_has_finished(seen)));
     }
-    // A simulation tries elections only after a log has changed.
+    // This is for exhaustive searches. A simulation is too long to run the trial in every state, so it calls
+    // `is_electable` only after a log has changed (see `observe_time`).
     if !spec.member_changes.is_empty() {
         let holds = |world: &World<RaftSpec<A>>| {
-            // Trials are costly, so they wait until all nodes have finished their writes.
+            // The trial is expensive, so skip states in which a node still has pending writes or inputs.
             world.nodes().iter().any(|node| node.ledger.has_pending() || !node.inbox.is_empty())
                 || is_electable(world)
         };
@@ -64,7 +68,8 @@ pub(super) fn observe<A: Application>(
     }
 }
 
-/// Checks [`ELECTABLE`], for nodes that restart from their disks.
+/// Checks [`ELECTABLE`]: restarts a copy of each node from its disk, and tries an election among every subset
+/// of survivors that forms a quorum.
 pub(super) fn is_electable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     if !world.machines().any(RaftOf::<A>::is_changing_members) {
         return true;
@@ -82,10 +87,11 @@ pub(super) fn is_electable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     })
 }
 
-/// The election timers of `nodes` expire in turn, and all messages between them arrive before the next expiry.
+/// Whether `nodes` elect a leader under ideal conditions: their election timers fire in turn, and all
+/// messages are delivered before the next timer.
 fn elects<A: Application>(world: &World<RaftSpec<A>>, mut nodes: Vec<Trial<A::Command>>) -> bool {
     let ids: Vec<_> = nodes.iter().map(|trial| trial.raft.id()).collect();
-    // Each node tries twice in a row, since its first campaign may only teach it the term of the others.
+    // Fire each node's timer twice in a row, because its first campaign may only teach it the current term.
     for first in ids.repeat(TIMEOUTS / 2).into_iter().flat_map(|id| [id; 2]) {
         let mut inputs = VecDeque::from([(first, Input::Timer(Timer::Election))]);
         while let Some((id, input)) = inputs.pop_front() {
@@ -101,7 +107,8 @@ fn elects<A: Application>(world: &World<RaftSpec<A>>, mut nodes: Vec<Trial<A::Co
     false
 }
 
-/// A follower with a vote receives the last result that its disk owed it.
+/// Whether a follower with a vote has just received the result of a disk read or write, and has no further
+/// disk operation pending.
 fn disk_has_finished<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     let is_own = matches!(seen.event, Event::Received { from, .. } if from == seen.node);
     (is_own || matches!(seen.event, Event::Loaded))
@@ -125,7 +132,8 @@ fn promoting<A: Application>(raft: &RaftOf<A>) -> impl Iterator<Item = NodeId> {
     members.filter(|member| matches!(member.status, Status::Promoting { .. })).map(|member| member.node)
 }
 
-/// A leader has committed entries, and a learner waits for its vote. A leader without a vote leaves that to its successor.
+/// Whether a leader has just committed entries while a learner waits for promotion. A leader that has lost
+/// its own vote is excluded, because it leaves the promotion to its successor.
 fn awaits_promotion<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     let raft = seen.after;
     raft.is_leader()

@@ -1,4 +1,6 @@
-//! Small worlds in which two features meet. Trials supply most reads and elections, so one term is usually enough.
+//! Small worlds that each test the interaction of two features. One term is usually enough, because the
+//! properties try reads and elections on copies of the nodes (see `trial.rs`), so the search need not contain
+//! them.
 
 use quorate::Run;
 use quorate::id::NodeId;
@@ -12,7 +14,7 @@ use super::worlds::limits;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
-/// The step of a script in which an application saves a snapshot.
+/// An empty step of a script, which means that an application may save a snapshot.
 const SAVE: &[Call] = &[];
 
 /// Adds the worlds of this module.
@@ -35,11 +37,13 @@ fn under_lease(nodes: u64, script: &[&[Call]]) -> RaftSpec {
     RaftSpec { ends_with_election: false, ..leased(led(nodes, &[0], script)) }
 }
 
-/// A change that leaves the voters as they are.
+/// A membership change that only updates an address, and leaves the voters as they are.
 fn new_address() -> Call {
     Change(vec![MemberChange::Move { node: NodeId(0), address: Run::one(1) }])
 }
 
+/// A learner forwards a read, or the leader transfers its leadership, while leases are on. The learner's
+/// promises must not count towards the lease.
 fn lease_learner(level: Level) -> (RaftSpec, Limits) {
     let spec = under_lease(2, &[&[Read(2), Transfer(1)]]);
     let spec = RaftSpec { joiners: 1, member_changes: vec![vec![add(2)]], ..spec };
@@ -49,13 +53,17 @@ fn lease_learner(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
+/// While leases are on, a transfer or a read is followed by a change that takes away a vote. The change must
+/// not restore a lease that the transfer has revoked, and a leader without a vote must not count itself
+/// towards the quorum for a read.
 fn lease_changes(level: Level) -> (RaftSpec, Limits) {
     let demote = |node| Change(vec![MemberChange::Demote { node: NodeId(node) }]);
     let spec = under_lease(2, &[&[Transfer(1), Read(0)], &[demote(0), demote(1), Change(vec![remove(0)])]]);
     (spec, limits(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0, 2))
 }
 
-/// A learner that has promised nothing moves to the slot of a removed voter.
+/// Dropping a removed voter from the list of members moves a learner into its slot. The learner has promised
+/// nothing, and must not inherit that voter's promise.
 fn lease_slots(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec {
         member_changes: vec![vec![add(2)]],
@@ -66,23 +74,28 @@ fn lease_slots(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(by_level(level, 1, 2, 2), by_level(level, 0, 0, 1), 0, 3))
 }
 
-/// One voter, and a new node that may need its snapshot.
+/// Adds a node that joins later, and lets applications save snapshots without trailing entries, so that the
+/// new node may need a snapshot.
 fn joining(spec: RaftSpec) -> RaftSpec {
     RaftSpec { joiners: 1, saves_snapshots: true, ..spec }.configured(|config| config.trailing_entries = 0)
 }
 
+/// A new node makes a lease promise and installs a snapshot. The promise must still bind it afterwards.
 fn lease_snapshot(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(under_lease(1, &[SAVE, &[Change(vec![add(1)])]]));
     (spec, limits(2, by_level(level, 0, 1, 1), 0, 2))
 }
 
+/// The leader starts a transfer on its own, because the other voter has a higher priority. It must give up
+/// its lease as it does for a requested transfer.
 fn lease_priorities(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { priorities: vec![0, 1], ..leased(led(2, &[0, 1], &[])) };
     let spec = spec.configured(|config| (config.pre_vote, config.check_quorum) = (true, true));
     (spec, limits(by_level(level, 1, 2, 2), 1, 0, 0))
 }
 
-/// The learner reaches only the first leader.
+/// A learner forwards reads to a leader that has been deposed, and cannot hear from the new one. The reads
+/// must not be answered with a stale index.
 fn deposed_reads(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec {
         joiners: 1,
@@ -94,18 +107,24 @@ fn deposed_reads(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 1, 1), 3))
 }
 
+/// A snapshot is saved around two membership changes. It must contain the membership in effect at its last
+/// index.
 fn members_snapshot(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(led(1, &[0], &[&[new_address()], &[Change(vec![add(1)])], SAVE]));
     (spec, limits(by_level(level, 1, 2, 2), 1, 0, 3))
 }
 
-/// The learner may install three snapshots. The first and the third have the same log of chunks. The last request reads one.
+/// The learner may install three snapshots in a row, so the first and the third use the same log of chunks. A
+/// late disk read from the first must not be taken for a chunk of the third. The last request lets the
+/// application read a chunk.
 fn late_chunks(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(led(1, &[0], &[SAVE, &[Change(vec![add(1)])], SAVE, &[Propose], SAVE]));
     (RaftSpec { has_probes: true, ..spec }, limits(by_level(level, 1, 1, 2), by_level(level, 0, 0, 1), 0, 6))
 }
 
-/// Begins when only the first leader has the joint members. Above quick bounds, it campaigns again, and then the learner does.
+/// Checks that a leader can still be elected if a learner's promotion is interrupted. The search begins when
+/// only the first leader has the joint membership entry. Above quick bounds, that node campaigns again later,
+/// and then the learner does.
 fn promotion(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec {
         joiners: 1,
@@ -116,7 +135,9 @@ fn promotion(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(3, by_level(level, 0, 0, 1), 0, 1))
 }
 
-/// The leader reads chunks and entries for the only follower that it reaches.
+/// The leader must read chunks and entries from disk for the only follower that it can reach, and the disk
+/// timer may fire during these reads. A leader that steps down for that reason must campaign again once its
+/// disk responds.
 fn slow_disk(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec {
         initial_snapshots: vec![1, 1, 0],

@@ -23,8 +23,8 @@ use quorate_check::world::World;
 
 /// At most one leader is elected in a term.
 pub const ELECTION_SAFETY: &str = "election safety";
-/// A node leads only a term that its disk has, with its vote for itself. Otherwise it could lead the same term again
-/// after a crash, with other entries.
+/// A node becomes leader only once the term and its vote for itself are on its disk. Otherwise it could lead
+/// the same term again after a crash, and write different entries.
 pub const LEADS_DURABLE_TERM: &str = "no leader's term is newer than its disk";
 /// A leader never overwrites or deletes its own entries.
 pub const LEADER_APPEND_ONLY: &str = "leader append-only";
@@ -38,8 +38,8 @@ pub const STATE_MACHINE_SAFETY: &str = "state-machine safety";
 pub const ONE_VOTE_PER_TERM: &str = "at most one vote per term, across crashes";
 /// Committed entries, and so all acknowledged ones, are on the disks of a quorum.
 pub const COMMITTED_DURABLE: &str = "committed entries are durable on a quorum";
-/// The last committed entry is on each disk that has an entry of a later term. Together with [`COMMITTED_DURABLE`], this means that
-/// a node without that entry cannot be elected.
+/// Every disk that has an entry of a later term than the last committed entry also has that committed entry.
+/// Together with [`COMMITTED_DURABLE`], this means that a node without the committed entry cannot be elected.
 pub const LATER_TERMS_HAVE_COMMITTED: &str = "a log with a later term has the last committed entry";
 /// An acknowledgement is sent only once the sender's log, up to the acknowledged index, is durable and equals the
 /// leader's.
@@ -54,7 +54,8 @@ pub const DELIVERED_IN_ORDER: &str = "committed entries are delivered in order, 
 pub const REPLICAS_AGREE: &str = "replicas that applied the same entries have the same state";
 /// A node rejects no message of a correct node with a registered store.
 pub const NEVER_REJECTED: &str = "correct nodes never reject each other's messages";
-/// A snapshot replaces committed entries only, is complete on disk, and the application reads what another one saved.
+/// A snapshot covers only committed entries, and is complete on disk. The chunks that an application reads
+/// are the ones that were saved, on whichever node.
 pub const SNAPSHOTS_COMMITTED: &str = "a snapshot contains what was committed";
 /// The invariants that a node can check itself hold.
 pub const INVARIANTS: &str = "a node's own invariants";
@@ -101,7 +102,8 @@ pub(super) fn all<A: Application>(spec: &RaftSpec<A>) -> Vec<Property<RaftSpec<A
     if expect.reelects {
         all.push(Property::sometimes("another leader is elected", |world| world.history().leaders.len() > 1));
     }
-    // Replicas without state always agree. Whether a leader stays in office does not depend on an application.
+    // Replicas without state trivially agree. The availability properties do not depend on the application,
+    // so they are listed only for plain Raft.
     if has_state::<A>() {
         all.push(Property::always(REPLICAS_AGREE, replicas_agree).with_premise(applies_more));
     } else {
@@ -146,14 +148,16 @@ pub(super) fn observe<A: Application>(
     ensure(seen.after.check().is_ok(), INVARIANTS)
 }
 
-/// Whether `node` rejects a message of a peer. To reject the store of a node whose disk was emptied is correct.
+/// Whether `output` reports that `node` has rejected a peer's message. `OtherStore` is excluded, because
+/// rejecting a node whose disk was wiped is correct.
 fn is_rejection<M, C>(node: NodeId, output: &Output<M, Notice<C>>) -> bool {
     matches!(output, Output::Notify(Notice::Rejected { from, reason })
         if *from != node && *reason != Rejection::OtherStore)
 }
 
-/// Votes in terms that a disk is past can be removed: a node's term never decreases (which is checked), and recovery
-/// begins with the disk's term.
+/// Forgets a node's vote once its disk has a later term, to keep the history small. The node cannot vote in
+/// the old term again, because its term never decreases (which is checked), and recovery starts from the
+/// disk's term.
 fn record_durable_terms<A: Application>(seen: &Observation<'_, RaftSpec<A>>, history: &mut HistoryOf<A>) {
     for record in seen.durable {
         if let Record::Put { cell: HARD_STATE, value: Cell::HardState { term, .. } } = record {
@@ -162,7 +166,8 @@ fn record_durable_terms<A: Application>(seen: &Observation<'_, RaftSpec<A>>, his
     }
 }
 
-/// A granted vote that a node sends counts as its vote, and so does a candidate's request, for itself.
+/// Checks `ONE_VOTE_PER_TERM`. A granted `RequestVoteReply` is a vote for its receiver, and a `RequestVote`
+/// is the sender's vote for itself.
 fn check_votes<A: Application>(
     seen: &Observation<'_, RaftSpec<A>>,
     history: &mut HistoryOf<A>,
@@ -189,8 +194,8 @@ fn is_append_only<C: Payload>(before: &Raft<C>, after: &Raft<C>) -> bool {
             }))
 }
 
-/// Records the entries that the node newly considers committed. For a recovered node, these are the entries that it had
-/// not delivered to its application.
+/// Checks the entries that the node newly considers committed against the history, and adds those that no
+/// node had committed before. After a restart, this covers all entries that the application has not applied.
 fn check_commits<A: Application>(
     seen: &Observation<'_, RaftSpec<A>>,
     history: &mut HistoryOf<A>,
@@ -203,7 +208,8 @@ fn check_commits<A: Application>(
     while index < seen.after.commit() {
         index = Index(index.0 + 1);
         if index <= seen.after.log_start().index {
-            // A snapshot contains the entry. What is still on disk there may be another one.
+            // The entry is covered by a snapshot, which `check_snapshot` verifies. The log on disk may still
+            // hold an obsolete entry at this index, so don't compare it.
             continue;
         }
         let Some(entry) = known_entry(seen, index) else { continue };
@@ -219,7 +225,7 @@ fn committed_at<C, R>(history: &History<C, R>, index: Index) -> Option<&Committe
     usize::try_from(index.0.checked_sub(1)?).ok().and_then(|at| history.committed.get(at))
 }
 
-/// An entry of the node's log: from memory, from its disk, or from records on the way there.
+/// The entry at `index` of the node's log, from its cache, its pending writes or its disk, in that order.
 pub(super) fn known_entry<A: Application>(
     seen: &Observation<'_, RaftSpec<A>>,
     index: Index,
@@ -293,7 +299,8 @@ fn replicas_agree<A: Application>(world: &World<RaftSpec<A>>) -> bool {
 /// The terms of all entries of a log, from index 1 on.
 type Terms = SmallVec<[Term; 64]>;
 
-/// The terms of a node's log. Entries that a snapshot has replaced are committed.
+/// The term of each entry in a node's log. For entries that a snapshot has replaced, the terms come from the
+/// committed history.
 fn terms<C: Payload, R>(raft: &Raft<C>, history: &History<C, R>) -> Terms {
     let runs = raft.term_starts();
     let in_memory = raft.cached().next().map_or(raft.last().index.0 + 1, |(first, _)| first.0);
@@ -340,8 +347,9 @@ fn leaders_are_complete<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     })
 }
 
-/// Checks every acknowledgement in flight to the leader of its term against the sender's disk, as long as the sender is
-/// in that term too.
+/// Checks that every acknowledgement in flight is backed by the sender's disk. This applies only while the
+/// receiver leads the acknowledgement's term and the sender is still in that term, because a later leader may
+/// truncate the entries.
 fn acknowledgements_are_durable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     let flying = world.network().iter().map(|envelope| (envelope.from, envelope.to, &envelope.message));
     let owed = world.ids().zip(world.nodes()).flat_map(|(id, node)| {
@@ -402,7 +410,8 @@ fn committed_is_durable<A: Application>(world: &World<RaftSpec<A>>) -> bool {
     let (nodes, committed) = (world.nodes(), &world.history().committed);
     let mut holders: SmallVec<[NodeSet; 64]> = SmallVec::from_elem(NodeSet::default(), committed.len());
     for (id, node) in world.ids().zip(nodes) {
-        // A lost disk counts as one that holds the entries: its node no longer takes part.
+        // Count a wiped disk as if it still held the entries. Its node no longer takes part, so it cannot
+        // help to elect a leader that lacks them.
         if world.history().emptied.contains(id) {
             holders.iter_mut().for_each(|holders| holders.insert(id));
             continue;

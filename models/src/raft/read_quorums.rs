@@ -1,6 +1,8 @@
-//! The steps of the argument that reads are linearizable, each as a property of one node.
+//! Checks each step of the argument that reads are linearizable, as a property of a single node.
 //!
-//! A stale read needs a wrong answer, a partition, an election and a commit. These properties fail at the first of them.
+//! To observe an actual stale read, a world would need a wrongly confirmed read, a partition, an election and
+//! a commit, which takes many states. These properties already fail at the wrong confirmation. Most of them
+//! use trials on a copy of the node (see `trial.rs`).
 
 use quorate::Payload;
 use quorate::id::{NodeId, RequestId};
@@ -15,16 +17,20 @@ use super::trial::{Trial, peers, progress, store_of};
 use super::{Application, RaftSpec, reconfigured};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// The leader has committed in its term, and each majority has replied since the read arrived or is bound by promises.
+/// A leader answers a read only if it has committed an entry in its term, and a quorum has either replied to
+/// a heartbeat sent after the read arrived or is bound by lease promises.
 pub(super) const READS_NEED_QUORUM: &str = "a quorum of voters confirms each read";
-/// This also shows that the trials of [`READS_NEED_QUORUM`] are not ignored.
+/// A read is answered once all members have replied. This also shows that [`READS_NEED_QUORUM`] does not hold
+/// merely because the trial reads are never answered.
 const READS_END: &str = "a read that all members confirm is answered";
-/// Neither another message, nor the reply of another member, term or store confirms a round or extends a lease.
+/// Only a member's own heartbeat reply, with the current term and its recorded store id, may confirm a round
+/// or extend a lease on its behalf.
 const REPLIES_ARE_REAL: &str = "a leader credits a member only with its own replies";
-/// This includes learners, which may become voters, and nodes that restart or install a snapshot.
+/// A node that has made a lease promise neither votes nor campaigns until it expires. This includes learners,
+/// which may become voters, and nodes that restart or install a snapshot.
 const PROMISES_BIND: &str = "a node neither votes nor campaigns during its promise";
 
-/// The id of a trial read, and of a forwarded one.
+/// The request id of a trial read, and the batch id of a forwarded trial read. No real read uses these.
 const ID: RequestId = RequestId(u64::MAX);
 const BATCH: BatchId = BatchId { incarnation: u64::MAX, number: u64::MAX };
 
@@ -61,7 +67,8 @@ pub(super) fn observe<A: Application>(
         if is_new && !read.is_answered {
             read.withhold_replies(raft)?;
             read_under_promises(raft, now, reader, has_given_up)?;
-            // In a joint change, one order completes the new majority first, and the other the old one.
+            // A joint membership needs both majorities. Try two orders of replies, so that each majority is
+            // completed first once. A leader that checks only one of them then answers too early.
             if raft.membership().is_joint() {
                 read.clone().reply(raft, |status| status == Status::Joining)?;
             }
@@ -71,7 +78,8 @@ pub(super) fn observe<A: Application>(
     Ok(())
 }
 
-/// Whether `raft` may answer a read that arrived during `round`. A leader that `has_given_up` in a transfer has no lease.
+/// Whether `raft` is entitled to answer a read that arrived during heartbeat round `round`. `has_given_up`
+/// means that it has sent `TimeoutNow` in this term, after which its lease does not count.
 pub(super) fn is_confirmed<C: Payload>(raft: &Raft<C>, round: u64, now: Time, has_given_up: bool) -> bool {
     let confirms = |node| {
         progress(raft, node).is_some_and(|peer| {
@@ -85,7 +93,8 @@ fn has_committed_own_term<C: Payload>(raft: &Raft<C>) -> bool {
     raft.term_at(raft.commit()) == Some(raft.term())
 }
 
-/// The node itself and, at a leader, one other member of each status.
+/// The nodes from which to try a read: the node itself and, if it is a leader, one other member of each
+/// status.
 fn readers<C: Payload>(raft: &Raft<C>) -> impl Iterator<Item = NodeId> {
     let others = || raft.membership().members().iter().filter(|member| member.node != raft.id());
     let first = others().filter(move |member| {
@@ -94,7 +103,8 @@ fn readers<C: Payload>(raft: &Raft<C>) -> impl Iterator<Item = NodeId> {
     first.map(|member| member.node).chain([raft.id()])
 }
 
-/// Whether a leader's step has changed something that reads may depend on. Only then are whole rounds tried.
+/// Whether this step has changed something at a leader that reads may depend on. The expensive trials, which
+/// play through whole heartbeat rounds, run only then.
 fn is_new_situation<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> bool {
     let [before, after] = [seen.before, seen.after].map(|raft| {
         (raft.last(), raft.commit(), raft.log_start(), raft.transfer_target(), raft.pending_reads())
@@ -103,7 +113,8 @@ fn is_new_situation<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> bool
     seen.after.is_leader() && (before != after || is_forwarded)
 }
 
-/// A read at a copy of a node.
+/// A read that is tried on a copy of a node. Every step checks that the read is not answered too early or
+/// with a stale index.
 #[derive(Clone)]
 struct TrialRead<C> {
     trial: Trial<C>,
@@ -112,7 +123,8 @@ struct TrialRead<C> {
     commit: Index,
     has_given_up: bool,
     is_answered: bool,
-    /// A removed member needs no answer.
+    /// Whether the read must be answered once all members have replied. It need not be if the reader was
+    /// removed, or if the leader has not committed in its term yet.
     needs_answer: bool,
 }
 
@@ -148,7 +160,8 @@ impl<C: Payload> TrialRead<C> {
         Ok(())
     }
 
-    /// Tries what confirms nothing: timeouts, a later term, acknowledgements, and replies from other stores.
+    /// Feeds the leader inputs that must not confirm the read: timeouts, replies from another term or store,
+    /// and acknowledgements of entries.
     fn withhold_replies(&self, leader: &Raft<C>) -> Result<(), &'static str> {
         let mut read = self.clone();
         let timers = [Timer::Heartbeat, Timer::Transfer, Timer::Read, Timer::Read];
@@ -171,7 +184,9 @@ impl<C: Payload> TrialRead<C> {
         peers(leader).try_for_each(|peer| read.step(reply(peer, Term(u64::MAX), store_of(leader, peer))))
     }
 
-    /// All members reply to the round before the read, and then to the next. Those without a vote reply first.
+    /// Lets all members reply to the round from before the read, which must not confirm it, and then to the
+    /// current round, which must. Members without a vote reply first, and voters that satisfy `is_last` reply
+    /// last.
     fn reply(mut self, leader: &Raft<C>, is_last: fn(Status) -> bool) -> Result<(), &'static str> {
         let mut order: Vec<_> = peers(leader).filter_map(|peer| leader.membership().get(peer)).collect();
         order.sort_by_key(|member| (super::members::votes(member.status), is_last(member.status)));
@@ -185,7 +200,8 @@ impl<C: Payload> TrialRead<C> {
     }
 }
 
-/// The members promise one after the other, and a read follows each promise.
+/// Lets the members make their lease promises one by one, and tries a read after each. The read must not be
+/// answered from the lease before a quorum has promised.
 fn read_under_promises<C: Payload>(
     leader: &Raft<C>,
     now: Time,
@@ -204,7 +220,7 @@ fn read_under_promises<C: Payload>(
     Ok(())
 }
 
-/// The round and the promise with which a leader credits a member.
+/// The latest round and the promise expiry that the leader has on record for `node`.
 fn credit<C: Payload>(raft: &Raft<C>, node: NodeId) -> (u64, Time) {
     progress(raft, node).map_or((0, Time::ZERO), |peer| (peer.round, peer.promised_until))
 }
@@ -220,7 +236,8 @@ fn is_credited_truly<A: Application>(seen: &Observation<'_, RaftSpec<A>>, peer: 
     after.0 <= most.0 && after.1 <= most.1
 }
 
-/// Whether a late promise counts from its own heartbeat, although later rounds have begun, and allows for the clock error.
+/// Whether the leader counts a late promise from the time of the heartbeat that it answers, and not from a
+/// later round, and subtracts the clock error.
 fn counts_from_heartbeat<C: Payload>(leader: &Raft<C>, now: Time) -> bool {
     let (term, lease, error) = (leader.term(), leader.config().lease, leader.config().max_clock_error);
     let mut trial = Trial::new(leader, now);
@@ -232,7 +249,8 @@ fn counts_from_heartbeat<C: Payload>(leader: &Raft<C>, now: Time) -> bool {
     let round = begin_rounds(&mut trial);
     trial.now = now.after(lease / 2);
     begin_rounds(&mut trial);
-    // Members may be configured with other durations than the leader.
+    // Try a shorter and a longer promise, because members may be configured with a different `lease` than the
+    // leader.
     [lease / 2, lease * 2].into_iter().all(|promise| {
         let end = now.after(promise.min(lease).saturating_sub(error));
         peers(leader).all(|from| {
@@ -244,7 +262,8 @@ fn counts_from_heartbeat<C: Payload>(leader: &Raft<C>, now: Time) -> bool {
     })
 }
 
-/// The end of the promise that the node sends in this event, in its true time.
+/// If the node sends a lease promise in this event, when that promise expires. This is in true time, without
+/// the error of the node's clock.
 fn promised_until<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Option<Time> {
     seen.outputs.iter().find_map(|output| match output {
         Output::Send { message: Message::HeartbeatReply { promise, .. }, .. } if !promise.is_zero() => {
@@ -254,7 +273,8 @@ fn promised_until<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> Option
     })
 }
 
-/// Returns whether the node is bound by a promise.
+/// Records any promise that the node makes in this event. Returns whether the node is currently bound by a
+/// promise.
 fn record_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>, reads: &mut ReadHistory) -> bool {
     let now = seen.node_after.true_time();
     if let Some(until) = promised_until(seen) {
@@ -262,7 +282,8 @@ fn record_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>, reads: &m
     }
     let Some(until) = reads.promises.get_mut(&seen.node) else { return false };
     match seen.event {
-        // The clock may have stepped back since the promise.
+        // After a restart, the node can only be expected to wait for one `lease` from now. Cap the recorded
+        // expiry, in case the clock has stepped back since the promise.
         Event::Started => *until = now.after(seen.after.config().lease).min(*until),
         Event::WrongStart { refused: false, .. } => *until = Time::ZERO,
         _ => {}
@@ -270,7 +291,8 @@ fn record_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>, reads: &m
     now < *until
 }
 
-/// Tries election timeouts, and a candidate with the best log before and after them.
+/// Whether a copy of the node neither votes nor campaigns at `now`. It gets vote requests from candidates
+/// with an unbeatable log, then two election timeouts, and then the requests again.
 pub(super) fn keeps_promise<C: Payload>(raft: &Raft<C>, now: Time) -> bool {
     let term = Term(raft.term().0 + 1);
     let last = Position { term: raft.term(), index: Index(u64::MAX) };

@@ -83,7 +83,9 @@ impl<A: Application> RaftSpec<A> {
     }
 }
 
-/// `candidates` has the only candidate of each term. Only reads send heartbeats, and lost appends are not repeated.
+/// A world that starts with node 0 as the leader, and then runs `script`. `candidates` lists the only node
+/// that may campaign in each term. To keep the state space small, heartbeats are sent only for reads, and
+/// lost appends are not retransmitted.
 pub(super) fn led(nodes: u64, candidates: &[u64], script: &[&[Call]]) -> RaftSpec {
     let candidates: Vec<_> = (1..).zip(candidates.iter().copied()).collect();
     RaftSpec {
@@ -97,12 +99,14 @@ pub(super) fn led(nodes: u64, candidates: &[u64], script: &[&[Call]]) -> RaftSpe
     }
 }
 
-/// The first and the third node cannot reach each other, so the second decides between two leaders.
+/// Cuts the link between nodes 0 and 2. Node 1 is then the only node that reaches both, so its vote or reply
+/// decides who has a quorum.
 fn bridged(spec: RaftSpec) -> RaftSpec {
     RaftSpec { cut_links: vec![(0, 2), (2, 0)], ..spec }
 }
 
-/// A lease of three ticks. Clocks are at most one tick apart, so one gains at most two ticks on another.
+/// Turns on leases of three ticks (one tick is a nanosecond). Each clock is within one tick of any other, so
+/// one can gain at most two ticks on another, which is the configured clock error.
 pub(super) fn leased(spec: RaftSpec) -> RaftSpec {
     RaftSpec { has_heartbeats: true, ends_with_election: true, ..spec }.configured(|config| {
         config.lease = Duration::from_nanos(3);
@@ -110,7 +114,8 @@ pub(super) fn leased(spec: RaftSpec) -> RaftSpec {
     })
 }
 
-/// A read at the first leader, and one at any node: before, during or after the next election.
+/// Checks that a leader change causes no stale read. The first leader gets a read, and then any node gets
+/// one, before, during or after the next election.
 pub(super) fn read_index(level: Level) -> (RaftSpec, Limits) {
     let any = [Read(0), Read(1), Read(2)];
     let spec = led(3, &[0, 1], &[&[Read(0)], &any]);
@@ -118,19 +123,22 @@ pub(super) fn read_index(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(by_level(level, 2, 3, 3), by_level(level, 0, 0, 1), by_level(level, 0, 0, 1), 2))
 }
 
-/// A command commits between two reads of a follower.
+/// A command commits between two reads at a follower. A duplicate of the first answer, or one that arrives
+/// after a restart, must not confirm the second read.
 pub(super) fn read_restart(level: Level) -> (RaftSpec, Limits) {
     let spec = led(2, &[0], &[&[Read(1)], &[Propose], &[Read(1)]]);
     (RaftSpec { has_heartbeats: level != Level::Quick, ..spec }, limits(by_level(level, 2, 3, 3), 1, 1, 3))
 }
 
-/// One node leads two terms, and numbers its rounds from the beginning in each.
+/// One node leads two terms, and restarts its heartbeat round numbers in the second. A late heartbeat or
+/// reply from the first term must not confirm a read in the second.
 pub(super) fn late_rounds(level: Level) -> (RaftSpec, Limits) {
     let spec = bridged(led(3, &[0, 0, 1], &[&[Read(0)], &[Read(0)]]));
     (RaftSpec { ends_with_election: true, ..spec }, limits(3, 1, by_level(level, 0, 0, 1), 2))
 }
 
-/// The leader removes both other voters, which can elect a leader until they know it.
+/// The leader removes both other voters. They can still elect a new leader until they learn of it, so the
+/// lease must keep depending on their promises during the joint change.
 pub(super) fn lease_joint(level: Level) -> (RaftSpec, Limits) {
     let change = Change(vec![members::remove(1), members::remove(2)]);
     (
@@ -139,34 +147,39 @@ pub(super) fn lease_joint(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// After seven ticks, a promise can have ended while the leader's clock is behind.
+/// Checks that a lease ends before the next election although clocks drift. It takes seven ticks to reach a
+/// state in which a promise has expired while the leader's clock lags behind.
 pub(super) fn lease(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { has_clocks: true, ..leased(bridged(led(3, &[0, 1], &[]))) };
     let ticks = Some(by_level(level, 7, 8, 10));
     (spec, Limits { ticks, drift: Some(1), ..limits(2, by_level(level, 0, 0, 1), 0, 0) })
 }
 
-/// Clocks stand still, so no promise ends. Only the promise of the third node reaches the leader.
+/// Checks that a promise survives a restart. Clocks stand still, so no promise expires. Only node 2 can reply
+/// to the leader, so the lease depends on its promise alone.
 pub(super) fn lease_restart(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { cut_links: vec![(1, 0)], ..leased(led(3, &[0, 1], &[&[Read(0), Read(2)]])) };
     (spec, limits(2, 1, 0, by_level(level, 0, 1, 1)))
 }
 
-/// Clocks stand still, so only a transfer can depose a leader with a lease.
+/// Checks that a leader gives up its lease for a transfer, even one that times out. Clocks stand still, so
+/// only the transfer can depose the leader.
 pub(super) fn transfer(level: Level) -> (RaftSpec, Limits) {
     let mut spec = leased(bridged(led(3, &[0, 1], &[&[Transfer(1)], &[Read(0)]])));
     spec.expect.transfers = true;
     (spec, limits(by_level(level, 2, 2, 3), by_level(level, 0, 1, 1), 1, 2))
 }
 
-/// Proposals and a demotion of the target, before and during a transfer.
+/// Proposals and a demotion of the transfer's target arrive before and during the transfer. The target must
+/// be a voter with the whole log when it is told to campaign.
 pub(super) fn transfer_busy(level: Level) -> (RaftSpec, Limits) {
     let any = [Propose, Transfer(1), Change(vec![MemberChange::Demote { node: NodeId(1) }])];
     let spec = RaftSpec { has_probes: level != Level::Quick, ..led(2, &[0, 1], &[&any, &any]) };
     (spec, limits(2, by_level(level, 0, 1, 1), 0, 2))
 }
 
-/// The preferred node may campaign twice, and the transfer message may arrive in a later term.
+/// Node 1 has a higher priority, so the leader transfers to it without being asked. Node 1 may campaign
+/// twice, so a late `TimeoutNow` can arrive in a later term, where it must be ignored.
 pub(super) fn priorities(level: Level) -> (RaftSpec, Limits) {
     let mut spec = RaftSpec { priorities: vec![0, 1], has_heartbeats: true, ..led(2, &[0, 1, 1], &[]) };
     spec.expect.transfers = true;

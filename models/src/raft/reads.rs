@@ -16,21 +16,26 @@ use quorate_check::world::World;
 
 /// The index of a read is committed, and no later one was committed when the read arrived. So reads are linearizable.
 pub const READS_ARE_FRESH: &str = "a read sees all earlier commits";
-/// This holds even before the next leader has committed anything.
+/// A read that arrives after a newer leader was elected is never answered in an older term, even if the new
+/// leader has not committed anything yet.
 pub const READS_BY_LATEST_LEADER: &str = "a leader confirms no read that arrives after the next election";
-/// Checked by a trial read in each step of a deposed leader, so it needs no request.
+/// A leader never answers a read from its lease once a newer leader exists. Each step of a deposed leader
+/// tries a read on a copy of it, so the world need not contain that read.
 pub const LEASES_END_IN_TIME: &str = "a lease ends before the next leader is elected";
 /// Each answer belongs to an open request, and each open request has a timer that will end it.
 pub const ANSWERED_ONCE: &str = "a read or a transfer is answered once";
-/// The target has acknowledged the leader's whole log.
+/// A leader sends `TimeoutNow` only to a voter that has acknowledged its whole log.
 pub const TARGET_IS_READY: &str = "only a voter that has caught up is asked to campaign";
-/// Otherwise the target may never catch up.
+/// A leader refuses proposals and membership changes during a transfer. Otherwise the target might never
+/// catch up.
 pub const TRANSFERS_REFUSE: &str = "a leader refuses proposals and changes during a transfer";
-/// Only the campaign of the next term overrides promises.
+/// A vote request that overrides lease promises is only sent if the leader of the previous term has sent
+/// `TimeoutNow`, and so has given up its lease.
 pub const OVERRIDES_ARE_ASKED: &str = "a transfer campaign was asked for in the term before";
-/// The target has led the node's term.
+/// A node reports a successful transfer only if the target was elected in the node's current term.
 pub const TRANSFERS_ARE_TRUE: &str = "a transfer is reported only after its target is elected";
-/// Otherwise the leadership would move for ever.
+/// A transfer that the application did not request goes to a voter with a higher priority. Otherwise the
+/// leadership could keep moving forever.
 pub const PRIORITIES_RISE: &str = "an unrequested transfer goes to a higher priority";
 
 /// The ids of reads and transfers.
@@ -41,22 +46,25 @@ pub(super) const IDS: std::ops::Range<u64> = 1 << 38..1 << 39;
 pub(super) struct ReadHistory {
     /// The unanswered requests, sorted.
     open: Vec<(NodeId, RequestId, Open)>,
-    /// The terms whose leaders have asked a node to campaign, sorted.
+    /// The terms whose leaders have sent `TimeoutNow`, and so have given up their lease. Sorted.
     pub(super) given_up: Vec<Term>,
-    /// The end of the latest promise of each node, in its true time: a promise outlasts a restart.
+    /// When each node's latest lease promise expires. This is in true time and not on the node's clock,
+    /// because a promise must outlast a restart.
     pub(super) promises: BTreeMap<NodeId, Time>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Open {
-    /// With the last committed index, the term of the latest leader and the node's round when it arrived.
+    /// A read, with the state at its arrival: the cluster's last committed index, the term of the latest
+    /// leader, and the node's heartbeat round.
     Read(Index, Term, u64),
-    /// With its target.
+    /// A leadership transfer to this node.
     Transfer(NodeId),
 }
 
 impl ReadHistory {
-    /// An id that no open request of `node` has. Ids are reused, as by an application that restarts.
+    /// An id that no unanswered request of `node` has. Ids are reused after their answer or a crash, as a
+    /// restarted application would reuse them.
     pub(super) fn free_id(&self, node: NodeId) -> RequestId {
         let last = self.open.iter().rfind(|(of, ..)| *of == node);
         RequestId(last.map_or(IDS.start, |(_, id, _)| id.0 + 1))
@@ -225,7 +233,9 @@ fn check_campaigns<A: Application>(
     Ok(())
 }
 
-/// Whether `to` is a voter that has acknowledged the whole log. A leader without a vote steps down in the same step.
+/// Whether `to` is a voter that has acknowledged the leader's whole log. A leader that has lost its vote
+/// steps down in the step that sends `TimeoutNow`, which discards its progress. In that case we take the
+/// acknowledged index from the message that it received.
 fn is_ready<A: Application>(seen: &RaftObservation<'_, A>, to: NodeId) -> bool {
     let Some(peer) = progress(seen.after, to).or_else(|| progress(seen.before, to)) else { return false };
     let matched = match seen.event {
@@ -252,12 +262,13 @@ fn answers_read<A: Application>(seen: &RaftObservation<'_, A>, _: &HistoryOf<A>)
     notices(seen).any(|notice| matches!(notice, Notice::ReadReady { .. }))
 }
 
-/// The machine takes a step. In other events, a simulated clock is not up to date.
+/// Whether the event is a start, a message, a timer or a request. Only in these events is a simulated node's
+/// clock up to date.
 pub(super) const fn is_timed<A: Application>(seen: &RaftObservation<'_, A>) -> bool {
     matches!(seen.event, Event::Started | Event::Received { .. } | Event::Expired(_) | Event::Requested(_))
 }
 
-/// A leader takes a step after the election of a later one.
+/// Whether the node still believes that it leads, although a leader of a later term has been elected.
 fn is_deposed<A: Application>(seen: &RaftObservation<'_, A>, history: &HistoryOf<A>) -> bool {
     is_timed(seen)
         && seen.before.is_leader()

@@ -1,4 +1,5 @@
-//! A restart with another configuration. A world has only one, so a trial starts a copy of each restarted node with a shorter lease.
+//! Checks that a lease promise survives a restart with a different configuration. A world has only one
+//! configuration, so we recover a copy of each restarted node with a shorter lease instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,9 @@ use quorate_check::spec::Observation;
 /// The shortest lease that is not zero.
 const INSTANT: Duration = Duration::from_nanos(1);
 
-/// Whether the node, which has promised just before its restart, would honour that promise under a shorter lease or none.
-/// It receives a heartbeat first, for which it makes a shorter promise.
+/// Whether a node that made a promise just before its restart would honour it, even if it were restarted with
+/// a shorter lease or none. The copy first receives a heartbeat, because the shorter promise that it then
+/// makes must not replace the old one.
 pub(super) fn keeps_promise<A: Application>(seen: &Observation<'_, RaftSpec<A>>) -> bool {
     let raft = seen.after;
     let disk = seen.node_after.disk();

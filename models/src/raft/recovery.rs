@@ -1,7 +1,10 @@
-//! Crash recovery: a node is compared with the votes and acknowledgements that it has sent.
+//! Checks crash recovery: a restarted node must still have the vote and the entries that it has confirmed to
+//! others.
 //!
-//! A forgotten promise does harm only if a rival asks in time, which may take more terms or nodes than a world has. And the node's
-//! own comparison with its disk shows nothing if the promise has never reached that disk.
+//! Other checks can miss a forgotten vote or entry. It violates Raft's safety properties only if a rival asks
+//! at the right time, which may take more terms or nodes than a world has. And `check_durable_state` only
+//! compares a node's memory with its disk, so it cannot tell that a reply was sent before the write was
+//! durable.
 
 use quorate::id::{NodeId, Permutation, Permute};
 use quorate::ledger::Output;
@@ -10,12 +13,13 @@ use quorate::raft::{Cell, HARD_STATE, Index, LOG, Message, Outcome, Term};
 use super::{Application, HistoryOf, RaftOf, RaftSpec};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// A node recovers in the term of its last vote or acknowledgement, with that vote and those entries, or else in a later term.
+/// A restarted node is either in the term of its last vote or acknowledgement and still has that vote and
+/// those entries, or its disk has moved on to a later term.
 const PROMISES_SURVIVE: &str = "a recovered node has what it promised";
 
 type RaftObservation<'a, A> = Observation<'a, RaftSpec<A>>;
 
-/// The farthest acknowledgement that each node has sent, ascending by node.
+/// The highest acknowledgement that each node has sent, sorted by node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Acknowledgements(Vec<Acknowledgement>);
 
@@ -43,7 +47,8 @@ pub(super) fn observe<A: Application>(
             ensure(has_vote::<A>(seen.after, history), PROMISES_SURVIVE)?;
             ensure(has_entries::<A>(seen.after, history), PROMISES_SURVIVE)?;
         }
-        // The operator has lost the entries, not the node.
+        // The operator has started the node with a wiped or older disk. That loss is not Raft's fault, so
+        // forget what the node had acknowledged.
         Event::WrongStart { refused: false, .. } => history.acknowledged.remove(seen.node),
         _ => history.acknowledged.record(seen),
     }
@@ -86,7 +91,8 @@ impl Acknowledgements {
                 self.0.sort_unstable();
             }
         }
-        // The leader of a later term may replace the entries.
+        // Forget the acknowledgement once the disk is in a later term, because that term's leader may
+        // legitimately overwrite the entries.
         if let Some(Cell::HardState { term, .. }) = disk.get(HARD_STATE) {
             self.0.retain(|sent| sent.node != node || sent.term >= *term);
         }

@@ -127,12 +127,12 @@ fn message<A: Application>(application: &A, message: &Message<A::Command>) -> St
     }
 }
 
-/// Empty in the first session of a term.
+/// Renders a replication session. Session 0 is the usual case, and is left out.
 fn session(session: u64) -> String {
     if session == 0 { String::new() } else { format!(" session {session}") }
 }
 
-/// Empty before the first round of a term.
+/// Renders a heartbeat round. Round 0 means that none has begun in this term, and is left out.
 fn round(round: u64) -> String {
     if round == 0 { String::new() } else { format!(" round {round}") }
 }

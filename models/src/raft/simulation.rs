@@ -16,24 +16,28 @@ use quorate_check::simulate::{FaultModel, Feature, Rng, Simulated, Timeline, to_
 use quorate_check::spec::{Spec as _, ensure};
 use quorate_check::world::{Action, ActionOf, World};
 
-/// The command that tests whether the cluster works again. No other request contains it.
+/// The command that is proposed after the faults have ended, to test that the cluster can commit again. No
+/// other request contains it.
 pub(super) const PROBE: Command = Command::MAX;
-/// The most requests while faults are injected. Properties inspect whole logs, so this bounds the time that an event
-/// takes.
+/// The most requests to send while faults are injected. Properties inspect whole logs, so longer logs would
+/// make every event slower to check.
 const REQUESTS: u64 = 60;
 /// The situations that runs must reach.
 const EXPECT: Expect = Expect { commits: true, overwrites: true, reelects: true, transfers: false };
-/// The most time to recover after faults, in longest election timeouts. A split vote takes one; with a small cache or
-/// small appends, each missing entry takes a round trip.
+/// How long the cluster may take to recover after the faults end, in multiples of the longest election
+/// timeout. It is generous because each split vote costs one timeout, and with a small cache or small appends
+/// each missing entry costs a round trip.
 const HEALING_TIMEOUTS: u32 = 100;
 
-/// The most time that each write to a disk may permanently take, in longest election timeouts.
+/// The slowest that a disk may permanently be: the duration of one write, in multiples of the longest
+/// election timeout.
 const SLOWEST_WRITE_TIMEOUTS: u32 = 4;
 
 impl RaftSpec {
     /// The protocol with parameters drawn for one run, such as the number of nodes, optional features and small limits.
     pub fn sampled(dice: &mut Rng) -> Self {
-        // Drawn from a copy, so that changes of members leave the other parameters of a seed as they are.
+        // The parameters for membership changes come from a copy of the generator, so that drawing them does
+        // not alter the other parameters that a seed produces.
         let mut apart = dice.clone();
         let for_reads = Rng::new(dice.clone().below(u64::MAX), "reads");
         let mut aim = Rng::new(dice.clone().below(u64::MAX), "triples");
@@ -48,7 +52,7 @@ impl RaftSpec {
         let trailing = of(&[0, 0, 1, 5, 8192]);
         let mut apart = |all: &[u64]| apart.pick(all).copied().unwrap_or(1);
         let joiners = if is_first_start { 0 } else { apart(&[0, 0, 0, 1, 2]) };
-        // In a small cluster, each change matters more.
+        // Use fewer voters if members change, because each change then has more effect on the quorum.
         let nodes = if joiners > 0 { apart(&[1, 2, 2, 3, 3, 3]) } else { nodes };
         let is_aimed = nodes > 3 && !is_first_start && aim.per_mille(triples::AIMED_PER_MILLE);
         let (nodes, joiners, trailing) = if is_aimed { (3, 1, 0) } else { (nodes, joiners, trailing) };
@@ -76,8 +80,8 @@ impl RaftSpec {
         .with_sampled_reads(for_reads)
     }
 
-    /// A third of the runs have reads and transfers, and more where members change. Half of these have leases, and a quarter
-    /// have priorities.
+    /// Turns on reads and leadership transfers in a third of the runs, or in 60% of those in which members
+    /// change. Of these runs, half use leases, and a quarter use priorities.
     fn with_sampled_reads(mut self, mut dice: Rng) -> Self {
         if !dice.per_mille(if self.joiners > 0 { 600 } else { 333 }) {
             return self;
@@ -91,7 +95,8 @@ impl RaftSpec {
             config.max_pending_reads = if dice.per_mille(250) { 2 } else { 1 << 16 };
             if has_leases {
                 config.lease = config.election_timeout.min;
-                // A clock with 110% of the true rate gains 2/11 of a lease on one with 90%, and a step adds 1/8.
+                // Allow for the worst simulated clocks. One that runs at 110% of the true rate gains 2/11 of
+                // a lease on one that runs at 90%, and a clock step adds up to 1/8 of a lease.
                 config.max_clock_error = config.lease * 2 / 11 + config.lease / 8 + Duration::from_micros(1);
             }
         })
@@ -99,7 +104,8 @@ impl RaftSpec {
 }
 
 impl Simulated for RaftSpec {
-    /// First fewer voters, then without pre-vote, quorum check and eager commit.
+    /// Simpler variants to try when shrinking a failing run: first with fewer voters, and then with pre-vote,
+    /// check-quorum or eager commit turned off.
     fn simpler(&self) -> Vec<Self> {
         let config = &self.config;
         let mut simpler = Vec::new();
@@ -123,17 +129,20 @@ impl Simulated for RaftSpec {
         self.config.election_timeout.min
     }
 
-    /// Any number of nodes may be down or cut off. Faults take away only Raft's liveness, which is checked once they
-    /// end. With leases, clocks stay within the configured error.
+    /// Any number of nodes may be down or partitioned. Raft must stay safe under these faults, and its
+    /// liveness is checked only after they end. With leases, clocks stay within the configured error.
     fn fault_model(&self) -> FaultModel {
         FaultModel {
-            // Where members change, a majority may be fewer nodes than the model counts.
+            // No operator mistakes if members change. The limit on lost disks is a minority of all nodes, and
+            // that could be a majority of the current voters.
             wrong_starts: self.joiners == 0,
             slowest_write: Some(self.config.election_timeout.max * SLOWEST_WRITE_TIMEOUTS),
             slowest_message: Some(self.config.election_timeout.min / 3),
-            // A follower that lacks the whole log needs several timeouts to receive it.
+            // `message_bytes` counts each entry as one byte. At this speed, a follower that lacks the whole
+            // log needs several election timeouts to receive it.
             slowest_byte: Some(self.config.election_timeout.min / 4),
-            // New stores need every node once.
+            // A new cluster cannot finish registration unless every node is up, so no node may be lost
+            // permanently in that case.
             lost_max: if self.has_new_stores { 0 } else { (self.config.voters.len() - 1) / 2 },
             largest_clock_step: self.has_clocks.then(|| self.config.lease / 8),
             ..FaultModel::intact_disks(self.nodes())
@@ -160,7 +169,7 @@ impl Simulated for RaftSpec {
         if triples::is_aimed(self) {
             return triples::REQUESTS;
         }
-        // Reads and transfers add nothing to the logs.
+        // Reads and transfers add nothing to the logs, so we can afford more requests in runs that have them.
         if self.checks_reads { 3 * REQUESTS } else { REQUESTS }
     }
 
@@ -252,7 +261,7 @@ impl Simulated for RaftSpec {
         }
     }
 
-    /// Counts entries and chunks.
+    /// The size of a message for the simulated bandwidth limit: one unit for each entry or snapshot chunk.
     fn message_bytes(&self, message: &Message<Command>) -> u64 {
         match message {
             Message::AppendEntries { entries, .. } => entries.len() as u64,
@@ -278,22 +287,25 @@ impl Simulated for RaftSpec {
         availability::observe_time(timeline, action, outputs, after)
     }
 
-    /// Only one probe at a time: on slow disks, a queue of them would take longer than the cluster may take to recover.
+    /// Proposes `PROBE` to test for recovery, but only when the leader has nothing uncommitted. On slow
+    /// disks, a backlog of probes would take longer to commit than the cluster is given to recover.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request<Command>)> {
         let leader =
             leader(world).filter(|raft| raft.commit() == raft.last().index && !has_committed_probe(world))?;
         Some((leader.id(), propose(probe_id(serial), [PROBE])))
     }
 
-    /// There is a leader, a new command is committed, and every node has applied all committed entries. Nodes whose
-    /// disks were emptied are exempt, since the others continue without them. No voter has a higher priority than the leader,
-    /// unless a transfer has failed: on slow disks, the election of the target may time out each time.
+    /// Whether the cluster has recovered: there is a leader, `PROBE` is committed, and every node has applied
+    /// all committed entries. Nodes whose disks were wiped are exempt, because the others continue without
+    /// them. Also, no voter may have a higher priority than the leader, unless the leader is backing off
+    /// after a failed transfer. On slow disks, the preferred voter's election may time out every time.
     fn is_settled(&self, world: &World<Self>) -> bool {
         self.is_settled_without(world, &[])
     }
 
     fn is_settled_without(&self, world: &World<Self>, lost: &[NodeId]) -> bool {
-        // The members may have changed so that the lost nodes are no minority.
+        // After membership changes, the surviving nodes may no longer form a quorum. Raft then promises no
+        // recovery, so there is nothing to check.
         if self.joiners > 0 && !lost.is_empty() && !members::has_quorum_without(world)(lost) {
             return true;
         }

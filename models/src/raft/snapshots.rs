@@ -1,5 +1,6 @@
-//! The application's part in snapshots: each has two chunks, so that a crash can come between them. A saved snapshot must
-//! be restored as it was.
+//! Models how an application saves and restores snapshots. Each snapshot has two chunks, so that a crash can
+//! fall between them. The content of a chunk is derived from its snapshot's index, so that we can check that
+//! the right bytes come back.
 
 use quorate::Run;
 use quorate::durable::Recover as _;
@@ -16,7 +17,8 @@ use quorate_check::world::World;
 /// The first id of a request about snapshots. All proposals have lower ids.
 const FIRST_ID: u64 = 1 << 40;
 
-/// A request about one of the two chunks of a snapshot.
+/// A request to save or read one of the two chunks of a snapshot. It is encoded in the request id, so that
+/// the application needs no state to know what to do after the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Part {
     snapshot: Index,
@@ -72,8 +74,9 @@ impl<A: Application> RaftSpec<A> {
         (node.applied > saved).then(|| save(node.applied))
     }
 
-    /// The request to read the first chunk of the snapshot, if the application of `id` has applied less. Unlike a
-    /// [`response`], it may overtake a reply of the disk.
+    /// The request to read the first chunk of the snapshot, if the application of `id` is behind that
+    /// snapshot. A [`response`] is queued behind the node's pending disk reads, but this request may overtake
+    /// them.
     pub(super) fn next_restore(world: &World<Self>, id: NodeId) -> Option<Request<A::Command>> {
         let node = world.node(id)?;
         let snapshot = node.machine.snapshot()?.last.index;
@@ -81,7 +84,7 @@ impl<A: Application> RaftSpec<A> {
     }
 }
 
-/// What the application does next to save or to restore a snapshot.
+/// The application's next request in reaction to `notice`, while it is saving or restoring a snapshot.
 pub(super) fn response<C>(notice: &Notice<C>) -> Option<Request<C>> {
     let part = match notice {
         Notice::Restore { snapshot } => {
@@ -97,7 +100,8 @@ pub(super) fn response<C>(notice: &Notice<C>) -> Option<Request<C>> {
     }
 }
 
-/// The index up to which the application has applied everything, if it has read the last chunk with this notice.
+/// If `notice` delivers the last chunk of a snapshot, the index up to which the application has now applied
+/// everything.
 pub(super) fn restored_index<C>(notice: &Notice<C>) -> Option<u64> {
     match notice {
         Notice::SnapshotChunk { id, .. } => {
@@ -129,7 +133,7 @@ pub(super) fn save_on_disk<A: Application>(
         raft.step(Input::Request(request), &mut cx);
         for effect in cx.effects {
             match effect {
-                // A record that does not fit leaves a disk that the first check of the world refuses.
+                // Ignore errors here. An invalid disk is reported when the world checks its initial state.
                 Effect::Persist(record) => _ = disk.apply(record),
                 Effect::Notify { notice, .. } => next = spec.response(&notice),
                 _ => {}

@@ -1,4 +1,5 @@
-//! Raft in a world: configuration, bounds, initial states, and the claims that reductions rely on.
+//! `RaftSpec` describes a Raft cluster to the model checker: its configuration, bounds and initial states,
+//! and the claims that state-space reductions rely on.
 
 use std::sync::Arc;
 
@@ -44,8 +45,9 @@ pub struct RaftSpec<A = NoApplication> {
     pub initial_snapshots: Vec<u64>,
     /// The number of nodes that are not voters at first. They wait until a leader adds them.
     pub joiners: u64,
-    /// Changes of the members that an operator asks the leader for, in this order, and nothing else. Each counts as one
-    /// request. Where [reads are checked](Self::checks_reads), they precede the exploration, up to the first promotion.
+    /// The membership changes that an operator requests, in this order, instead of any proposals. Each counts
+    /// as one request. If [reads are checked](Self::checks_reads), the prologue carries them out, and the
+    /// search begins no later than the first promotion.
     pub member_changes: Vec<Vec<MemberChange>>,
     /// Whether applications may save snapshots. Each counts as one request.
     pub saves_snapshots: bool,
@@ -66,17 +68,18 @@ pub struct RaftSpec<A = NoApplication> {
     pub has_heartbeats: bool,
     /// Whether leaders ask for unanswered appends.
     pub has_probes: bool,
-    /// Whether the world begins with the first node as leader, the first entry of its term on every disk, and one
-    /// request that it has just received. With [initial disks](Self::initial_disks) and several
-    /// [candidates](Self::candidates), these have led in turn instead, and no read of the first has returned.
+    /// Whether the search begins with node 0 as the leader, its first entry on every disk, and one request
+    /// just received. With [initial disks](Self::initial_disks) and several [candidates](Self::candidates),
+    /// it instead begins after those candidates have led in turn, while a disk read of the first is still
+    /// pending (see `successors.rs`).
     pub starts_with_leader: bool,
     /// Whether the world begins with new stores: no node takes part before all have registered.
     pub has_new_stores: bool,
     /// Whether reads, leases, transfers and foreign messages are checked. Then the requests are those of the
     /// [script](Self::script), and a world that starts with a leader starts before the first of them.
     pub checks_reads: bool,
-    /// The alternatives for each request, in order. Where there are none, an application may save a snapshot. After the last
-    /// one, it may begin to restore one.
+    /// For each request in turn, the calls from which the checker may choose. An empty list means that an
+    /// application may save a snapshot. After the last request, an application may begin to restore one.
     pub script: Vec<Vec<Call>>,
     /// The priority of each node. Empty if all have that of the configuration.
     pub priorities: Vec<u8>,
@@ -123,7 +126,8 @@ impl<A: Application> RaftSpec<A> {
         config.eager_commit = false;
         config.max_inflight_messages = 2;
         config.max_append_entries = 2;
-        // Otherwise each proposal takes one more step. The world `gathering` explores them.
+        // Turn off batching, which would add a step to each proposal and enlarge every world. The world
+        // `gathering` covers it.
         config.max_gathered_entries = 1;
         Self {
             application,
@@ -180,8 +184,9 @@ impl<A: Application> RaftSpec<A> {
         self
     }
 
-    /// Whether a leader's record of a reply stays current for its whole term. It ages if the clock moves. It is lost if one change
-    /// removes the peer, and another adds it again.
+    /// Whether a leader's record that a peer has replied stays valid for its whole term, which makes further
+    /// replies redundant. It does not if the clock advances, or if two membership changes could remove the
+    /// peer and add it again.
     fn has_lasting_contacts(&self) -> bool {
         let is_change = |call: &Call| matches!(call, Call::Change(_));
         let scripted = self.script.iter().filter(|calls| calls.iter().any(is_change)).count();
@@ -227,7 +232,7 @@ impl<A: Application> RaftSpec<A> {
             has_identity.then_some(Record::Put { cell: LINEAGE, value: Cell::Lineage(foreign::IDENTITY) });
         for record in member.registered_records().into_iter().chain(identity).chain(hard_state).chain(appends)
         {
-            // An invalid record leaves a disk that the first check of the world refuses.
+            // Ignore errors here. An invalid disk is reported when the world checks its initial state.
             let _ = disk.apply(record);
         }
         disk
@@ -350,8 +355,9 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
         vec![self.initial_state(&self.initial_disks, &committed)]
     }
 
-    /// The first node campaigns. Only spare votes are lost until it leads and all nodes have its first entry. The
-    /// prologue ends with the request: its consequences are explored.
+    /// Leads the world to the state in which the search begins. Node 0 campaigns, and messages are delivered
+    /// until it leads and all nodes have its first entry. Only votes that it does not need are lost. The
+    /// prologue ends with the first request, so the search explores what follows from it.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         if self.has_successors() {
             return self.next_of_succession(world, offered);
@@ -411,7 +417,8 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
         if self.has_clocks { &[1] } else { &[] }
     }
 
-    /// The disk timer expires only in worlds that make it as short as an election timeout.
+    /// The disk timer may fire only in worlds that opt in, by making `disk_timeout` as short as an election
+    /// timeout.
     fn can_expire(&self, _: NodeId, timer: &Timer) -> bool {
         match timer {
             Timer::Heartbeat => self.has_heartbeats,
@@ -424,7 +431,8 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
 
 impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     fn is_symmetric(&self) -> bool {
-        // The order of ids breaks a tie between pre-candidates.
+        // With pre-vote, the lower node id wins a tie, so nodes are not interchangeable. The other options
+        // single out particular nodes too.
         !self.config.pre_vote
             && self.candidates.is_empty()
             && self.member_changes.is_empty()
@@ -432,7 +440,8 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
             && !self.checks_reads
     }
 
-    /// A node that joins is not like the voters.
+    /// Symmetry reduction only swaps nodes of the same kind. A node that joins later is not interchangeable
+    /// with a founding voter.
     fn kind(&self, node: NodeId) -> u8 {
         u8::from(self.config.slot_of(node).is_none())
     }
@@ -472,7 +481,8 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
     }
 
     fn message_signature(&self, message: &Message<A::Command>) -> u64 {
-        // No message names a node, except for lists of all voters, which are the same in every message.
+        // The signature must not depend on node ids. The only ids in a message here are the list of voters in
+        // `Register`, which is the same in every message, so leave it out.
         match message {
             Message::Register { store, receiver, .. } => fingerprint(&(store, receiver)),
             other => fingerprint(other),
@@ -494,7 +504,8 @@ impl<A: Application> ReductionClaims<Self> for RaftSpec<A> {
         !self.keeps_late_replies && (is_stale_reply(raft, durable, message) || is_redundant())
     }
 
-    /// A timer may expire at any time, so its due time makes no difference.
+    /// Resets the due times of all timers, so that states which differ only in them are merged. The checker
+    /// lets a timer fire at any time, so the due time does not affect behaviour.
     fn canonicalize(
         &self,
         _: NodeId,

@@ -1,7 +1,9 @@
-//! Worlds that begin after several leaders, with a read from disk that is as old as the first of them.
+//! Worlds that begin after several leader changes, while a disk read that the first leader started is still
+//! pending. They check that its late result does not stall the delivery of committed entries.
 //!
-//! A search of the elections would be too large for a check of liveness, so a prologue runs them. Loopbacks
-//! overtake reads: otherwise a node could not count its own vote before the read returns.
+//! Exploring the elections would make the state space too large for a liveness check, so a fixed prologue
+//! runs them. In these worlds a node's messages to itself may overtake its disk reads. Otherwise the pending
+//! read would block its later acknowledgements to itself.
 
 use quorate::raft::Timer;
 
@@ -11,13 +13,14 @@ use quorate_check::check::{Level, by_level};
 use quorate_check::node::PendingInput;
 use quorate_check::world::{Action, ActionOf, Limits, World};
 
-/// The first node leads and reads its first entry for a follower. The second node leads and replaces that entry. The
-/// first node reads the same index for its application, and takes the reply to the old read for the new one.
+/// Node 0 leads, and starts to read its first entry from disk for a follower. Node 1 then leads, and replaces
+/// that entry. Node 0, now a follower, reads the same index for its application, and mistakes the result of
+/// the old read for the new one. It must retry.
 pub(super) fn late_load_follower(level: Level) -> (RaftSpec, Limits) {
     led_by(&[(3, 0), (4, 1)], 4, level)
 }
 
-/// The same, but the first node leads again before the old read returns.
+/// Like `late_load_follower`, but node 0 becomes leader again before the old read returns.
 pub(super) fn late_load_leader(level: Level) -> (RaftSpec, Limits) {
     led_by(&[(3, 0), (4, 1), (5, 0)], 5, level)
 }
@@ -40,8 +43,9 @@ impl<A: Application> RaftSpec<A> {
             && self.candidates.len() > 1
     }
 
-    /// The prologue: the candidates lead in turn, each until nothing is left to do. No message is lost, and no read
-    /// of the first candidate returns. Its messages go first, so that its cache drops entries before they commit.
+    /// The next action of the prologue, in which the candidates lead in turn, each until the cluster is idle.
+    /// No message is lost, and the first candidate's disk reads are held back. Its messages are delivered
+    /// first, so that it evicts entries from its cache before they commit, and has to read them from disk.
     pub(super) fn next_of_succession(
         &self,
         world: &World<Self>,

@@ -1,6 +1,8 @@
-//! Trials: a property gives inputs to a copy of a node, and checks the effects. The world stays as it is.
+//! A *trial* lets a property feed inputs to a copy of a node and check the effects, without changing the
+//! world.
 //!
-//! So a world only needs to reach the state in which a bug waits, and not the inputs that expose it.
+//! A world then only has to reach a state in which a bug is latent. The trial supplies the inputs that expose
+//! it, which keeps the state space small.
 
 use std::time::Duration;
 
@@ -11,7 +13,8 @@ use quorate::machine::{Effect, EffectOf, Input, InputOf, Machine as _, Recorder}
 use quorate::raft::{Cell, Entry, Index, Message, Outcome, Progress, Raft, Role, StoreId};
 use quorate::time::Time;
 
-/// The most inputs that a node may give itself in a row.
+/// The most steps in one call of `settle`, so that a node that keeps sending itself messages cannot hang the
+/// check.
 const OWN_INPUTS_MAX: usize = 256;
 
 /// A copy of a node, and its clock.
@@ -32,7 +35,8 @@ impl<C: Payload> Trial<C> {
         cx.effects
     }
 
-    /// A step whose writes, and whose reads from `disk`, finish at once. Returns the messages to other nodes.
+    /// Steps `input` with an infinitely fast disk: the node's messages to itself and its reads from `disk`
+    /// are fed back immediately. Returns the messages to other nodes.
     pub(super) fn settle(
         &mut self,
         input: InputOf<Raft<C>>,

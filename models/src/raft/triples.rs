@@ -1,8 +1,10 @@
-//! States in which three features meet, such as a snapshot, a change of members and a change of the leader.
+//! Steers simulations towards states in which three features interact, such as a snapshot, a membership
+//! change and a leader change.
 //!
-//! Random requests seldom reach them: a leader must accept a change just when it has lost its followers, and its successor must
-//! compact its log before the old leader returns. So some runs are *aimed*: they draw requests often, send these two
-//! whenever their moment has come, and omit most others.
+//! Random requests rarely reach such states. A leader must accept a change just after it has lost its
+//! followers, and its successor must compact its log before the old leader returns. So some runs are *aimed*:
+//! they look for an opportunity often, send the change and the snapshot request exactly when the state is
+//! right, and send few other requests.
 
 use quorate::Run;
 use quorate::durable::Record;
@@ -15,15 +17,17 @@ use quorate_check::node::Node;
 use quorate_check::simulate::{Feature, to_usize};
 use quorate_check::world::World;
 
-/// How many of a thousand runs with four or five voters are aimed instead.
+/// The share, per mille, of the runs with four or five voters that are turned into aimed runs with three.
 pub(super) const AIMED_PER_MILLE: u32 = 500;
-/// How many of a thousand draws of an aimed run yield an ordinary request, and the most requests of such a run.
+/// The chance, per mille, that an aimed run sends an ordinary request when it has no aimed one. `REQUESTS` is
+/// the most requests in such a run.
 pub(super) const ORDINARY_PER_MILLE: u32 = 25;
 pub(super) const REQUESTS: u64 = 180;
-/// The least number of draws in each interval between two heartbeats.
+/// How often, at least, an aimed run looks for a request to send in each heartbeat interval.
 pub(super) const DRAWS_PER_HEARTBEAT: u32 = 4;
 
-/// Each state lasts from a step of a follower until the records of that step are durable.
+/// The states that aimed runs must reach. They are recognised by a follower's pending records, so each lasts
+/// only until those records are durable.
 pub(super) const ALL: &[Feature<RaftSpec>] = &[
     ("a snapshot replaces an uncommitted change of members", |world| {
         world.nodes().iter().any(|node| is_installing(node) && doomed_change(world, node).is_some())
@@ -41,12 +45,13 @@ pub(super) const ALL: &[Feature<RaftSpec>] = &[
     }),
 ];
 
-/// Whether a run is aimed. A majority of its voters can go on without the leader, and retains no entries behind a snapshot.
+/// Whether a run is aimed. It needs at least three voters, so that they can elect a successor without the old
+/// leader. It also keeps no trailing entries, so that the old leader needs a snapshot when it returns.
 pub(super) fn is_aimed(spec: &RaftSpec) -> bool {
     spec.joiners > 0 && spec.config.voters.len() >= 3 && spec.config.trailing_entries == 0
 }
 
-/// Only the installation of a snapshot truncates a log from index 0.
+/// Whether `node` is installing a snapshot. Only an installation truncates the log from index 0.
 fn is_installing(node: &Node<RaftSpec>) -> bool {
     truncates(node, 0..=0)
 }
@@ -74,7 +79,8 @@ pub(super) fn aimed_request(world: &World<RaftSpec>, serial: u64) -> Option<(Nod
     compact_behind_change(world).or_else(|| change_at_doubted_leader(world, serial))
 }
 
-/// The leader saves a snapshot while another node holds a change that cannot commit, or while its applied members are joint.
+/// Asks the leader to save a snapshot, if another node holds a membership change that can never commit, or if
+/// the snapshot would contain a joint membership.
 fn compact_behind_change(world: &World<RaftSpec>) -> Option<(NodeId, Request<Command>)> {
     let leader = leader(world)?;
     let applied = world.node(leader.id())?.applied;
@@ -82,15 +88,16 @@ fn compact_behind_change(world: &World<RaftSpec>) -> Option<(NodeId, Request<Com
     let is_joint =
         members::committed_up_to(world.history(), Index(applied)).is_some_and(|(_, it)| it.is_joint());
     let mut doomed = world.nodes().iter().filter_map(|node| Some((node, doomed_change(world, node)?)));
-    // One snapshot of the new term suffices.
+    // No further snapshot is needed once the leader has one that ends in a later term than the doomed change.
     let is_needed = doomed.any(|(node, index)| {
         leader.snapshot().is_none_or(|it| Some(it.last.term) <= node.machine.term_at(index))
     });
     (applied > saved && (is_joint || is_needed)).then(|| (leader.id(), snapshots::save(applied)))
 }
 
-/// A leader gets a change while its entries wait, or while another node campaigns or leads. A new address needs no reply
-/// of any member, so it is accepted.
+/// Asks a leader for a membership change when it may be about to lose its leadership: it has uncommitted
+/// entries, or another node is campaigning or in a later term. We only change an address, because the leader
+/// accepts that even if no member replies.
 fn change_at_doubted_leader(world: &World<RaftSpec>, serial: u64) -> Option<(NodeId, Request<Command>)> {
     let oldest = world.machines().filter(|raft| raft.is_leader()).min_by_key(|raft| raft.term())?;
     let mut rivals = world.machines().filter(|raft| raft.id() != oldest.id());

@@ -7,8 +7,8 @@ use quorate_check::world::{Limits, Rules};
 /// The highest term of a walk.
 const TERMS: u64 = 20;
 
-/// The configuration of a walk's cluster. It determines which bugs a run can find, so every run draws another (swarm
-/// testing).
+/// The configuration of the cluster in a random walk. Which bugs a run can find depends on the configuration,
+/// so each run picks a different one (swarm testing).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Swarm {
     /// The number of nodes.
@@ -78,7 +78,8 @@ impl Swarm {
     }
 }
 
-/// Walks a cluster of three nodes. The first byte sets the switches, and each two of the others pick an action.
+/// Runs a random walk of a three-node cluster. The first byte selects the configuration, and each later pair
+/// of bytes picks an action.
 ///
 /// # Errors
 /// The violated property, with a short trace.
@@ -88,8 +89,8 @@ pub fn cluster(bytes: &[u8]) -> Result<Walk<RaftSpec>, String> {
     walk(&Swarm::from_switches(3, switches).rules(), bytes)
 }
 
-/// The same for a cluster whose members change, and whose applications save snapshots. Two nodes vote at first, and two wait. The
-/// second byte says with which change the operator begins.
+/// Like `cluster`, but with membership changes and snapshots. The cluster starts with two voters, and two
+/// more nodes wait to join. The second byte selects the operator's first change.
 ///
 /// # Errors
 /// The violated property, with a short trace.

@@ -99,11 +99,13 @@ fn add_disks_and_members(protocol: Protocol) -> Protocol {
         .world("rejoin", "a member that is removed and added again in one term", members::rejoin)
 }
 
+/// The bounds of a world: the most messages in flight, crashes, duplicated messages and application requests.
 pub(super) fn limits(in_flight: u64, crashes: u64, duplicates: u64, requests: u64) -> Limits {
     Limits { requests: Some(requests), ..Limits::faults(in_flight, crashes, duplicates) }
 }
 
-/// Logs and votes alone: leaders send no heartbeats. At quick bounds, they do not repeat lost appends either.
+/// Turns off heartbeats, for worlds that are only about logs and votes. At quick bounds it also turns off
+/// probes, so lost appends are not retransmitted.
 fn without_heartbeats(spec: RaftSpec, level: Level) -> RaftSpec {
     RaftSpec { has_probes: level != Level::Quick, ..spec.without_heartbeats() }
 }
@@ -112,13 +114,15 @@ const COMMITS: Expect = Expect { commits: true, overwrites: false, reelects: fal
 const OVERWRITES: Expect = Expect { commits: false, overwrites: true, reelects: false, transfers: false };
 const REELECTS: Expect = Expect { commits: false, overwrites: false, reelects: true, transfers: false };
 
-/// Below deep bounds, leaders send only appends: votes do not depend on heartbeats.
+/// Checks that no term gets two leaders when crashes lose unsynced votes. Heartbeats and probes are on only
+/// at deep bounds, because votes do not depend on them.
 fn elections(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: REELECTS, ..RaftSpec::new(3, 3) };
     let spec = if level == Level::Deep { spec } else { without_heartbeats(spec, Level::Quick) };
     (spec, limits(by_level(level, 2, 2, 3), 2, by_level(level, 0, 0, 1), 0))
 }
 
+/// Elections with pre-vote, which adds a role and a round of messages before each campaign.
 fn pre_vote(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: REELECTS, ..RaftSpec::new(3, 2) };
     (
@@ -127,9 +131,11 @@ fn pre_vote(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// Except at deep bounds, the world begins with a leader in the first term that has just received the first command. At
-/// quick bounds, an append waits for the reply to the one before. Other worlds explore elections and unacknowledged
-/// appends. The second command may arrive at any time, at any leader.
+/// Checks log replication across a leader change, with two commands. The second may arrive at any time, at
+/// any leader.
+///
+/// Except at deep bounds, the search begins with a leader that has just received the first command. At quick
+/// bounds, only one append to each follower is in flight. Other worlds cover elections and pipelined appends.
 fn replication(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { overwrites: true, reelects: true, ..COMMITS };
     let spec = RaftSpec { starts_with_leader: level != Level::Deep, expect, ..RaftSpec::new(3, 2) };
@@ -141,14 +147,17 @@ fn replication(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// An append holds one entry, so that the old term's entry is acknowledged before the new term's. Otherwise an old
-/// entry is never counted alone, and the situation of the figure never occurs.
+/// Figure 8 of the Raft paper: an entry of an old term is on a majority, but must not count as committed,
+/// because a rival can still overwrite it. Each append holds one entry, so that the old entry is acknowledged
+/// before the new term's entry. Otherwise the situation would never arise.
 fn figure_8(level: Level) -> (RaftSpec, Limits) {
     let (spec, limits) = rivals(level);
     let (crashes, duplicates) = (Some(by_level(level, 0, 1, 2)), Some(by_level(level, 0, 0, 1)));
     (spec.configured(|config| config.max_append_entries = 1), Limits { crashes, duplicates, ..limits })
 }
 
+/// Starts from the logs of figure 8, in which two nodes have conflicting entries and either can win. Checks
+/// that overwriting the loser's entry is safe across crashes.
 fn rivals(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: Expect { overwrites: true, ..REELECTS }, ..RaftSpec::new(3, 5) };
     let spec = spec.with_initial_disks(&[(3, &[1, 2]), (3, &[1]), (3, &[1, 3])]);
@@ -158,6 +167,8 @@ fn rivals(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
+/// Starts from three logs that diverge after the first entry, so any leader must find the common prefix and
+/// truncate the rest.
 fn divergence(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: OVERWRITES, ..RaftSpec::new(3, 4) };
     let spec = spec.with_initial_disks(&[(3, &[1, 3]), (3, &[1, 1, 1]), (3, &[1, 2, 2])]);
@@ -167,13 +178,15 @@ fn divergence(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
+/// An even number of voters, where a majority is both nodes. This catches off-by-one errors in quorum sizes.
 fn two_nodes(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { reelects: true, ..COMMITS };
     let spec = RaftSpec { expect, ..RaftSpec::new(2, by_level(level, 2, 3, 3)) };
     (spec, limits(by_level(level, 2, 2, 4), by_level(level, 2, 1, 2), 1, 1))
 }
 
-/// The other worlds send a new commit index with the next append or heartbeat.
+/// Covers `Commit` messages, which may be late or duplicated. Most other worlds turn `eager_commit` off, and
+/// send the commit index with the next append or heartbeat.
 fn eager_commit(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, 2) };
     (
@@ -182,12 +195,16 @@ fn eager_commit(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
+/// With five voters, a quorum needs replies from two different peers. With three, any single reply is enough,
+/// which hides errors in counting.
 fn five_nodes(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec::new(5, by_level(level, 1, 1, 2)).configured(|config| config.eager_commit = true);
     let probes = by_level(level, Level::Quick, Level::Quick, Level::Deep);
     (without_heartbeats(spec, probes), limits(by_level(level, 4, 5, 5), by_level(level, 0, 1, 1), 0, 0))
 }
 
+/// A single voter is its own quorum, so only its own fsyncs stand between a proposal and its commit. Checks
+/// that crashes lose nothing that was committed.
 fn alone(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { reelects: true, ..COMMITS };
     let spec = RaftSpec { expect, ..RaftSpec::new(1, by_level(level, 3, 4, 5)) }
@@ -195,7 +212,8 @@ fn alone(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 3, 4, 5), 0, by_level(level, 3, 4, 5)))
 }
 
-/// Up to two proposals wait, and are then appended together.
+/// Covers the batching of proposals: up to two wait while the disk and the follower are busy, and are then
+/// appended together.
 fn gathering(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { reelects: true, ..COMMITS };
     let spec = RaftSpec { expect, starts_with_leader: true, ..RaftSpec::new(2, 2) };
@@ -203,6 +221,8 @@ fn gathering(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 3))
 }
 
+/// Covers check-quorum: a leader that gets no replies steps down, and a node that has a leader ignores other
+/// candidates.
 fn quorum_check(level: Level) -> (RaftSpec, Limits) {
     let spec =
         RaftSpec { expect: REELECTS, ..RaftSpec::new(by_level(level, 2, 2, 3), by_level(level, 2, 3, 3)) };
@@ -217,12 +237,14 @@ fn as_shipped(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1), 0))
 }
 
-/// Only one entry may be uncommitted: first the leader's own, then one command.
+/// Covers backpressure. Only one entry may be uncommitted, so proposals are refused until the leader's first
+/// entry commits, and then while another command is uncommitted.
 fn full(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, by_level(level, 1, 2, 2)) };
     (spec.configured(|config| config.max_uncommitted_entries = 1), limits(2, by_level(level, 0, 1, 1), 0, 3))
 }
 
+/// The cache holds one entry, so a leader must read entries back from disk for a follower with an empty log.
 fn small_cache(level: Level) -> (RaftSpec, Limits) {
     let expect = if level == Level::Deep { COMMITS } else { Expect::default() };
     let spec = RaftSpec { expect, ..RaftSpec::new(3, 2) }
@@ -231,24 +253,28 @@ fn small_cache(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(by_level(level, 2, 2, 3), by_level(level, 0, 1, 1), 0, by_level(level, 0, 0, 1)))
 }
 
+/// A single term with crashes. A node must not vote twice, however often it restarts.
 pub(crate) fn one_term(level: Level) -> (RaftSpec, Limits) {
     (RaftSpec::new(3, 1), limits(2, by_level(level, 1, 2, 3), by_level(level, 0, 1, 1), 0))
 }
 
-/// Each kind of fault in a world that is small enough for both engines.
+/// Has crashes and lost, duplicated and reordered messages, but is small enough that both search engines can
+/// explore it and be compared.
 pub(crate) fn all_faults(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: COMMITS, ..RaftSpec::new(2, 1) };
     (without_heartbeats(spec, level), limits(2, by_level(level, 1, 2, 2), 1, 1))
 }
 
-/// Keeps the messages that `is_without_effect` removes in other worlds: the replies that a correct node ignores.
+/// Checks that a candidate ignores votes from an earlier term. Most worlds remove such replies from the
+/// network (see `late_replies.rs`), which would hide a node that counts them.
 fn late_votes(level: Level) -> (RaftSpec, Limits) {
     let (nodes, terms) = if level == Level::Quick { (2, 3) } else { (3, 2) };
     let spec = RaftSpec { keeps_late_replies: true, expect: REELECTS, ..RaftSpec::new(nodes, terms) };
     (spec.without_heartbeats(), limits(3, by_level(level, 0, 0, 1), by_level(level, 0, 0, 1), 0))
 }
 
-/// One leader in two terms. A crash in between may revert what a follower acknowledged.
+/// One node leads two terms, and must ignore late acknowledgements from the first. A crash in between may
+/// have undone what was acknowledged.
 fn late_acks(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { keeps_late_replies: true, ..RaftSpec::new(3, 2) };
     (
@@ -257,6 +283,8 @@ fn late_acks(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
+/// Checks that a node ignores pre-vote replies that arrive after its real campaign has begun. They must not
+/// count as votes.
 fn late_pre_votes(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { keeps_late_replies: true, ..RaftSpec::new(3, by_level(level, 1, 1, 2)) };
     (
@@ -265,7 +293,8 @@ fn late_pre_votes(level: Level) -> (RaftSpec, Limits) {
     )
 }
 
-/// Two successive leaders whose logs differ from the others', and replies from the time of the first.
+/// Successive leaders must repair logs that differ from theirs. Checks that conflict replies from an earlier
+/// term are ignored when they arrive late.
 fn late_conflicts(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { keeps_late_replies: true, ..RaftSpec::new(3, 4) }
         .with_initial_disks(&[(1, &[1]), (1, &[]), (1, &[])])
@@ -274,20 +303,21 @@ fn late_conflicts(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 0, 1), 0, 0))
 }
 
-/// A leader that reads entries from disk for a follower, loses its quorum, and campaigns before the read returns.
+/// A leader starts to read entries from disk for a follower, loses its quorum, and campaigns again. Checks
+/// that it handles the late result of the read in its new role.
 fn late_loads(level: Level) -> (RaftSpec, Limits) {
     let spec = reading_back(3).with_candidates(&[(2, 0), (3, 0)]);
     (spec, limits(2, by_level(level, 0, 0, 1), 0, 0))
 }
 
-/// The same with pre-vote.
+/// Like `late_loads`, but the node is in a pre-vote when the read returns.
 fn late_loads_asking(level: Level) -> (RaftSpec, Limits) {
     let spec = reading_back(2).configured(|config| config.pre_vote = true).with_candidates(&[(2, 0)]);
     (spec, limits(2, by_level(level, 0, 0, 1), 0, 0))
 }
 
-/// A leader reads entries from disk for a follower. Before the read returns, another leader truncates them. At quick
-/// bounds, lost appends are not repeated.
+/// A leader starts to read entries from disk for a follower, and another leader truncates them before the
+/// read returns. The stale entries must not be used. At quick bounds, lost appends are not retransmitted.
 fn late_loads_truncated(level: Level) -> (RaftSpec, Limits) {
     let expect = Expect { overwrites: true, ..REELECTS };
     let spec = RaftSpec { has_probes: level != Level::Quick, expect, ..RaftSpec::new(3, 3) }
@@ -297,23 +327,27 @@ fn late_loads_truncated(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 0, 1), 0, 0))
 }
 
-/// A snapshot replaces all entries that it contains.
+/// Checks that a crash at any point of saving a snapshot loses nothing. No trailing entries are kept, so each
+/// snapshot discards all the entries that it covers.
 fn compaction(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec::new(2, by_level(level, 1, 2, 2)).configured(|config| config.trailing_entries = 0);
     let spec = RaftSpec { saves_snapshots: true, starts_with_leader: true, expect: COMMITS, ..spec };
     (without_heartbeats(spec, level), limits(2, 1, by_level(level, 0, 0, 1), by_level(level, 3, 2, 4)))
 }
 
-/// A crash may come between any two records of the installation.
+/// A follower must install a snapshot over a conflicting log, and may crash between any two records of the
+/// installation.
 fn snapshots(level: Level) -> (RaftSpec, Limits) {
     (needs_snapshot().without_heartbeats(), limits(2, 1, by_level(level, 0, 1, 1), 0))
 }
 
+/// Liveness: a follower that needs a snapshot eventually catches up.
 fn settles_snapshot(level: Level) -> (RaftSpec, Limits) {
     (needs_snapshot(), limits(3, 0, by_level(level, 0, 0, 1), 0))
 }
 
-/// The first node leads, and has only a snapshot of the first entries. The log of the last node contradicts it.
+/// Node 0 will lead, and has compacted its first two entries into a snapshot. Node 2 has conflicting entries
+/// there, so it can only catch up by installing that snapshot.
 fn needs_snapshot() -> RaftSpec {
     RaftSpec { initial_snapshots: vec![2, 2, 0], ..RaftSpec::new(3, 3) }
         .configured(|config| config.trailing_entries = 0)
@@ -321,7 +355,8 @@ fn needs_snapshot() -> RaftSpec {
         .with_candidates(&[(3, 0)])
 }
 
-/// The first of two nodes has two entries that the other lacks, and a cache of one entry.
+/// Two nodes. Node 0 has two entries that node 1 lacks, and caches only one, so as leader it must read from
+/// disk.
 fn reading_back(terms: u64) -> RaftSpec {
     RaftSpec::new(2, terms)
         .configured(|config| {
@@ -332,8 +367,9 @@ fn reading_back(terms: u64) -> RaftSpec {
         .with_initial_disks(&[(1, &[1, 1]), (1, &[])])
 }
 
-/// The first node is one entry ahead. It leads, another leader truncates its log, and it leads again. The
-/// acknowledgement of its first write at an index may arrive while that index is being written again.
+/// Node 0 leads, has its log truncated by another leader, and then leads again. Its disk is slow, so the
+/// acknowledgement of its first write at an index may arrive while it is writing a different entry there. It
+/// must not count for the new entry.
 fn late_disk(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: Expect { overwrites: true, ..REELECTS }, ..RaftSpec::new(3, 4) }
         .with_initial_disks(&[(1, &[1]), (1, &[]), (1, &[])])
@@ -341,6 +377,8 @@ fn late_disk(level: Level) -> (RaftSpec, Limits) {
     (spec.without_heartbeats(), limits(2, 0, 0, by_level(level, 0, 0, 1)))
 }
 
+/// Checks the election restriction: a long log of an old term is less up to date than a short log that ends
+/// in a later term.
 fn long_old_log(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: REELECTS, ..RaftSpec::new(3, 4) }.with_initial_disks(&[
         (2, &[1, 1, 1]),
@@ -350,8 +388,9 @@ fn long_old_log(level: Level) -> (RaftSpec, Limits) {
     (without_heartbeats(spec, level), limits(2, by_level(level, 0, 1, 1), 0, 0))
 }
 
-/// A leader that waits for its disk sends an append without entries. Only such an append can end before the logs
-/// diverge: with entries, the first append that matches truncates the conflicting ones.
+/// Checks that a follower commits no further than an append has verified. That needs an append that ends
+/// before the logs diverge, and only an empty one can, because one with entries would truncate the
+/// conflicting ones. The small cache makes the leader send such probes while it waits for its disk.
 fn divergent_cache(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { expect: OVERWRITES, ..RaftSpec::new(3, 4) }
         .configured(|config| (config.max_cached_entries, config.max_append_entries) = (1, 1))
@@ -359,14 +398,15 @@ fn divergent_cache(level: Level) -> (RaftSpec, Limits) {
     (spec.without_heartbeats(), limits(2, by_level(level, 0, 1, 1), 0, 0))
 }
 
-/// One term with a fixed leader. Everything else that can happen to a leader and its followers does. Heartbeats can take
-/// the place of two messages for ever, so the third is left for appends.
+/// Liveness in one term with a fixed leader: after any losses and crashes, entries commit and followers catch
+/// up. Three messages may be in flight, because heartbeats to two followers can occupy two of them forever.
 fn settles(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { starts_with_leader: true, ..RaftSpec::new(3, 1) };
     (spec, limits(3, by_level(level, 0, 1, 1), 0, by_level(level, 1, 1, 2)))
 }
 
-/// The leader finds in two steps where the logs diverge, while heartbeats ask for its last entry.
+/// Liveness with diverged logs: the leader needs two rounds of probing to find the common prefix, and late
+/// replies to its tail probes must not keep it from getting there.
 fn settles_diverged(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec::new(3, 4)
         .with_initial_disks(&[(3, &[1, 1, 3]), (3, &[1, 1, 1]), (3, &[1, 2, 2])])
@@ -374,7 +414,8 @@ fn settles_diverged(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(3, by_level(level, 0, 0, 1), 0, 0))
 }
 
-/// Every limit in bytes is 1. The first command has two bytes, and must be sent nevertheless.
+/// Liveness with all byte limits for appends, the window and the cache set to 1. The first command has two
+/// bytes, and must be replicated anyway.
 fn small_bytes(level: Level) -> (RaftSpec<Sizes>, Limits) {
     let spec = RaftSpec { starts_with_leader: true, ..RaftSpec::with_application(2, 1, Sizes) };
     let spec = spec.configured(|config| {
