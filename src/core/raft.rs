@@ -174,8 +174,8 @@ pub struct Raft<C> {
     first_members: Shared<Membership>,
     /// Whether we have emitted the record that names this node and its cluster as the owner of the disk.
     identity_persisted: bool,
-    /// The ids of our own store (disk) and of the other founding voters' stores, as last persisted (see
-    /// `stores.rs`). `None` before the first step.
+    /// The ids of our own store (disk) and of the other founding voters' stores (see `stores.rs`), as in the
+    /// last record that we emitted, which may not be durable yet. `None` before the first step.
     stores: Option<Arc<Stores>>,
     term: Term,
     vote: Option<NodeId>,

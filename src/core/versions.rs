@@ -73,7 +73,8 @@ pub const SERVICE_LEVEL: u32 = UNIQUE_IDS_LEVEL;
 /// From this service level on, a shard group converts the values of a shard that moves to it. The group that
 /// the shard leaves also keeps recording which keys expire after it has stopped serving them.
 pub const ARRIVAL_LEVEL: u32 = UNIQUE_IDS_LEVEL;
-/// The highest service level at which a member may run a release that knows only version 0 of the event log.
+/// If `max_level` is at most this, the operator wants to be able to return to an earlier release. That
+/// release knows only version 0 of the event log, so the node does not offer a later version.
 pub const LAST_LEVEL_OF_VERSION_0: u32 = RULES_LEVEL;
 /// The highest level of sagas. An engine that is not replicated always runs at this level.
 pub const SAGA_LEVEL: u8 = ARCHIVE_LEVEL;

@@ -1,6 +1,6 @@
 //! A bounded induction step: runs one more term of Raft, starting from every combination of three small logs.
 //!
-//! A search from empty disks runs out of states before the logs have diverged much. So this world assumes
+//! A search from empty disks reaches its bounds before the logs have diverged much. So this world assumes
 //! that the safety properties have held for three terms, and checks that a fourth term preserves them. One
 //! term is enough because of [`LATER_TERMS_HAVE_COMMITTED`](super::properties::LATER_TERMS_HAVE_COMMITTED): a
 //! wrong commit violates it immediately, without waiting for another leader to overwrite the entry.

@@ -107,8 +107,8 @@ fn deposed_reads(level: Level) -> (RaftSpec, Limits) {
     (spec, limits(2, by_level(level, 0, 1, 1), by_level(level, 0, 1, 1), 3))
 }
 
-/// A snapshot is saved around two membership changes. It must contain the membership in effect at its last
-/// index.
+/// Two membership changes are requested, and then a snapshot is saved, possibly before the second one is
+/// applied. The snapshot must contain the membership in effect at its last index, and not a later one.
 fn members_snapshot(level: Level) -> (RaftSpec, Limits) {
     let spec = joining(led(1, &[0], &[&[new_address()], &[Change(vec![add(1)])], SAVE]));
     (spec, limits(by_level(level, 1, 2, 2), 1, 0, 3))

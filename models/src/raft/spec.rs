@@ -357,7 +357,8 @@ impl<A: Application> Environment<Self> for RaftSpec<A> {
 
     /// Leads the world to the state in which the search begins. Node 0 campaigns, and messages are delivered
     /// until it leads and all nodes have its first entry. Only votes that it does not need are lost. The
-    /// prologue ends with the first request, so the search explores what follows from it.
+    /// prologue ends with the first request, so the search explores what follows from it. With
+    /// `checks_reads`, it ends before the first request of the script instead.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         if self.has_successors() {
             return self.next_of_succession(world, offered);

@@ -273,8 +273,8 @@ fn late_votes(level: Level) -> (RaftSpec, Limits) {
     (spec.without_heartbeats(), limits(3, by_level(level, 0, 0, 1), by_level(level, 0, 0, 1), 0))
 }
 
-/// One node leads two terms, and must ignore late acknowledgements from the first. A crash in between may
-/// have undone what was acknowledged.
+/// One node leads two terms, and must ignore late acknowledgements from the first. If it crashes in between,
+/// it may lose an entry that a follower has acknowledged, and then append a different one at that index.
 fn late_acks(level: Level) -> (RaftSpec, Limits) {
     let spec = RaftSpec { keeps_late_replies: true, ..RaftSpec::new(3, 2) };
     (

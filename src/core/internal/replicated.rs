@@ -30,7 +30,7 @@ pub use crate::replicated::watch::Watch;
 pub use functions::*;
 
 /// Whether two replicas agree on everything that is derived from the log: the application's state, the client
-/// sessions, the version, and the limits for sessions.
+/// sessions, the version, and the `Rules` by which the log is applied.
 #[cfg(feature = "check")]
 pub fn have_equal_states<S>(
     one: &crate::replicated::Replica<S>,

@@ -76,8 +76,8 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Handles a heartbeat. The reply does not wait for an fsync, even if the heartbeat's term is new and not
-    /// durable yet. It acknowledges no entries, and only says that we had not voted in a later term when we
-    /// sent it.
+    /// durable yet. It acknowledges no entries, and says only that we had not voted in a later term when we
+    /// sent it. Its lease promise relies only on a record that is already durable (see `renew_promise`).
     pub(super) fn on_heartbeat(
         &mut self,
         leader: LeaderSession,

@@ -105,8 +105,9 @@ pub struct Config {
     /// counts as [`Self::max_chunk_bytes`].
     #[cfg_attr(feature = "serde", serde(default = "default_trailing_bytes"))]
     pub trailing_bytes: usize,
-    /// Whether the leader keeps batching proposals until all earlier entries are committed, which trades
-    /// latency for fewer messages. A host of many Raft groups sets this while many of them are busy.
+    /// Whether the leader keeps batching proposals until all earlier entries are committed or the batch is
+    /// full, which trades latency for fewer messages. A host of many Raft groups sets this while many of them
+    /// are busy.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) is_paced: bool,

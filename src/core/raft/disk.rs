@@ -14,7 +14,7 @@ use crate::time::Delay;
 
 impl<C: Payload> Raft<C> {
     /// Whether our disk is holding up the cluster: either a peer waits for us to read from it, or a quorum of
-    /// other voters has stored entries that it has not.
+    /// other voters has stored more of the log than we have.
     pub(super) fn is_disk_lagging(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if leader.awaits_read() {

@@ -41,8 +41,8 @@ pub(super) const STORE_BITS: u64 = u64::MAX << 32;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Lineage {
     identity: Option<u64>,
-    /// The identity that we last persisted. If `identity` differs, the next step persists it before anything
-    /// that depends on the admitted message.
+    /// The identity in the last record that we emitted, which may not be durable yet. If `identity` differs,
+    /// the next step persists it before anything that depends on the admitted message.
     pub(super) emitted: Option<u64>,
     /// For each member, whether its latest admitted message had an origin. False means that it runs an
     /// earlier release.
@@ -146,8 +146,11 @@ impl<C: Payload> Raft<C> {
         !matches!(message, Some(Message::RequestVote { term: Term(0), .. }))
     }
 
-    /// Whether to admit a sender with this origin. That is the case if it is *proven* to belong to our
-    /// cluster, or if that is at least *plausible*. May also adopt the sender's cluster identity.
+    /// Whether to admit a sender with this origin. May also adopt the sender's cluster identity.
+    ///
+    /// A sender that shows our own identity is admitted. So is one that is *proven* to be in our cluster: it
+    /// has the store id that we recorded for it, addresses our store, or shows the identity in our log. Where
+    /// no proof is possible, it is enough that the sender is *plausible*: nothing contradicts its membership.
     fn admit_origin(
         &mut self,
         origin: Origin,
@@ -169,17 +172,19 @@ impl<C: Payload> Raft<C> {
             || (is_addressed && (own.is_none() || origin.cluster.is_none() || is_empty))
             || self.log.memberships().identity().is_some_and(|(_, logged)| origin.cluster == Some(logged));
         let is_plausible = if own.is_some() {
-            // A member that has not yet received the identity entry shows no identity. We don't admit its
-            // requests, since it cannot be elected anyway. But we must admit its replies, or it could never
-            // catch up.
+            // This matters only for a member with the default store id 0, which `is_proven` cannot recognise.
+            // It shows no identity until it has the identity entry. We admit its replies, or it could never
+            // catch up. We need not admit its requests, because it cannot be elected without that entry.
             is_recorded && origin.cluster.is_none() && message.is_some_and(Message::is_reply)
         } else {
             (is_recorded || recorded.is_none())
                 && addressee.is_none_or(|bits| bits == own_bits)
                 && !self.waits_to_join()
         };
-        // Founding voters can derive different identities if a disk was wiped during registration. So a
-        // proven leader's identity replaces ours.
+        // Adopt the identity of a proven sender if we have none. A proven leader's identity even replaces
+        // ours, because founding voters can derive different ones if a disk was wiped during registration. A
+        // merely plausible leader's identity is adopted only with its snapshot, which replaces the identity
+        // entry.
         let leads = addressee.is_some() && message.is_some_and(|message| message.term() >= self.term);
         let replaces_log = leads && matches!(message, Some(Message::InstallSnapshot { .. }));
         if let Some(identity) = origin.cluster
@@ -305,8 +310,8 @@ impl<C: Payload> Raft<C> {
             });
         if is_due {
             let identity = (u64::from(cx.choose(u32::MAX)) << 32) | u64::from(cx.choose(u32::MAX));
-            // Append the gathered proposals first, so that they keep the indices that `next_proposed` has
-            // predicted for them.
+            // Append the proposals that are waiting to be batched first, so that they keep the indices that
+            // `next_proposed` has predicted for them.
             self.append_gathered(cx);
             self.append_as_leader(EntryPayload::Identity(identity), cx);
         }

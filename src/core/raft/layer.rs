@@ -19,8 +19,9 @@ impl<C: Payload> Raft<C> {
         self.layer.is_on_disk = true;
     }
 
-    /// The cluster identity that we last persisted. `cluster_identity` can be ahead of it, because
-    /// `admit_message` adopts an identity but only the next step persists it.
+    /// The cluster identity in the last record that we emitted, which may not be durable yet.
+    /// `cluster_identity` can be ahead of it, because `admit_message` adopts an identity but only the next
+    /// step persists it.
     pub(crate) const fn emitted_identity(&self) -> Option<u64> {
         self.lineage.emitted
     }

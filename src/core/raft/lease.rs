@@ -41,7 +41,7 @@ impl Promise {
     }
 
     /// Assumes that we made a promise just before the restart. We cannot know when it expires, because the
-    /// clock restarts too, so we honour the full duration from `now`.
+    /// clock may count from a different origin now, so we honour the full duration from `now`.
     pub(super) fn on_start(&mut self, now: Time) {
         self.extend(now, self.durable);
     }

@@ -4,8 +4,8 @@
 //! an entry, the members are the voters that the cluster was created with.
 //!
 //! Every change of the voters uses joint consensus: during the change, elections and commits need a majority
-//! of the old voters and also a majority of the new voters. So any two quorums share a voter, however many
-//! voters change together.
+//! of the old voters and also a majority of the new voters. So the quorums of two consecutive memberships
+//! always share a voter, however many voters change together.
 //!
 //! We use joint consensus even if only one voter changes. That costs one more entry, but saves a second
 //! algorithm with its own safety argument.

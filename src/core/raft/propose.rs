@@ -95,7 +95,8 @@ impl<C: Payload> Raft<C> {
             self.evict();
         } else if is_first && !is_writing {
             // The disk is idle, so this message to ourselves arrives right after the requests that the driver
-            // has already queued. `on_matched` then appends everything that has gathered.
+            // has already queued. `on_matched` then appends the batch, unless we are busy or a membership
+            // entry is due.
             self.acknowledge_own_log(cx);
         }
     }

@@ -23,8 +23,8 @@ use crate::machine::Context;
 use crate::time::{Delay, Time};
 
 /// After a failed transfer to a voter with a higher priority, we ignore priorities for this many transfer
-/// timeouts. Each further failure doubles the wait, because a voter whose disk is slower than the election
-/// timeout may never win.
+/// timeouts. Each further failure doubles the wait, up to a limit, because a voter whose disk is slower than
+/// the election timeout may never win.
 const BACKOFF_TIMEOUTS: u32 = 32;
 
 /// The state of a leadership transfer. It is not part of `Leader`, because we only learn the outcome after we

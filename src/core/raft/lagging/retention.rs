@@ -39,7 +39,8 @@ pub(crate) const BUDGET_FACTOR: u64 = 4;
 pub(crate) enum SnapshotReason {
     /// The log has grown. Snapshots that the application of a plain Raft node saves also have this reason.
     Growth,
-    /// A follower is about to receive our snapshot, and a fresh one would save it a long stretch of the log.
+    /// A follower needs a new snapshot: for example, ours is so old that a long stretch of the log would have
+    /// to follow it, or the follower's disk is full and a smaller one may fit.
     Follower,
     /// The disk of this node is full or damaged.
     Disk,
@@ -66,8 +67,9 @@ impl<C: Payload> Raft<C> {
     }
 
     /// Checks that a snapshot up to `index` would be useful, and returns the position of that entry. The
-    /// entry must have been applied, and the snapshot must be newer than the current one, repair corruption,
-    /// or be for a state on disk.
+    /// entry must have been applied, and the snapshot must be newer than the current one or repair
+    /// corruption. If the application's state is on disk, it may also end at the same index as the current
+    /// one (see `layer.rs`).
     pub(in crate::raft) fn snapshot_end(&self, index: Index) -> Result<Position, Refusal> {
         let is_newer = index > self.snapshot().map_or(Index(0), |snapshot| snapshot.last.index);
         let is_useful = is_newer || self.is_repaired_by(index);

@@ -67,9 +67,9 @@ impl<C: Payload> Raft<C> {
         cx.notify(Notice::Accepted { id, index: self.last().index, term: self.term });
     }
 
-    /// Checks that `changes` may be appended now, and returns the resulting membership. Unless the change is
-    /// forced, a majority of the new voters must be live and caught up, because the cluster could otherwise
-    /// commit nothing more.
+    /// Checks that `changes` may be appended now, and returns the resulting membership. If the voters change
+    /// and the request is not forced, a majority of the new voters must be live and caught up, because the
+    /// cluster could otherwise commit nothing more.
     pub(super) fn check_change(
         &self,
         changes: &[MemberChange],

@@ -59,7 +59,8 @@ struct Window {
     /// How often the probe timer has fired since the last probe or acknowledgement.
     #[cfg_attr(feature = "serde", serde(default))]
     quiet_intervals: u8,
-    /// How many more acknowledgements it takes until the window is back at its full width after a loss.
+    /// A countdown that a loss starts and each acknowledgement decrements. The window is narrowed by
+    /// `recovery / ACKNOWLEDGEMENTS_PER_CHUNK` chunks, so it widens again gradually.
     #[cfg_attr(feature = "serde", serde(default))]
     recovery: usize,
 }
@@ -97,8 +98,9 @@ impl Transfer {
             return false;
         }
         window.quiet_intervals = 0;
-        // Cap the count, so that these probes, the lost chunk and its retransmission together stay within
-        // `max_inflight_messages`.
+        // Count this probe as one that may cause a loss report. The cap limits only the count and not the
+        // probes: we assume that at most `max_inflight_messages` messages are really in flight, and that two
+        // of them are the chunk and its retransmission.
         let most = (config.max_inflight_messages.saturating_sub(2) as u64).min(MAX_LATE_REPORTS);
         window.unanswered = window.unanswered.saturating_add(1).min(most);
         true

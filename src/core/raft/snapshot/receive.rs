@@ -113,8 +113,8 @@ impl<C: Payload> Raft<C> {
         let last = snapshot.last;
         let previous = self.replace_snapshot(snapshot, members.clone(), last, cx);
         cx.persist(Record::Truncate { log: LOG, from: 0 });
-        // The store still expects the next append at the old end of the log. Discarding up to `last` moves
-        // that to the index after the snapshot.
+        // The store now expects the next append at the index where the old log started. Discarding up to
+        // `last` moves that to the index after the snapshot.
         cx.persist(discard(last));
         cx.persist(Record::Remove { cell: RECEIVING });
         if let Some(previous) = previous {
