@@ -10,8 +10,9 @@
 //! 3. Answer each [`participant::Notice::Prepare`] with a [`Vote`], and later [carry out the outcome](#what-the-application-must-do).
 //! 4. [`coordinator::Notice::Decided`] reports the [`Outcome`].
 //!
-//! For services that reserve and cannot hold locks, see [`tcc`]. [`Message`], [`JOURNAL`], and each `Cell`, `Entry` and `Timer` are
-//! internal: an event loop passes and stores them unread.
+//! For services that make reservations and cannot hold locks, see [`tcc`]. [`Message`], [`JOURNAL`], and each
+//! `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores them without looking
+//! inside.
 //!
 //! # The protocol
 //! Implements presumed abort and presumed commit, after *Transaction Management in the R\* Distributed Database
@@ -22,39 +23,46 @@
 //! atomic commit that blocks only if a majority is lost.
 //!
 //! # Who may abort when
-//! A coordinator may abort until it decides, a participant until its yes vote is durable. Both do so after a timeout.
-//! From its yes vote until it learns the outcome, a participant is *in doubt*, and no timer decides for it. It asks
-//! its coordinator, then its peers. A peer that has not voted aborts, which resolves the doubt of both. If no node
-//! knows the outcome, the participant stays in doubt and [notifies](participant::Notice::InDoubt) its application
-//! each time it asks in vain. An operator may then [resolve](participant::Request::Resolve) the transaction. This is
-//! a *heuristic* decision: if it contradicts the outcome, the [damage](participant::Notice::HeuristicDamage) is reported once
-//! the outcome is known.
+//! A coordinator may abort until it decides, and a participant until its yes vote is durable. Both do so
+//! after a timeout. From its yes vote until it learns the outcome, a participant is *in doubt*, and must not
+//! decide by itself, however long it waits. It asks its coordinator, and then the other participants (its
+//! *peers*). A peer that has not voted yet aborts, which settles the outcome for both. If no node knows the
+//! outcome, the participant stays in doubt and [notifies](participant::Notice::InDoubt) its application each
+//! time it has to ask its peers.
+//!
+//! An operator may then [resolve](participant::Request::Resolve) the transaction by hand. This is a
+//! *heuristic* decision. If the real outcome turns out to be the opposite, atomicity is broken, and the
+//! participant reports [heuristic damage](participant::Notice::HeuristicDamage).
 //!
 //! # A participant that is lost for good
-//! The coordinator retains each outcome until it is acknowledged, so a lost participant fills it. An operator
-//! [writes it off](coordinator::Request::WriteOff) once, and gets a report of the affected transactions. If the
-//! participant returns, its inquiries are answered ["written off"](participant::Notice::WrittenOff).
+//! The coordinator keeps an outcome until the participants have acknowledged it, so a participant that never
+//! returns would eventually fill the coordinator's transaction table. An operator therefore [writes it
+//! off](coordinator::Request::WriteOff), and gets a report of the affected transactions. If the participant
+//! does return, its inquiries are answered with ["written off"](participant::Notice::WrittenOff).
 //!
 //! # What is durable before it is sent
 //! | | presumed abort | presumed commit |
 //! |---|---|---|
 //! | before prepares are sent | (transaction numbers, a block at a time) | the participants |
 //! | before a commit is announced | the decision, and who must acknowledge it | the decision, which also ends it |
-//! | before an abort is announced | nothing: it is forgotten at once | the decision, and who must acknowledge it |
-//! | when all have acknowledged | the end | the end |
-//! | at a participant | its vote, the outcome, that it is carried out | the same |
+//! | before an abort is announced | nothing: it is forgotten immediately | the decision, and who must acknowledge it |
+//! | when all have acknowledged | an end record | an end record |
+//! | at a participant | its vote, the outcome, and that the outcome was carried out | the same |
 //!
-//! A participant also persists no and read-only votes, for which the literature has no record. Otherwise a prepare
-//! that the network delayed for long would find an unknown transaction. Every effect waits until the records before
-//! it are durable, except a coordinator's refusals, rejections, and notices of how long something lasts.
+//! A participant also persists "no" and read-only votes, although the literature does not log them. Otherwise
+//! a delayed duplicate of the prepare would look like a new transaction, and could get a different vote.
+//! Every message and notice waits until the records before it are fsynced. The exceptions claim nothing about
+//! durable state: a coordinator's refusals, rejections of invalid input, and the `Overdue` and `InDoubt`
+//! reminders.
 //!
 //! # What the application must do
-//! A participant's application [prepares](participant::Notice::Prepare), carries out each instruction to commit or
-//! abort, and [confirms](participant::Request::Done) it. Instructions are delivered at least once: after a crash,
-//! those that were not confirmed are repeated. To recognise repetitions, the application goes by the [`TxId`]; or it
-//! stores the *position* of each instruction together with the result, and passes the last one to recovery. After a
-//! crash, it [asks](participant::Request::QueryOutcome) about every transaction that it finds prepared, since the
-//! participant has no record of a transaction before its vote.
+//! A participant's application [prepares](participant::Notice::Prepare), carries out each *instruction* (a
+//! notice to commit or abort), and [confirms](participant::Request::Done) it. Instructions are delivered at
+//! least once: after a crash, the unconfirmed ones are delivered again. The application can detect duplicates
+//! by the [`TxId`]. Alternatively, it stores the *position* of each instruction (an ascending sequence
+//! number) together with the result, and passes the last position to recovery. After a crash, the application
+//! must [ask](participant::Request::QueryOutcome) about every transaction that it finds prepared, because by
+//! default the participant has no record of a transaction before its vote.
 //!
 //! # Example: a transfer between two accounts
 //! ```

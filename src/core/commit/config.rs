@@ -44,8 +44,9 @@ pub struct Config {
     pub max_work_bytes: usize,
     /// The most bytes of work in memory. A single transaction always fits.
     pub max_bytes: usize,
-    /// The most finished transactions (tombstones) that a participant remembers individually, for each coordinator. A
-    /// prepare that so many later transactions have overtaken is dropped, unless it was
+    /// The most finished transactions (tombstones) that a participant remembers individually, for each
+    /// coordinator. Older ones are replaced by a low watermark. A prepare that arrives after about this many
+    /// later transactions have finished is therefore dropped, unless it was
     /// [announced](super::Message::Announce).
     ///
     /// Also the most heuristic decisions that a participant remembers. Each is remembered while it may contradict the
@@ -53,7 +54,8 @@ pub struct Config {
     pub max_tombstones: usize,
     /// How many transaction numbers a coordinator reserves with one durable record.
     pub numbers_reserved: u64,
-    /// The journal has at most about this many entries more than five times the needed ones.
+    /// The journal is compacted so that it holds at most about five times the entries that are still needed,
+    /// plus this many.
     pub journal_slack: usize,
     /// Whether a participant persists each prepare before it notifies its application, which costs one more sync. The
     /// application is then asked at most once for each transaction. If a crash comes before the vote, it gets
@@ -61,7 +63,8 @@ pub struct Config {
     /// always does this.
     #[cfg_attr(feature = "serde", serde(default))]
     pub record_prepares: bool,
-    /// The largest record, for a coordinator on Raft.
+    /// The size limit of one durable record. `CoordinatorOnRaft` sets it, because there each record must fit
+    /// in a Raft command.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) max_record_bytes: Option<usize>,
@@ -123,8 +126,9 @@ impl Config {
         find_by_number(&self.members, node.0, |member| member.0).is_ok()
     }
 
-    /// Checks the branches of a new transaction, and returns the bytes of their work. Open transactions have
-    /// `held_bytes` of work. `prepare` makes a trial message that lists no participants.
+    /// Validates the branches of a new transaction, and returns the total size of their work. `held_bytes` is
+    /// the size of the work that open transactions already hold. `prepare` builds a sample prepare message
+    /// with an empty list of participants, which is used to check that the work fits in a message.
     pub(super) fn check_branches<W: Payload, Mc: Machine>(
         &self,
         branches: &[(NodeId, W)],
@@ -160,8 +164,12 @@ impl Config {
         if crowded { Err(Refusal::Full) } else { Ok(bytes) }
     }
 
-    /// A transaction writes fewer entries than these limits allow. So if transactions end in about the order in which they
-    /// began, none is appended again. The limits fall as transactions end, so they are soft.
+    /// The journal length at which compaction starts.
+    ///
+    /// Compaction copies old entries that are still needed to the end of the journal. The limit allows more
+    /// entries per transaction than a transaction writes, so nothing has to be copied if transactions finish
+    /// in roughly the order in which they began. The limit drops whenever transactions finish, so the journal
+    /// can be above it for a while, which is why it is a soft limit.
     #[inline]
     pub(super) fn journal_limits<K: Copy + PartialEq>(&self, journal: &Journal<K>) -> Limits {
         let most = journal.needed().saturating_mul(5).saturating_add(self.journal_slack as u64);

@@ -39,22 +39,23 @@ pub use write_off::WriteOff;
 pub struct Coordinator<W> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether this node's identity has been emitted to disk.
+    /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
     /// The number of the next transaction. Invariant: `next <= reserved + 1`.
     next: u64,
-    /// The last reserved number. After a crash, no number up to this one is used again.
+    /// The highest transaction number that we have reserved on disk. After a crash, numbering continues above
+    /// it, so no number is used twice.
     reserved: u64,
-    /// The transactions that are not forgotten, ascending by number.
+    /// The transactions that we still track, sorted by number.
     transactions: VecDeque<Transaction<W>>,
-    /// Bytes of work in memory.
+    /// The total size of the work in `transactions`, which we keep for resending prepares.
     bytes: usize,
     journal: Journal<TxId>,
-    /// The participants that are written off, ascending.
+    /// The participants that an operator has declared lost for good, sorted by node id (see `write_off.rs`).
     written_off: Vec<WriteOff>,
 }
 
-/// A transaction that is not forgotten.
+/// A transaction that the coordinator still tracks, because it is undecided or acknowledgements are missing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Transaction<W> {
@@ -63,17 +64,20 @@ struct Transaction<W> {
     phase: Phase,
     /// The participants, ascending. Once the transaction is decided, only those whose acknowledgement is awaited.
     branches: SmallVec<[Branch<W>; 4]>,
-    /// Whether the vote timer has expired since the transaction began. The next expiry aborts the transaction.
+    /// Whether the vote timer, which all transactions share, has fired once for this transaction. If so, the
+    /// next expiry aborts the transaction.
     vote_timer_expired: bool,
-    /// Whether the resend timer has expired since the transaction began or was decided. Each further expiry sends its
-    /// messages again.
+    /// Whether the resend timer has fired since the transaction began, was decided, or asked its next
+    /// participant. If so, each further expiry retransmits the unanswered messages.
     unanswered: bool,
-    /// The index of its last journal entry, if it has one.
+    /// The index of this transaction's latest journal entry, if it has one.
     journal_index: Option<u64>,
-    /// The participants that wait for their turn to prepare. The last one is asked next.
+    /// With `BeginInOrder`, the participants that have not been sent a prepare yet, in reverse order: the
+    /// last one is asked next (see `turns.rs`).
     #[cfg_attr(feature = "serde", serde(default))]
     unasked: Vec<NodeId>,
-    /// Whether a later participant was asked since the vote timer last expired. That part of a period does not count.
+    /// With `BeginInOrder`, whether we have asked the next participant since the vote timer last fired. If
+    /// so, the next expiry is skipped, because that participant has had only part of a timer period.
     #[cfg_attr(feature = "serde", serde(default))]
     is_new_turn: bool,
 }
@@ -184,10 +188,12 @@ impl<W: Payload> Machine for Coordinator<W> {
 
     fn for_peer(message: Message<W>, peer: Capabilities) -> Option<Message<W>> {
         let needed = match message {
-            // An older participant gets no answer, so it reports its doubt and asks its peers. After an `Answer` without
-            // an outcome it would do neither.
+            // A participant on an older release cannot decode `WrittenOff`, so we send it nothing. It then
+            // reports that it is in doubt and asks its peers. An `Answer` without an outcome would be worse,
+            // because the participant would keep waiting for us and do neither.
             Message::WrittenOff { .. } => WRITE_OFFS,
-            // An older participant may reject the prepare as too late, which only aborts the transaction.
+            // It is safe to drop `Announce` for a participant on an older release. At worst it rejects the
+            // later prepare as too late, and the transaction aborts.
             Message::Announce { .. } => ANNOUNCEMENTS,
             _ => Capabilities::NONE,
         };
@@ -233,7 +239,7 @@ impl<W: Payload> Machine for Coordinator<W> {
 
 /// Inspects a coordinator, for checks, metrics and tests.
 ///
-/// The state runs ahead of the disk: never answer a client from these methods, only from effects.
+/// The in-memory state may not be durable yet. Never answer a client from these methods, only from effects.
 impl<W: Payload> Coordinator<W> {
     /// This node.
     #[must_use]
@@ -290,5 +296,6 @@ impl<W: Payload> Coordinator<W> {
 
 /// Notifies the application that an input from a peer (or the driver) was rejected and dropped.
 fn reject<W: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Coordinator<W>>) {
+    // The input changed nothing, so the notice need not wait for an fsync.
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

@@ -1,18 +1,28 @@
-//! Two-phase commit with resources that the node calls itself: every decision of `driver::transactions`.
+//! The pure logic behind `driver::transactions`: two-phase commit in which the node itself calls the
+//! resources (databases or services). The driver only performs the calls that this module asks for.
 //!
-//! The [`Host`] is a machine: a coordinator or a served participant, and a participant for each local resource. The
-//! [`Dispatcher`] receives its notices once the ledger has released them. It decides which resource is called when, and what a
-//! waiting caller is told. The driver only makes these calls.
+//! The [`Host`] is a machine that bundles several two-phase commit machines on one store. The [`Dispatcher`]
+//! receives the host's notices once the records before them are durable. It decides which resource is called
+//! when, and what a waiting caller is told.
+//!
+//! Terms used in this module:
+//! - A *local* resource is called by the coordinator's own process. Its participant runs inside the `Host`.
+//! - A *served* resource runs on a node of its own. To the coordinator it is a *remote* resource.
+//! - The *main* machine is the one that other nodes talk to: the coordinator, or the participant of a served
+//!   resource.
+//! - A *branch* is one resource's part of one transaction.
+//! - The *scan* periodically lists the branches that are prepared at a resource, and aborts the *orphans*:
+//!   those that belong to no open transaction.
 
 // | file | concern |
 // |---|---|
 // | `host.rs`, `records.rs` | several machines on one store |
-// | `finished.rs`, `shape.rs` | a change of the work's type: finished work is discarded, and unfinished work is checked |
-// | `dispatcher.rs`, `worker.rs` | calls of the resources, their queues, and the scan |
-// | `receipts.rs` | the evidence that a resource stores with its vote |
-// | `survey.rs` | branches that another store has left |
-// | `admission.rs` | the bound on prepared branches |
-// | `prepares.rs` | the bound on running prepares, and the share of each class |
+// | `finished.rs`, `shape.rs` | upgrades that change the work's type: discarding finished work, and checking unfinished work |
+// | `dispatcher.rs`, `worker.rs` | calls to the resources, their queues, and the scan |
+// | `receipts.rs` | text that a resource stores with its yes vote, and gets back at commit or abort |
+// | `survey.rs` | finding branches that another coordinator's store has left prepared |
+// | `admission.rs` | the limit on prepared branches |
+// | `prepares.rs` | the limit on running prepares, and how it is shared between sets of resources |
 // | `roster.rs`, `waiters.rs` | the order and mode of a transaction, and the answer to its caller |
 // | `branch.rs`, `reports.rs` | what resources and the application receive |
 

@@ -28,10 +28,11 @@ impl fmt::Display for TxId {
 /// A list of nodes. Up to four are stored without allocating.
 pub type Nodes = SmallVec<[NodeId; 4]>;
 
-/// Binary search for `number` in a slice that ascends by number: its index, or the index at which to insert it.
+/// Searches for `number` in a slice that is sorted by `number_of`. Returns its index, or the index at which
+/// to insert it.
 ///
-/// Numbers have few gaps, so the first guess is the index that `number` has if there are no gaps, counted from the
-/// end.
+/// The numbers are mostly consecutive. So we first try the index that `number` would have without gaps,
+/// counting back from the last element, and fall back to a binary search.
 #[inline]
 pub(super) fn find_by_number<T>(
     among: &[T],

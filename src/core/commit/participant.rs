@@ -33,9 +33,10 @@ use table::{Doubt, Lookup, PrepareRequest, State, Table};
 pub struct Participant<W> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether this node's identity has been emitted to disk.
+    /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
-    /// The position up to which the application had carried out its instructions when the node recovered.
+    /// The position that the application passed to recovery. It had carried out all commit and abort
+    /// instructions up to this one, so we do not deliver those again.
     applied: u64,
     table: Table<W>,
     journal: Journal<TxId>,
@@ -133,7 +134,8 @@ impl<W: Payload> Participant<W> {
             Request::Forget { tx } => self.forget(tx, cx),
         };
         if let Err((tx, reason)) = refusal {
-            // Not immediate: this very step may have recorded that the transaction has finished.
+            // Unlike the coordinator's refusals, this one must wait for the fsync. `query_outcome` may have
+            // just written an abort tombstone, and the refusal tells the application to undo its work.
             cx.notify(Notice::Refused { tx, reason });
         }
     }
@@ -174,7 +176,7 @@ impl<W: Payload> Machine for Participant<W> {
 
 /// Inspects a participant, for checks, metrics and tests.
 ///
-/// The state runs ahead of the disk: never answer a client from these methods, only from effects.
+/// The in-memory state may not be durable yet. Never answer a client from these methods, only from effects.
 impl<W: Payload> Participant<W> {
     /// This node.
     #[must_use]
@@ -231,7 +233,8 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// All participants of a transaction whose outcome is not known here.
+    /// The participants of `tx`, including this node. Returns `None` unless `tx` is preparing or in doubt
+    /// here.
     pub(in crate::commit) fn peers(&self, tx: TxId) -> Option<&Nodes> {
         match self.lookup(tx) {
             Lookup::Found(State::Preparing { request, .. } | State::Prepared { request, .. }) => {
@@ -263,5 +266,6 @@ impl<W> State<W> {
 
 /// Notifies the application that an input from a peer (or the driver) was rejected and dropped.
 fn reject<W: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Participant<W>>) {
+    // The input changed nothing, so the notice need not wait for an fsync.
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

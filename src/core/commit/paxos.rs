@@ -1,9 +1,11 @@
 //! Paxos Commit: an atomic commit protocol that does not block when up to F acceptors and any leader fail.
 //!
 //! # Start here
-//! Run a [`Leader`], 2F+1 [`Acceptor`]s, and a [`ResourceManager`] beside each database. Send [`leader::Request::Begin`], and wait
-//! for [`leader::Notice::Decided`]. [One transaction](#one-transaction) shows the steps. [`Message`], and each `Cell`, `Entry` and
-//! `Timer` are internal: an event loop passes and stores them unread.
+//! Run a [`Leader`], 2F+1 [`Acceptor`]s, and a [`ResourceManager`] beside each database. Send
+//! [`leader::Request::Begin`], and wait for [`leader::Notice::Decided`]. [One transaction](#one-transaction)
+//! shows the steps. The leader that begins a transaction is called its *coordinator*. [`Message`], and each
+//! `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores them without looking
+//! inside.
 //!
 //! # The protocol
 //! The protocol is from *Consensus on Transaction Commit* (Gray and Lamport, ACM TODS 31(1), 2006; "the paper"). Each
@@ -12,10 +14,11 @@
 //! of any F of them and of every leader.
 //!
 //! # What is shared with two-phase commit
-//! The types for transactions, votes, outcomes and work, the rejections, the journal, and the common half of the
-//! [configuration](Config::commit). Also the whole participant: a [`ResourceManager`] contains one. So an application
-//! can take part in either protocol, with the same requests, notices, records, tombstones and operator actions. Only
-//! the commit modes are not shared: Paxos Commit always presumes abort.
+//! The two protocols share the types for transactions, votes, outcomes and work, the rejections, the journal,
+//! and the common half of the [configuration](Config::commit). They also share the whole participant, which a
+//! [`ResourceManager`] wraps. So an application can take part in either protocol, with the same requests,
+//! notices, records, tombstones and operator actions. Only the commit modes are not shared: Paxos Commit
+//! always presumes abort.
 //!
 //! With one acceptor, on the leader's node, Paxos Commit *is* two-phase commit (the paper, section 5): the acceptor's
 //! record of all votes is the coordinator's decision, and the same messages cross the network
@@ -30,22 +33,24 @@
 //!    [message](Message::Phase2b).
 //! 4. The leader decides once a majority has reported each vote, or one no.
 //!
-//! With N resource managers and [F+1 acceptors asked at first](Config::initial_acceptors) that is N + N(F+1) + (F+1) +
-//! N messages. The paper has one less, since a resource manager begins its transactions and that request is also its
-//! vote.
+//! With N resource managers and [F+1 acceptors asked at first](Config::initial_acceptors), that makes N +
+//! N(F+1) + (F+1) + N messages. The paper counts one fewer, because there a resource manager begins the
+//! transaction, and that request doubles as its vote.
 //!
 //! # When something is lost
-//! Every message is sent again until it is answered. A leader begins a new ballot, in all instances at once, when votes
-//! are missing for too long. It also does so for an unknown transaction, when a resource manager in doubt or an
-//! acceptor that waits to forget inquires about it.
+//! Requests are retransmitted until they are answered. If votes are missing for too long, the leader begins a
+//! new ballot, which covers all instances of the transaction. A leader also does so when it is asked about a
+//! transaction that it does not know, either by a resource manager in doubt or by an acceptor that still
+//! stores it. This is a *takeover*.
 //!
 //! In phase 1 a majority of acceptors promises to ignore lower ballots and reports the votes accepted so far. For each
 //! instance the leader then proposes the vote reported in the highest ballot, and a no only where no vote was reported.
 //! So no timeout aborts a transaction by itself: a vote that may have been chosen is never replaced.
 //!
-//! Any number of leaders may try at the same time. A ballot is a round and the leader's rank. No leader begins the same
-//! ballot twice, since rounds are reserved durably. A leader whose ballot was preempted waits for a random time and
-//! then begins a higher one. A leader that took over and reaches no majority gives up; it will be asked again.
+//! Any number of leaders may try at the same time. A ballot consists of a round and the leader's rank (its
+//! index in the list of leaders). No leader begins the same ballot twice, because it reserves its round
+//! numbers on disk. A leader whose ballot was preempted waits for a random time and then begins a higher one.
+//! A leader that cannot reach a majority during a takeover gives up, since a waiting node will ask again.
 //!
 //! # What is durable before it is sent
 //! | role | before | what |
@@ -55,19 +60,21 @@
 //! | acceptor | it promises or reports | what it has promised and accepted, in all instances |
 //! | leader | it names a transaction or begins a ballot | the reservation of that number, so that it is never reused |
 //!
-//! An effect is released only after the records emitted before it are durable. The exceptions are immediate: refusals,
-//! rejections, and notices of what did not happen or how long something lasts. A leader persists nothing else: another
-//! leader learns everything from the acceptors. An acceptor persists votes only when it reports them. A crash may lose
-//! earlier votes, which is safe, since no node has learnt that they were accepted.
+//! A message or notice is released only after the records emitted before it are fsynced. The exceptions claim
+//! nothing about durable state: a leader's refusals, rejections of invalid input, and the `Overloaded`,
+//! `Overdue` and `InDoubt` notices. A leader persists no transactions, because any leader can learn their
+//! state from the acceptors. An acceptor persists votes only when it reports them. A crash may lose votes
+//! that it has not reported yet, which is safe because no other node has counted them.
 //!
 //! # When a transaction is forgotten
-//! An acceptor forgets a transaction when a leader [tells it to](Message::Forget): an abort at once, a commit when
-//! every resource manager that voted yes has acknowledged it. The acceptor remembers for ever that the transaction is
-//! *finished*, so a delayed vote or ballot cannot begin it again. Finished numbers are stored as spans, so they need
-//! space only for the gaps between them ([`Config::max_gaps`]).
+//! An acceptor forgets a transaction when a leader [tells it to](Message::Forget). For an abort that happens
+//! immediately, and for a commit once every resource manager that voted yes has acknowledged it. The acceptor
+//! remembers for ever that the transaction is *finished*, so a delayed vote or ballot cannot begin it again.
+//! Finished numbers are stored as ranges, so the space they need depends only on the number of gaps
+//! ([`Config::max_gaps`]).
 //!
-//! A resource manager in doubt about a finished transaction learns that it was aborted. A commit is impossible: this
-//! resource manager would have acknowledged it before the transaction was forgotten.
+//! A resource manager that is in doubt about a finished transaction is told that it aborted. It cannot have
+//! committed, because a commit is not forgotten until this resource manager has acknowledged it.
 //!
 //! An acceptor asks leaders about a transaction until it is told to forget it. So every transaction finishes
 //! eventually, whichever nodes crashed.

@@ -1,4 +1,4 @@
-//! Why a node rejects a message: no correct peer would have sent it.
+//! The reasons for which a node rejects a message that is invalid or, in the case of `TooLate`, stale.
 
 use core::fmt;
 

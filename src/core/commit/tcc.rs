@@ -2,9 +2,10 @@
 //! then all reservations are confirmed, or all are cancelled.
 //!
 //! # Start here
-//! Run a [`Coordinator`], and a [`Service`] beside each application. Send [`coordinator::Request::Begin`], and
-//! [answer](#what-an-application-must-do) each [`service::Notice::Try`], `Confirm` and `Cancel`. [`Message`], and each `Cell`,
-//! `Entry` and `Timer` are internal: an event loop passes and stores them unread.
+//! Run a [`Coordinator`], and a [`Service`] beside each application. Send [`coordinator::Request::Begin`],
+//! and [answer](#what-an-application-must-do) each [`service::Notice::Try`], `Confirm` and `Cancel`.
+//! [`Message`], and each `Cell`, `Entry` and `Timer` are internal: an event loop passes them on and stores
+//! them without looking inside.
 //!
 //! # Sources
 //! After *Towards Distributed Atomic Transactions over RESTful Services* (Pardon and Pautasso 2011; "P&P") and the TCC
@@ -47,10 +48,11 @@
 //! replaced by a low watermark.
 //!
 //! # Reservations that expire
-//! In P&P a service may cancel by itself what is not confirmed in time; a later confirmation then meets a *heuristic*
-//! outcome. Seata has no such limit. Here a reservation lasts unless the service configures a
-//! [timeout](Config::reservation_timeout), which must be well over the time for which the coordinator waits for tries.
-//! An expired reservation is released at once and remembered until the decision is known:
+//! In P&P, a service may cancel a reservation by itself if it is not confirmed in time. A later confirmation
+//! then finds a *heuristic* outcome: the service has done the opposite of the decision. Seata has no such
+//! time limit. Here a reservation lasts indefinitely unless the service configures a
+//! [timeout](Config::reservation_timeout), which must be much longer than the coordinator waits for tries. An
+//! expired reservation is released immediately, and remembered until the decision arrives:
 //!
 //! - A cancellation then changes nothing.
 //! - A confirmation is answered with what was done instead. The coordinator stops waiting for the service, and both
@@ -59,16 +61,21 @@
 //!   use by then.
 //!
 //! # What is durable before it is sent
-//! The services, before the first try; a try, before the application receives it; a reservation or its refusal, before
-//! the reply; the decision and the awaited services, before the decision is sent; its execution, before the
-//! acknowledgement; and the end of a transaction. Only refusals, rejections, and notices of how long something lasts are
-//! immediate.
+//! - The coordinator persists the list of services before it sends the first try. It persists the decision,
+//!   with the services that must acknowledge it, before it sends the decision. It also records the end of the
+//!   transaction.
+//! - A service persists a try before its application receives it, the result of the try before it replies,
+//!   and the completion of a confirm or cancel before it acknowledges.
+//!
+//! Only the coordinator's refusals and its `Overdue` and `Stuck` reminders, and rejections of invalid input,
+//! do not wait for an fsync.
 //!
 //! # What an application must do
-//! A service's application must identify transactions by their [id](crate::commit::TxId), and carry out a repeated
-//! instruction only once. Its cancel must accept a try that has reserved a part, or nothing. A try that still runs when
-//! its cancel is done can leave a reservation behind: the application releases it when [`Reserved`](service::Request::Reserved)
-//! is refused, and after a crash it [asks](service::Request::QueryOutcome) about every reservation that it finds.
+//! A service's application must identify transactions by their [id](crate::commit::TxId), and carry out a
+//! duplicate instruction only once. Its cancel must cope with a try that has reserved only a part, or
+//! nothing. A try that is still running when its cancel completes can leave a reservation behind. So the
+//! application must release the reservation when [`Reserved`](service::Request::Reserved) is refused, and
+//! after a crash it must [ask](service::Request::QueryOutcome) about every reservation that it finds.
 //!
 //! # A flight and a hotel
 //! ```

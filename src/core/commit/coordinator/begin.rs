@@ -23,7 +23,7 @@ impl<W: Payload> Coordinator<W> {
     ) {
         let bytes = match self.validate_branches(&branches, cx) {
             Ok(bytes) => bytes,
-            // Immediate: the refusal only states that nothing changed.
+            // A refusal only says that nothing changed, so it need not wait for an fsync.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
         self.reserve_numbers(cx);
@@ -34,7 +34,8 @@ impl<W: Payload> Coordinator<W> {
         let phase = if is_alone { Phase::OnePhase } else { Phase::Collecting };
         let mut branches: SmallVec<[Branch<W>; 4]> =
             branches.into_iter().map(|(node, work)| Branch { node, work: Some(work), vote: None }).collect();
-        // The participants are a set: sorting gives equal transactions equal states.
+        // Sort the participants, so that the state does not depend on the order in which the caller listed
+        // them.
         branches.sort_unstable_by_key(|branch| branch.node);
         let at = self.transactions.len();
         self.transactions.push_back(Transaction {
@@ -51,8 +52,9 @@ impl<W: Payload> Coordinator<W> {
         let tx = self.tx(number);
         cx.notify(Notice::Begun { id, tx });
         if mode.records_participants() && phase == Phase::Collecting {
-            // An unknown transaction would count as committed, or the mode forbids forgetting. So the participants
-            // are durable before the prepares leave, and a crash aborts.
+            // Persist the participants before any prepare is sent, so that recovery finds the transaction and
+            // aborts it. Otherwise a crash would make us forget it: presumed commit would then answer
+            // inquiries with "commit", and presumed nothing would never tell the participants.
             self.record(at, cx);
         }
         if let Some(transaction) = self.transactions.get(at) {
@@ -63,7 +65,8 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// Checks whether the transaction may begin, and returns the bytes of its work.
+    /// Checks whether a new transaction with these branches may begin, and returns the total size of its
+    /// work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
         if let Some((lost, _)) = branches.iter().find(|(node, _)| self.is_written_off(*node)) {
             return Err(Refusal::WrittenOff(*lost));
@@ -91,6 +94,7 @@ impl<W: Payload> Coordinator<W> {
 
     pub(super) fn cancel(&mut self, id: RequestId, tx: TxId, cx: &mut impl Context<Self>) {
         if self.phase(tx) != Some(Phase::Collecting) {
+            // A refusal changes nothing and reveals no outcome, so it need not wait for an fsync.
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::NotPending });
         }
         cx.notify(Notice::Accepted { id });
@@ -105,8 +109,8 @@ impl<W: Payload> Coordinator<W> {
                 send_decision(tx, transaction, cx);
             }
         }
-        // Transactions that were still collecting votes at the crash: the votes are lost, and the coordinator may
-        // abort.
+        // Abort the transactions that were still collecting votes when we crashed. Their votes were only in
+        // memory, and aborting is safe because no decision was recorded.
         let mut from = 0;
         while let Some(number) = self.next_collecting(from) {
             self.abort(number, cx);
@@ -117,15 +121,17 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// Aborts every transaction whose votes are incomplete after a full period. Safe, since it is not decided yet.
+    /// Aborts every transaction that has waited for votes for at least a full timer period. A coordinator may
+    /// always abort a transaction that it has not decided yet.
     pub(super) fn on_votes_timeout(&mut self, cx: &mut impl Context<Self>) {
         let mut from = 0;
         while let Some(number) = self.next_collecting(from) {
             let at = self.position(number);
             match at.and_then(|at| self.transactions.get_mut(at)) {
-                // The turn of a participant has just begun, so this expiry does not count.
+                // We asked the next participant partway through this period, so skip this expiry.
                 Some(transaction) if transaction.is_new_turn => transaction.is_new_turn = false,
-                // All transactions share the timer, so only the second expiry proves a full period.
+                // All transactions share one timer, so the first expiry may come right after a transaction
+                // began. Only the second one shows that it has waited for a full period.
                 Some(transaction) if !transaction.vote_timer_expired => transaction.vote_timer_expired = true,
                 _ => self.abort(number, cx),
             }
@@ -136,7 +142,8 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// The transactions that the next vote timeout aborts, each with the first participant that was asked and has not voted.
+    /// The transactions that the next vote timeout will abort. Each comes with the first participant that was
+    /// sent a prepare and has not voted.
     #[cfg(feature = "wire")]
     pub(in crate::commit) fn overdue_votes(&self) -> impl Iterator<Item = (TxId, NodeId)> {
         let is_due = |it: &&Transaction<W>| it.phase == Phase::Collecting && it.vote_timer_expired;
@@ -147,7 +154,7 @@ impl<W: Payload> Coordinator<W> {
         })
     }
 
-    /// Sends the messages again that were not answered for a full period.
+    /// Retransmits the prepares and decisions that have been unanswered for at least a full timer period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
         for transaction in &mut self.transactions {
             if !core::mem::replace(&mut transaction.unanswered, true) {
@@ -158,7 +165,7 @@ impl<W: Payload> Coordinator<W> {
                 send_prepare(tx, transaction, cx);
                 continue;
             }
-            // Immediate: the notice only states how long this has lasted.
+            // `Overdue` only says that we are still waiting, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Overdue { tx, awaited: transaction.branches.len() });
             match transaction.phase {
                 Phase::Decided(_) => send_decision(tx, transaction, cx),
@@ -183,7 +190,8 @@ impl<W: Payload> Coordinator<W> {
     }
 }
 
-/// Sends a prepare to every participant that has not voted, or an announcement if its turn has not come.
+/// Sends a prepare to every participant that has not voted. With `BeginInOrder`, a participant that is not to
+/// be asked yet gets an `Announce` instead (see `turns.rs`).
 pub(super) fn send_prepare<W: Payload>(
     tx: TxId,
     transaction: &Transaction<W>,

@@ -37,6 +37,7 @@ impl<W: Payload> Coordinator<W> {
             return self.abort(tx.number, cx);
         }
         ask_next(tx, transaction, cx);
+        // A no vote aborts immediately (above), so if everybody has voted, all votes are yes or read-only.
         if transaction.branches.iter().all(|branch| branch.vote.is_some()) {
             self.decide(at, tx, Outcome::Commit, cx);
         }
@@ -55,16 +56,20 @@ impl<W: Payload> Coordinator<W> {
         transaction.unanswered = false;
         transaction.unasked.clear();
         transaction.is_new_turn = false;
-        // A participant that voted no has aborted, and a read-only participant has nothing to do.
+        // Drop the participants that need no decision: one that voted no has already aborted, and one that
+        // voted read-only has nothing to commit or undo.
         transaction.branches.retain(|branch| matches!(branch.vote, None | Some(Vote::Yes)));
         let awaited = transaction.mode.requires_acknowledgement(outcome) && !transaction.branches.is_empty();
         let recorded = transaction.journal_index.is_some();
         if awaited {
-            // The decision is durable before it is announced.
+            // Persist the decision before announcing it. `cx.send` holds the messages below back until the
+            // record is durable. Otherwise we could crash and then give another participant the opposite
+            // outcome.
             self.record(at, cx);
         } else if recorded {
-            // No acknowledgement is needed, so one record both decides and ends the transaction: the commit record of
-            // a presumed commit, or an outcome that no participant waits for.
+            // We need no acknowledgements, but the journal still lists the transaction as collecting votes,
+            // so recovery would abort it. A single `Finished` record both stores the outcome and ends the
+            // transaction. With presumed commit, this is the commit record.
             self.journal.append_event(Entry::Finished { tx, outcome }, cx);
         }
         if let Some(transaction) = self.transactions.get(at) {
@@ -76,7 +81,7 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// Removes a transaction that no participant will ask for any more.
+    /// Removes a finished transaction. Any later inquiry about it is answered with the presumed outcome.
     fn forget(&mut self, at: usize, tx: TxId, cx: &mut impl Context<Self>) {
         let forgotten = self.transactions.remove(at);
         self.journal.release(forgotten.and_then(|transaction| transaction.journal_index));
@@ -100,13 +105,16 @@ impl<W: Payload> Coordinator<W> {
         cx: &mut impl Context<Self>,
     ) {
         if let Some(heuristic_outcome) = heuristic_outcome {
-            // Notified before the end is recorded, so that no damage is forgotten unreported.
+            // Report the damage before we write the `Finished` record below. In the other order, the notice
+            // would wait for that record, and a crash could leave the transaction forgotten and the damage
+            // unreported.
             cx.notify(Notice::HeuristicDamage { tx, participant: from, heuristic_outcome });
         }
         let Some(at) = self.position(tx.number) else { return };
         let Some(transaction) = self.transactions.get_mut(at) else { return };
         if transaction.phase == Phase::Collecting && heuristic_outcome == Some(Outcome::Commit) {
-            // The participant has already learned of the abort from a peer that will never vote yes.
+            // An operator committed at this participant, which then learned from a peer that the transaction
+            // must abort, before we did. That peer will never vote yes, so treat the report as a no vote.
             return self.on_vote(from, tx, Vote::No, cx);
         }
         let Phase::Decided(outcome) = transaction.phase else { return };
@@ -117,7 +125,7 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// Stops waiting for a participant that will never acknowledge, as an operator requests.
+    /// Stops waiting for one participant's acknowledgement, because an operator says that it will never come.
     pub(in crate::commit) fn abandon_participant(
         &mut self,
         tx: TxId,
@@ -132,8 +140,9 @@ impl<W: Payload> Coordinator<W> {
             && transaction.branches.len() > 1
         {
             transaction.branches.retain(|branch| branch.node != participant);
-            // Recorded, since after a crash the operator would not repeat the request, as a participant repeats its
-            // acknowledgement.
+            // Persist the shorter list, which we do not do for an ordinary acknowledgement. After a crash, a
+            // live participant would simply acknowledge again, but the operator would not know to repeat the
+            // request.
             self.record(at, cx);
         } else {
             self.on_acknowledge(participant, tx, None, cx);
@@ -141,9 +150,9 @@ impl<W: Payload> Coordinator<W> {
         Ok(())
     }
 
-    /// Answers a participant in doubt: with the outcome, or with the presumption if the transaction is unknown. The
-    /// presumption is safe: an unknown transaction was never decided otherwise, and never will be, since its number
-    /// is used only once.
+    /// Answers a participant that is in doubt. If we do not know the transaction, we answer with the mode's
+    /// presumed outcome. That is safe because we keep any other outcome until every participant that needs it
+    /// has acknowledged it, and because transaction numbers are never reused.
     pub(super) fn on_inquire(&mut self, from: NodeId, tx: TxId, mode: Mode, cx: &mut impl Context<Self>) {
         let outcome = match self.phase(tx) {
             Some(Phase::Decided(outcome)) => Some(outcome),
@@ -154,7 +163,8 @@ impl<W: Payload> Coordinator<W> {
         cx.send(from, Message::Answer { tx, outcome });
     }
 
-    /// The only participant of a transaction reports what it decided.
+    /// Handles the result of a one-phase commit, in which the only participant decides. `outcome` is `None`
+    /// if that participant no longer remembers its decision, or has been written off.
     pub(super) fn on_answer(
         &mut self,
         from: NodeId,

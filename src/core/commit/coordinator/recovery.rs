@@ -163,7 +163,8 @@ impl<W: Payload> Coordinator<W> {
     }
 }
 
-/// The journal entry for a transaction; `None` if a crash may forget the transaction.
+/// The journal entry that describes a transaction's current state. Returns `None` in the phases that need no
+/// record: one-phase commit, and collecting votes under presumed abort.
 #[inline]
 fn entry<W>(tx: TxId, transaction: &Transaction<W>) -> Option<Entry> {
     let nodes: Nodes = transaction.branches.iter().map(|branch| branch.node).collect();
@@ -176,7 +177,8 @@ fn entry<W>(tx: TxId, transaction: &Transaction<W>) -> Option<Entry> {
     }
 }
 
-/// Checks that the durable state belongs to `own`, and returns the last reserved number; `None` for a new node.
+/// Checks that the store belongs to the node `own`, and returns the highest reserved transaction number.
+/// Returns `None` if the store is new.
 pub(in crate::commit) fn read_reserved_number<E>(
     own: Identity,
     stored: &(impl DurableState<Cell, E> + ?Sized),
@@ -199,6 +201,7 @@ impl<W: Payload> Recover for Coordinator<W> {
             read_reserved_number(Identity { cluster: member.config.cluster, node: member.me }, stored)?;
         node.identified = found.is_some();
         node.reserved = found.unwrap_or(0);
+        // We cannot tell which of the reserved numbers were used before the crash, so skip all of them.
         node.next = node.reserved.saturating_add(1);
         if let Some(Cell::WrittenOff { participants, .. }) = stored.cell(IDENTITY)? {
             node.written_off = participants;
@@ -232,7 +235,8 @@ impl<W: Payload> Recover for Coordinator<W> {
         let mut held = self.transactions.iter().filter(|transaction| transaction.journal_index.is_some());
         for found in &durable.transactions {
             let Some(held) = held.next() else { return Err("a transaction is durable that is forgotten") };
-            // After a crash, participants that acknowledged since the entry was written are sent the outcome again.
+            // Individual acknowledgements are not persisted, so the entry on disk may list more participants
+            // than we still wait for. That is harmless: after a crash they are sent the outcome again.
             let among = |node| found.branches.iter().any(|branch| branch.node == node);
             if (held.number, held.mode, held.phase, held.journal_index)
                 != (found.number, found.mode, found.phase, found.journal_index)

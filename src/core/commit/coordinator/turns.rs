@@ -1,13 +1,17 @@
-//! Ordered prepares (deadlock avoidance by lock ordering): each participant is asked once the previous one has voted.
+//! Ordered prepares, which avoid distributed deadlocks by lock ordering. Each participant is sent its prepare
+//! (gets its *turn*) only after the previous one has voted.
 //!
-//! A participant retains its locks from its prepare until the outcome. If all transactions prepare in one order, a
-//! transaction waits only for those that have advanced at least as far. So no cycle of waits spans two participants.
+//! A participant holds its locks from the prepare until it learns the outcome. If all transactions visit the
+//! participants in the same order, a transaction only waits for transactions that have got at least as far in
+//! that order. So no cycle of waits can span two participants.
 //!
-//! **The order is not durable.** A crash aborts every undecided transaction, so no successor continues it. An abort is
-//! also sent to the participants that were never asked. They persist a tombstone, and do not notify their application.
+//! **The order is not persisted.** A crash aborts every undecided transaction, so the order is never needed
+//! after recovery. An abort is also sent to the participants that were never asked. They persist a tombstone,
+//! and do not notify their application.
 //!
-//! **A waiting transaction is announced.** Later transactions can finish at a participant before its turn, and raise its
-//! low watermark. Without the announcement, the participant would reject the prepare as too late.
+//! **Participants that wait for their turn are sent an `Announce`.** While the transaction waits, later ones
+//! can finish at such a participant and raise its low watermark (see `participant/table.rs`). Without the
+//! announcement, the participant would reject the eventual prepare as too late.
 
 use super::begin::send_prepare;
 use super::{Coordinator, Transaction};
@@ -15,7 +19,8 @@ use crate::Payload;
 use crate::commit::ids::TxId;
 use crate::machine::Context;
 
-/// Asks the next participant, if there is one. The previous one has voted yes or read-only.
+/// Sends the prepare to the next participant in the order, if any is left. Called when a participant has
+/// voted yes or read-only.
 pub(super) fn ask_next<W: Payload>(
     tx: TxId,
     transaction: &mut Transaction<W>,
@@ -24,7 +29,9 @@ pub(super) fn ask_next<W: Payload>(
     if transaction.unasked.pop().is_none() {
         return;
     }
-    // A transaction that begins at an idle coordinator has two full periods. So each participant gets that long.
+    // Restart the vote timeout. The first participant gets two full timer periods if the coordinator was
+    // idle. `is_new_turn` skips the rest of the current period, so that later participants get at least as
+    // long.
     transaction.vote_timer_expired = false;
     transaction.is_new_turn = true;
     transaction.unanswered = false;

@@ -1,10 +1,13 @@
-//! Writes off a participant that is lost for good, so that its transactions no longer fill the coordinator.
+//! Write-offs: an operator declares a participant lost for good, so that the coordinator can stop waiting for
+//! it. Otherwise its unacknowledged transactions would eventually use up `max_transactions`.
 //!
-//! **The presumption is false for a participant that is written off.** The coordinator forgets outcomes that this
-//! participant has not acknowledged. So the write-off is durable first, and is permanent.
+//! **The presumed outcome may be wrong for a written-off participant**, because we forget outcomes that it
+//! has not acknowledged. If it returns and inquires, we must answer `WrittenOff` instead. So the write-off is
+//! persisted before we forget anything, and can never be undone.
 //!
-//! **The report is part of the same record.** A crash can lose a notice after the affected transactions are forgotten.
-//! The operator then repeats the request, and gets the same report.
+//! **The report of the affected transactions is stored in the same record.** A crash could lose the notice
+//! with the report after those transactions are forgotten. The operator then retries the request, and gets
+//! the same report.
 
 use alloc::vec::Vec;
 
@@ -16,7 +19,8 @@ use crate::id::{NodeId, RequestId};
 use crate::machine::Context;
 use crate::machine::room::number_bytes;
 
-/// An upper bound for the encoding of a report without its transactions, and for that of the record without its reports.
+/// An upper bound on the fixed overhead in the encoding. It is counted once for each report, and once for the
+/// record that holds them.
 const HEADER_BYTES: usize = 32;
 const OUTCOME_BYTES: usize = 2;
 
@@ -45,7 +49,8 @@ impl WriteOff {
 }
 
 impl<W: Payload> Coordinator<W> {
-    /// Whether `participant` is written off. The state runs ahead of the disk: never answer a client from it.
+    /// Whether `participant` is written off. The write-off may not be durable yet, so never answer a client
+    /// from this.
     #[must_use]
     pub fn is_written_off(&self, participant: NodeId) -> bool {
         self.written_off.iter().any(|found| found.participant == participant)
@@ -56,7 +61,8 @@ impl<W: Payload> Coordinator<W> {
             Ok(at) => at,
             Err(at) => {
                 let transactions = self.waiting_for(participant);
-                // A participant that was removed from the configuration can still be awaited.
+                // Accept a node that is no longer a member as long as transactions still wait for it. Neither
+                // refusal below changes anything, so they need not wait for an fsync.
                 if participant == self.me || (!self.config.is_member(participant) && transactions.is_empty())
                 {
                     let reason = Refusal::NotAParticipant(participant);
@@ -77,7 +83,7 @@ impl<W: Payload> Coordinator<W> {
         }
     }
 
-    /// Checks that one record can hold `report` and the earlier ones.
+    /// Checks that `report` and all earlier reports fit in one record, since they are stored together.
     fn check_report(&self, report: &WriteOff) -> Result<(), Refusal> {
         let Some(limit) = self.config.max_record_bytes else { return Ok(()) };
         let reports = self.written_off.iter().chain([report]);
@@ -85,7 +91,9 @@ impl<W: Payload> Coordinator<W> {
         if bytes <= limit { Ok(()) } else { Err(Refusal::ReportTooLarge { bytes, limit }) }
     }
 
-    /// Replaces the identity, which every release reads: one that does not know write-offs then refuses the store.
+    /// Stores the write-offs in the identity cell, which every release reads at recovery. An older release
+    /// cannot decode the new value and refuses to start. With a separate cell, it could miss the write-offs
+    /// and give a written-off participant a wrong presumed outcome.
     fn persist_write_offs(&self, cx: &mut impl Context<Self>) {
         let owner = Identity { cluster: self.config.cluster, node: self.me };
         let value = Cell::WrittenOff { owner, participants: self.written_off.clone() };
@@ -97,7 +105,8 @@ impl<W: Payload> Coordinator<W> {
         let waits = |found: &&Transaction<W>| found.branches.iter().any(|branch| branch.node == participant);
         let outcome = |phase| match phase {
             Phase::OnePhase => None,
-            // Also after its yes vote: a commit would lack this participant's part.
+            // Abort even if the lost participant has already voted yes, because it would never apply its part
+            // of a commit.
             Phase::Collecting => Some(Outcome::Abort),
             Phase::Decided(outcome) => Some(outcome),
         };
@@ -108,8 +117,9 @@ impl<W: Payload> Coordinator<W> {
             .collect()
     }
 
-    /// Stops waiting for the participants that are written off. Repeated at each start, because a crash can separate
-    /// the write-off from the records that follow it.
+    /// Stops waiting for the written-off participants in all transactions. This also runs after every
+    /// restart, because we may have crashed after the write-off became durable, but before the records
+    /// written here did.
     pub(super) fn release_written_off(&mut self, cx: &mut impl Context<Self>) {
         let lost: Vec<NodeId> = self.written_off.iter().map(|found| found.participant).collect();
         for participant in lost {

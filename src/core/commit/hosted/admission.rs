@@ -1,11 +1,14 @@
-//! Admission control: bounds the prepared branches of each local resource.
+//! Admission control: limits how many branches can be prepared at each local resource.
 //!
-//! A transaction takes a *place* at each of its resources before it begins, all at once. So it waits without locks, and places
-//! cannot deadlock. A place is free again once the transaction is decided and its branch has ended.
+//! A *place* is a permit for one prepared branch at one resource. Before a transaction begins, it takes a
+//! place at each of its resources, either all or none. So it holds neither locks nor places while it waits,
+//! and cannot deadlock here. A place is released once the transaction is decided and the branch at that
+//! resource has finished.
 //!
-//! **One slow resource must not fill the others.** Transactions over the same resources form a *class*. A class gets another place
-//! only while it has fewer than are free (the dynamic threshold of shared buffers). So a class that is stuck holds half of the
-//! places, a second one half of the rest, and so on.
+//! **Transactions that wait for one slow resource must not use up the places of the others.** Transactions
+//! over the same set of resources form a *class*. A class gets another place only while it holds fewer than
+//! are still free (the "dynamic threshold" scheme for shared buffers). So a stuck class holds at most half of
+//! the places, a second one half of the rest, and so on.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -15,13 +18,14 @@ use crate::commit::TxId;
 use crate::id::{NodeId, RequestId};
 use crate::time::Time;
 
-/// A queue of this length is long: a quarter of the default `max_transactions`.
+/// The queue length from which `Dispatcher::check_queue` may reject new transactions. It is a quarter of the
+/// default `max_transactions`.
 const LONG_QUEUE: usize = 1024;
 
-/// The participants of a transaction, in the order of their names.
+/// Identifies a set of resources: the node ids of a transaction's participants, ordered by resource name.
 type Class = Vec<NodeId>;
 
-/// A transaction that has not begun.
+/// A transaction that asks for admission, and has not been passed to the coordinator yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Applicant<W> {
     pub(super) id: RequestId,
@@ -29,14 +33,14 @@ pub(super) struct Applicant<W> {
     pub(super) deadline: Time,
 }
 
-/// The places of one resource.
+/// The permits for prepared branches at one resource: how many exist, and how many each class holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Places {
     limit: usize,
     taken: BTreeMap<Class, usize>,
 }
 
-/// The places of one transaction.
+/// The permits that one admitted transaction holds: one at each resource in `slots`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Holding {
     class: Class,
@@ -44,16 +48,18 @@ struct Holding {
     is_decided: bool,
 }
 
-/// See the module. The driver bounds the number of applicants.
+/// The admission state of one node. The queues need no limit here, because the driver limits the number of
+/// waiting callers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Admission<W> {
     /// The resources that have a limit.
     places: BTreeMap<Slot, Places>,
-    /// No queue is empty.
+    /// The transactions that wait for permits, by class. Empty queues are removed.
     queues: BTreeMap<Class, VecDeque<Applicant<W>>>,
     beginning: BTreeMap<RequestId, Holding>,
     open: BTreeMap<TxId, Holding>,
-    /// The unfinished branches of an earlier start or leader. They take places too.
+    /// For each resource, the unfinished branches that date from before the last restart or leader change.
+    /// They are still prepared, so they count against the limit.
     inherited: BTreeMap<Slot, BTreeSet<TxId>>,
 }
 
@@ -76,19 +82,22 @@ impl<W> Admission<W> {
         self.inherited.insert(slot, branches.collect());
     }
 
-    /// A commit or an abort has succeeded.
+    /// Called when a commit or abort has succeeded. If the branch was inherited, it stops counting against
+    /// the limit.
     pub(super) fn ended(&mut self, slot: Slot, tx: TxId) {
         if let Some(inherited) = self.inherited.get_mut(&slot) {
             inherited.remove(&tx);
         }
     }
 
-    /// Whether a transaction is accepted, and the coordinator has not answered it.
+    /// Whether any transaction is queued for permits, or holds permits and still waits for the coordinator's
+    /// `Begun` or `Refused`.
     pub(super) fn has_applicants(&self) -> bool {
         !self.queues.is_empty() || !self.beginning.is_empty()
     }
 
-    /// Returns the applicant if it may begin. Otherwise it waits for [`pop`](Self::pop).
+    /// Admits `applicant` and returns it, if permits are free and nobody of its class is queued ahead.
+    /// Otherwise queues it, and [`pop`](Self::pop) returns it later.
     pub(super) fn apply(&mut self, applicant: Applicant<W>) -> Option<Applicant<W>> {
         let class: Class = applicant.branches.iter().map(|(node, _)| *node).collect();
         if self.queues.contains_key(&class) || self.bottleneck(&class).is_some() {
@@ -99,14 +108,15 @@ impl<W> Admission<W> {
         Some(applicant)
     }
 
-    /// The deadline of the oldest applicant with these resources, if their queue is long.
+    /// The deadline of the oldest transaction that is queued for the same resources as `branches`, if that
+    /// queue has at least `LONG_QUEUE` entries.
     pub(super) fn head_of_long_queue(&self, branches: &[(NodeId, W)]) -> Option<Time> {
         let mut long = self.queues.iter().filter(|(_, queue)| queue.len() >= LONG_QUEUE);
         let (_, queue) = long.find(|(class, _)| class.iter().eq(branches.iter().map(|(node, _)| node)))?;
         queue.front().map(|first| first.deadline)
     }
 
-    /// The oldest applicant that may begin now.
+    /// Admits and returns the oldest queued transaction for which permits are now free.
     pub(super) fn pop(&mut self) -> Option<Applicant<W>> {
         let ready = self.queues.iter().filter(|(class, _)| self.bottleneck(class).is_none());
         let (class, _) = ready.min_by_key(|(_, queue)| queue.front().map(|first| first.id))?;
@@ -117,7 +127,8 @@ impl<W> Admission<W> {
         Some(applicant)
     }
 
-    /// Removes the applicants that have waited too long. Returns each with the resource that had no place, and its limit.
+    /// Removes the queued transactions whose deadline has passed. Returns each with the resource that had no
+    /// free permit for it, and that resource's limit.
     pub(super) fn expire(&mut self, now: Time) -> Vec<(RequestId, Slot, usize)> {
         let mut expired = Vec::new();
         let mut queues = core::mem::take(&mut self.queues);
@@ -147,14 +158,15 @@ impl<W> Admission<W> {
         }
     }
 
-    /// No further branch of `tx` is prepared.
+    /// Notes that `tx` is decided. It will prepare no further branch, so `release` may now free its permits.
     pub(super) fn decided(&mut self, tx: TxId) {
         if let Some(holding) = self.open.get_mut(&tx) {
             holding.is_decided = true;
         }
     }
 
-    /// Frees the places of a decided transaction, except where it still has a branch.
+    /// If `tx` is decided, releases its permits at the resources where `has_branch` says that its branch is
+    /// gone.
     pub(super) fn release(&mut self, tx: TxId, has_branch: impl Fn(Slot) -> bool) {
         let Some(holding) = self.open.get_mut(&tx).filter(|holding| holding.is_decided) else { return };
         let ended: Vec<Slot> = holding.slots.iter().copied().filter(|slot| !has_branch(*slot)).collect();
@@ -167,7 +179,8 @@ impl<W> Admission<W> {
         }
     }
 
-    /// A resource is written off. Its applicants may pass, and the coordinator refuses them.
+    /// Drops the limit of a resource that was written off. Transactions that were queued for it can then
+    /// proceed to the coordinator, which refuses them.
     pub(super) fn remove(&mut self, slot: Slot) {
         self.places.remove(&slot);
         self.open.retain(|_, holding| {
@@ -176,7 +189,7 @@ impl<W> Admission<W> {
         });
     }
 
-    /// The first resource that has no place for `class`, and its limit.
+    /// The first resource that cannot give `class` another permit, and that resource's limit.
     fn bottleneck(&self, class: &Class) -> Option<(Slot, usize)> {
         class.iter().find_map(|node| {
             let slot = Slot::of(*node)?;

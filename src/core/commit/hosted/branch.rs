@@ -31,11 +31,12 @@ pub struct BranchId {
 /// Carries receipts between the driver and one call of a resource.
 pub trait ReceiptCarrier: Send + Sync + RefUnwindSafe {
     fn add(&self, line: &str);
-    /// The lines that the prepare has added.
+    /// The receipt lines that the resource added when it prepared this branch.
     fn stored(&self) -> &str;
 }
 
-/// The store and the resource of a branch. Its text is the common prefix of their ids.
+/// The store and the resource that a branch belongs to. Its `Display` form is the common prefix of their
+/// branch ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner {
     pub store: u64,
@@ -49,17 +50,17 @@ impl Owner {
         BranchId { owner: self, tx, carrier: None }
     }
 
-    /// The id for one call.
+    /// The branch id to pass to one call of the resource. `carrier` lets that call add or read receipts.
     pub fn branch_with(self, tx: TxId, carrier: Arc<dyn ReceiptCarrier>) -> BranchId {
         BranchId { owner: self, tx, carrier: Some(carrier) }
     }
 
-    /// The branch `id`, if it belongs to another store.
+    /// Parses `id`, and returns it if it is a branch of another store.
     pub(super) fn foreign(self, id: &str) -> Option<BranchId> {
         id.parse::<BranchId>().ok().filter(|id| id.owner.store != self.store)
     }
 
-    /// The transaction of the branch `id`, if that belongs to this owner.
+    /// Parses `id`, and returns its transaction if the branch belongs to this store and resource.
     pub(super) fn transaction(self, id: &str) -> Option<TxId> {
         id.parse::<BranchId>().ok().filter(|id| id.owner == self).map(|id| id.tx)
     }

@@ -1,5 +1,6 @@
-//! Turns the instructions of participants into calls of their resources, and the results into requests. Also the scan for branches
-//! that no participant knows.
+//! Turns the participants' prepare, commit and abort notices into calls to their resources, and turns the
+//! results back into requests. It also runs the *scan*, which lists the branches that are prepared at a
+//! resource, and aborts those that belong to no open transaction (orphans).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -20,11 +21,12 @@ use crate::commit::{Nodes, TxId, Vote, coordinator};
 use crate::id::{NodeId, RequestId};
 use crate::time::Time;
 
-/// What the driver must do. It keeps the order of the actions.
+/// Something that the driver must do for the dispatcher. The driver starts the actions in the order given,
+/// except that it may pass on requests earlier.
 #[derive(Debug)]
 pub enum Action<W> {
-    /// Pass a request to the participant in a slot, **before the dispatcher's next step**: the report of damage and the scan rely
-    /// on that order.
+    /// Pass a request to the participant in a slot. This must happen **before the dispatcher's next step**,
+    /// because damage reports and the scan rely on requests arriving in the order of the steps.
     Submit(Slot, participant::Request),
     /// Pass a request to the host, in the same order as [`Submit`](Self::Submit).
     Request(Request<W>),
@@ -38,14 +40,16 @@ pub enum Action<W> {
     /// List the prepared branches of a resource, then call [`Dispatcher::listed`].
     List(Owner),
     Report(Event),
-    /// Call [`Dispatcher::reported`], once the reports before this action are made.
+    /// Call [`Dispatcher::reported`] after all earlier `Report` actions have been delivered to the
+    /// application.
     Reported(AfterReport),
     Answer(RequestId, Result<Answer, Error>),
-    /// A clean stop has no transaction left to wait for.
+    /// A graceful shutdown is in progress, and no transaction is left to wait for.
     Drained,
 }
 
-/// A step that removes the only trace of a problem, and so must follow its report.
+/// A step that destroys the only evidence of a problem. It is deferred until the problem has been reported,
+/// so that a crash in between cannot hide it.
 #[derive(Clone, Copy, Debug)]
 pub enum AfterReport {
     AbortOrphan(Slot, TxId),
@@ -55,7 +59,8 @@ pub enum AfterReport {
 /// The limits of the calls to each resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CallLimits {
-    /// The most prepares at a time, and the most commits and aborts.
+    /// The most prepares that run concurrently at one resource. Commits and aborts together have a separate
+    /// limit of the same size.
     pub max_calls: usize,
     pub scan_interval: Duration,
     pub vote_timeout: Duration,
@@ -72,17 +77,20 @@ struct Attached<W> {
     survey: Survey,
 }
 
-/// The search for prepared branches that are neither in doubt nor being called.
+/// The state of the periodic scan for orphans: branches that the resource lists as prepared, but that our
+/// `Worker` does not track.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Scan {
     Due(Time),
     Listing,
-    /// These branches were unknown after the first list. One may have committed since that list was made, and must not be aborted.
-    /// It is then missing in the second.
+    /// The first listing contained these untracked branches, and we are listing again. A branch may look
+    /// untracked only because it committed after the listing was taken, and then it is no orphan. Such a
+    /// branch is missing from the second listing.
     Confirming(BTreeSet<TxId>),
 }
 
-/// The calls and the waiting callers of one node, from its start to its stop.
+/// Tracks the resource calls and the waiting callers of one node, for the lifetime of one process (or, on
+/// Raft, of one leadership).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Dispatcher<W> {
     me: NodeId,
@@ -90,16 +98,18 @@ pub struct Dispatcher<W> {
     attached: BTreeMap<Slot, Attached<W>>,
     admission: Admission<W>,
     waiters: Waiters,
-    /// Why the operator's request that is being handled was refused.
+    /// The participant's refusal of the current operator request, kept until `Notice::Handled` tells us which
+    /// request to answer.
     refusal: Option<Refusal>,
-    /// The transactions that a clean stop still waits for.
+    /// The number of transactions that a graceful shutdown still waits for.
     unfinished: usize,
-    /// Whether a clean stop has begun, and [`Action::Drained`] is still to come.
+    /// Whether a graceful shutdown has begun, and we have not emitted [`Action::Drained`] yet.
     is_draining: bool,
 }
 
 impl<W: Work> Dispatcher<W> {
-    /// The dispatcher of a `host` that has not started. Those of the named `resources` that are written off are left out.
+    /// Creates the dispatcher for a `host` that has been recovered but not started. Entries of `resources`
+    /// that are written off are skipped.
     pub fn new<M: Main<W>>(
         host: &Host<W, M>,
         resources: impl IntoIterator<Item = (String, Owner)>,
@@ -136,16 +146,19 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// The request for a transaction of [ordered](Roster::order) branches. `None` if it must wait for a place: an [`Action::Request`]
-    /// or its answer then follows.
+    /// Returns the request that begins a transaction with these [ordered](Roster::order) branches. Returns
+    /// `None` if the transaction must wait for admission (see `admission.rs`). It is then begun later by an
+    /// [`Action::Request`], or fails with an `Action::Answer`.
     pub fn begin(&mut self, id: RequestId, branches: Vec<(NodeId, W)>, now: Time) -> Option<Request<W>> {
         let deadline = now.after(self.place_timeout());
         let admitted = self.admission.apply(Applicant { id, branches, deadline })?;
         Some(Request::Coordinator(self.waiters.begin(id, admitted.branches)))
     }
 
-    /// Refuses a transaction whose queue for places is long and old. That queue would take all requests of the node, also those of
-    /// other resources. A burst passes, because its queue is young.
+    /// Rejects a transaction if the admission queue for its resources is long, and the oldest entry has
+    /// waited for a tenth of its timeout. Such a queue would otherwise use up `max_transactions`, and block
+    /// transactions on healthy resources too. A short burst is not rejected, because its queue has no old
+    /// entries.
     pub fn check_queue(&self, branches: &[(NodeId, W)], now: Time) -> Result<(), Error> {
         let timeout = self.place_timeout();
         let is_old = |deadline: Time| timeout.saturating_sub(deadline.since(now)) >= timeout / 10;
@@ -156,7 +169,7 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// A transaction waits for a place as long as it would wait for its first vote.
+    /// How long a transaction may wait for admission: as long as it could wait for its first vote.
     const fn place_timeout(&self) -> Duration {
         self.limits.vote_timeout.saturating_mul(2)
     }
@@ -168,16 +181,17 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// States how many prepares a resource serves at once. Call it before the first notice.
+    /// Sets how many prepares a resource can serve concurrently. Call it before the first notice.
     pub fn limit_concurrent_prepares(&mut self, slot: Slot, limit: usize) {
         if let Some(Attached { worker: Some(worker), .. }) = self.attached.get_mut(&slot) {
             worker.limit_prepares(limit);
         }
     }
 
-    /// Takes a notice that the ledger has released.
+    /// Handles a notice of the host. The records that precede it must already be durable.
     pub fn on_notice(&mut self, notice: Notice<W>, now: Time, out: &mut Vec<Action<W>>) {
-        // In the middle of a step's notices, `unfinished` may lack a transaction that has just begun.
+        // Only check for the end of a shutdown after these notices, which come last in a step of the host.
+        // Before them, `self.unfinished` may not yet count a transaction that has just begun.
         let ends_step = matches!(notice, Notice::Unfinished(_) | Notice::Tick);
         match notice {
             Notice::Participant(slot, notice) => self.on_participant(slot, notice, out),
@@ -203,7 +217,7 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// Begins the waiting transactions that have places now.
+    /// Begins the queued transactions that admission control now lets through.
     fn admit(&mut self, out: &mut Vec<Action<W>>) {
         while let Some(Applicant { id, branches, .. }) = self.admission.pop() {
             out.push(Action::Request(Request::Coordinator(self.waiters.begin(id, branches))));
@@ -227,11 +241,13 @@ impl<W: Work> Dispatcher<W> {
 
         let Some(Attached { name, worker: Some(worker), .. }) = self.attached.get_mut(&slot) else { return };
         match notice {
-            // The host replaces it by a notice with the class.
+            // Never arrives here: the host replaces it with `hosted::Notice::Prepare`, which also lists the
+            // participants.
             Notice::Prepare { .. } => {}
             Notice::Commit { tx, work, .. } => worker.push(tx, Call::Commit(Arc::new(work))),
             Notice::Abort { tx, .. } => worker.push(tx, Call::Abort),
-            // The answer to a scan: the branch has no open yes vote, so it aborts in every mode.
+            // The answer to the scan's `QueryOutcome`. The participant has no pending yes vote for this
+            // branch, so it is an orphan and must be aborted, whatever the presumed outcome is.
             Notice::Refused { tx, reason: Refusal::AlreadyFinished } => {
                 if !worker.knows(tx) {
                     out.push(Action::Report(Event::OrphanAborted { resource: name.clone(), tx }));
@@ -253,7 +269,8 @@ impl<W: Work> Dispatcher<W> {
             Notice::InDoubt { tx } => out.push(Action::Report(Event::InDoubt { tx })),
             Notice::WrittenOff { tx } => out.push(Action::Report(Event::WrittenOff { tx })),
             Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
-            // An instruction follows or precedes each vote that is refused. Other refusals concern repetitions.
+            // Nothing to do. If a vote is refused, the participant also tells us to abort, earlier or later.
+            // The remaining refusals answer duplicate requests.
             Notice::Undecided { .. } | Notice::Refused { .. } => {}
         }
         self.begin_calls(slot, out);
@@ -278,7 +295,7 @@ impl<W: Work> Dispatcher<W> {
             }
             Notice::Rejected { from, reason } => out.push(Action::Report(Event::Rejected { from, reason })),
             Notice::WrittenOff { ref report, .. } => {
-                // No caller waits for a resource that is never called again.
+                // We never call a written-off resource again, so stop making callers wait for it.
                 if let Some(lost) = Slot::of(report.participant).and_then(|slot| self.attached.get_mut(&slot))
                 {
                     lost.worker = None;
@@ -293,7 +310,8 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// Repeats failed calls, begins the scans that are due, and ends the waits that took too long.
+    /// Retries failed calls, starts the scans that are due, and answers the callers whose deadline has
+    /// passed.
     fn on_tick(&mut self, now: Time, out: &mut Vec<Action<W>>) {
         for attached in self.attached.values_mut() {
             let Some(worker) = &mut attached.worker else { continue };
@@ -319,13 +337,15 @@ impl<W: Work> Dispatcher<W> {
         let Some(Attached { worker: Some(worker), scan, .. }) = self.attached.get_mut(&slot) else { return };
         match step {
             AfterReport::AbortOrphan(..) => {
-                // A further late prepare may wait for the locks of this one. So the next tick scans again.
+                // Another late prepare may be waiting for this orphan's locks, and would become an orphan
+                // too. So scan again on the next tick.
                 if let Scan::Due(due) = scan {
                     *due = Time::ZERO;
                 }
                 worker.push(tx, Call::Abort);
             }
-            // The end of the call for the operator's decision confirms the damage too.
+            // The commit or abort for the operator's decision has not finished. It sends `Done` when it does,
+            // which also confirms the damage.
             AfterReport::ConfirmDamage(..) if worker.knows(tx) => {}
             AfterReport::ConfirmDamage(..) => {
                 out.push(Action::Submit(slot, participant::Request::Done { tx }));
@@ -334,7 +354,7 @@ impl<W: Work> Dispatcher<W> {
         self.begin_calls(slot, out);
     }
 
-    /// Takes the result of a call.
+    /// Handles the result of a prepare, commit or abort.
     pub fn returned(
         &mut self,
         slot: Slot,
@@ -372,7 +392,8 @@ impl<W: Work> Dispatcher<W> {
                 if let Some(CallFailure(cause)) = self.waiters.blame(tx, name, Some(cause)) {
                     out.push(Action::Report(Event::NotPrepared { resource: name.clone(), tx, cause }));
                 }
-                // A part of the work may be prepared, so an abort must follow.
+                // The failed prepare may have left part of the work behind. Unlike a no vote, `Fail` makes
+                // the participant order an abort.
                 if worker.as_mut().is_some_and(|worker| worker.prepare_returned(tx, false)) {
                     out.push(Action::Submit(slot, participant::Request::Fail { tx }));
                 }
@@ -407,7 +428,9 @@ impl<W: Work> Dispatcher<W> {
         self.attached.get(&slot).is_some_and(|attached| attached.survey.is_running)
     }
 
-    /// Takes the ids that a resource has listed as prepared. A branch that is unknown in two lists is passed to its participant.
+    /// Handles the ids that a resource has listed as prepared. If a branch of ours is untracked in two
+    /// consecutive listings, we ask its participant for the outcome, which leads to an abort if it is an
+    /// orphan.
     pub fn listed(
         &mut self,
         slot: Slot,
@@ -445,7 +468,9 @@ impl<W: Work> Dispatcher<W> {
         }
     }
 
-    /// The node has stopped: begins no further call. A request that gets no answer here has the error [`Self::INTERRUPTED`].
+    /// Called when the node stops or loses the leadership. Starts no further calls, and answers the waiting
+    /// callers with what is known. The caller of `stop` must fail any remaining requests with
+    /// [`Self::INTERRUPTED`].
     pub fn stop(&mut self, out: &mut Vec<Action<W>>) {
         for attached in self.attached.values_mut() {
             attached.worker = None;

@@ -1,11 +1,13 @@
 //! Discards the work of finished transactions from a participant's journal, without knowing its type.
 //!
-//! A journal retains the earlier entries of a finished transaction until its next compaction, and recovery decodes them
-//! all. So they would block a change of the work's type. This module compacts a journal in one atomic batch: it appends
-//! the last entry of each transaction again, and discards everything before.
+//! A journal keeps the old entries of a finished transaction until the next compaction, and recovery decodes
+//! all entries. So after an upgrade that changes the work's type, even finished transactions could make
+//! recovery fail. This module compacts the journal without decoding the work, in one atomic batch: it appends
+//! the last entry of each transaction again, and discards everything before that.
 //!
-//! **Nothing is discarded beside unfinished work.** Entries that cannot be decoded show that the type has changed. An
-//! unfinished entry of the earlier type may still decode, as other values. So that store must remain unreadable.
+//! **Nothing is discarded while a running participant has unfinished work.** Entries that fail to decode are
+//! our evidence that the type has changed. An unfinished entry of the old type might decode successfully, but
+//! to wrong values. So such a store must keep failing to open.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -21,12 +23,14 @@ use crate::commit::{Outcome, TxId};
 use crate::durable::{DurableState, JOURNAL, Record, RecoverError};
 use crate::id::LogId;
 
-/// The batch that discards the finished work of a store. `None` if one of the `running` slots has unfinished work.
+/// Builds the batch of records that removes all finished work from a store. `running` lists the participants
+/// that the current configuration runs. Returns `None` if one of them has unfinished work.
 pub fn discard_finished(
     store: &OpaqueStore<'_>,
     running: &[Slot],
 ) -> Result<Option<Vec<OpaqueRecord>>, RecoverError> {
-    // A resource that this start lacks may return later, so its journal is compacted too.
+    // A resource that is missing from the current configuration may be added back later, so compact its
+    // journal too. If it has unfinished work, we leave its journal alone.
     let absent = (1..=SLOTS_MAX).map(Slot).filter(|slot| !running.contains(slot));
     let mut records = Vec::new();
     for slot in running.iter().copied().chain(absent) {
@@ -48,7 +52,8 @@ fn compaction(store: &OpaqueStore<'_>, log: LogId) -> Result<Option<Vec<OpaqueRe
         let (Stored::Main(entry) | Stored::Adapter(entry)) = &stored;
         has_work |= entry.has_work();
         end = index;
-        // Unfinished work is never written again, so its bytes need not stay in memory.
+        // Store `None` for an entry with work. If it turns out to be the transaction's last entry we give up
+        // anyway, so its bytes are never needed.
         last_entries.insert(entry.tx(), (!entry.has_work()).then(|| stored.clone()));
         true
     })?;
@@ -63,7 +68,8 @@ fn compaction(store: &OpaqueStore<'_>, log: LogId) -> Result<Option<Vec<OpaqueRe
 type OpaqueStore<'a> = dyn DurableState<Opaque, Stored<OpaqueEntry, OpaqueEntry>> + 'a;
 type OpaqueRecord = Record<Opaque, Stored<OpaqueEntry, OpaqueEntry>>;
 
-/// The encoding of [`participant::Entry`](crate::commit::participant::Entry), for any type of work.
+/// Mirrors the encoding of [`participant::Entry`](crate::commit::participant::Entry), but keeps the work as
+/// raw bytes, so that entries can be read without knowing the work's type.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum OpaqueEntry {
     Prepared {
@@ -104,7 +110,7 @@ impl OpaqueEntry {
     }
 }
 
-/// All remaining bytes of a value.
+/// Raw bytes that extend to the end of the encoded value, so this only works as the last field.
 #[derive(Clone)]
 pub struct Opaque(Vec<u8>);
 
@@ -131,7 +137,7 @@ impl<'de> Visitor<'de> for UntilEnd {
         f.write_str("bytes")
     }
 
-    /// Reading a byte fails only at the end of the value.
+    /// The length is not stored, so read until it fails, which happens only at the end of the input.
     fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Opaque, A::Error> {
         Ok(Opaque(core::iter::from_fn(|| bytes.next_element().ok()?).collect()))
     }

@@ -1,13 +1,17 @@
-//! Runs several machines of two-phase commit on one store: the main machine, and a participant for each local resource.
+//! Runs several two-phase commit machines on one store: the main machine (the coordinator, or the participant
+//! of a served resource), and a participant for each local resource.
 //!
-//! The host makes no decision. It only moves records to their places, and is the network between its machines.
+//! The host makes no protocol decisions. It maps each machine's records to its own part of the store (see
+//! `records.rs`), and acts as the network between the machines.
 //!
-//! **Local messages are delivered within the step, before the sender's records are durable.** All machines share one
-//! ledger. So what the receiver persists or emits follows the sender's records, and a crash that loses those loses the
-//! delivery too. The last vote, the decision and the instructions then share one sync.
+//! **Local messages are delivered within the same step, before the sender's records are durable.** This is
+//! safe because all machines write through one ledger, in order. Whatever the receiver persists or emits
+//! comes after the sender's records, so a crash that loses those also loses every effect of the message. As a
+//! result the last vote, the decision and the commit instructions share one fsync.
 //!
-//! **An acknowledgement is delayed until the resource has carried out the outcome.** The coordinator then still waits for
-//! a resource that is lost, and a write-off reports these transactions. To the machines, this is a slow network.
+//! **A participant's acknowledgement is held back until its resource has actually committed or aborted.** So
+//! if the resource is lost, the coordinator still has its transactions, and a write-off can report them. To
+//! the machines this just looks like a slow network.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -31,7 +35,7 @@ use crate::machine::{Capabilities, Context, Effect, EffectOf, Input, InputOf, Ma
 use crate::time::Delay;
 use crate::versions::REASONS;
 
-/// The bounds of one resource's part of a transaction.
+/// The trait bounds on the work, which is one resource's part of a transaction.
 pub trait Work: Payload + Serialize + DeserializeOwned {}
 
 impl<W: Payload + Serialize + DeserializeOwned> Work for W {}
@@ -40,13 +44,15 @@ impl<W: Payload + Serialize + DeserializeOwned> Work for W {}
 pub enum Request<W> {
     Coordinator(coordinator::Request<W>),
     Participant(Slot, participant::Request),
-    /// A yes vote that has a receipt.
+    /// A yes vote, with the receipt to store alongside it (see `receipts.rs`).
     Prepared(Receipt),
-    /// An operator's request to the main participant, which has no id of its own. Followed by [`Notice::Handled`].
+    /// An operator's request to the served resource's participant. Participant requests have no id, so we add
+    /// one, and send [`Notice::Handled`] with it afterwards.
     Operator(RequestId, participant::Request),
-    /// A clean stop has begun. Answered by [`Notice::Unfinished`], which is repeated with each change.
+    /// Starts a graceful shutdown. Answered by [`Notice::Unfinished`], which is sent again whenever the count
+    /// changes.
     Drain,
-    /// Sends [`Message::Declined`] for the served resource.
+    /// Tells the coordinator why the served resource votes no, with a [`Message::Declined`].
     Decline {
         tx: TxId,
         reason: Option<String>,
@@ -60,9 +66,10 @@ pub enum Notice<W> {
     Participant(Slot, participant::Notice<W>),
     /// All notices for this request of an operator have been delivered.
     Handled(RequestId),
-    /// The most transactions that one machine of this node has not finished. The ends of all others are durable.
+    /// During a graceful shutdown, the largest number of unfinished transactions at any one machine of this
+    /// node. When this notice is delivered, the completion of all other transactions is durable.
     Unfinished(usize),
-    /// Follows the notices of the start, and is then repeated regularly.
+    /// A periodic tick for the dispatcher. The first one follows the notices that `Input::Start` produces.
     Tick,
     /// A remote resource has sent [`Message::Declined`].
     Declined {
@@ -73,7 +80,8 @@ pub enum Notice<W> {
     },
     /// The transaction is about to abort, because this participant has not voted yes.
     LacksVote(TxId, NodeId),
-    /// Replaces [`participant::Notice::Prepare`], and adds the participants of the transaction, ascending.
+    /// Sent instead of [`participant::Notice::Prepare`]. `class` adds the transaction's participants, in
+    /// ascending order, by which the dispatcher groups prepares (see `prepares.rs`).
     Prepare {
         slot: Slot,
         tx: TxId,
@@ -93,7 +101,8 @@ impl<W> Notice<W> {
     }
 }
 
-/// The participants that a prepare names. The list is empty for the only participant of a one-phase commit, and for other inputs.
+/// The participants listed in `input`, if it is a `Prepare` message. Empty for any other input, including a
+/// one-phase commit.
 fn class_of<W, M: Machine<Message = Message<W>>>(input: &InputOf<M>) -> Nodes {
     match input {
         Input::Message { message: Message::Prepare { peers, .. }, .. } => peers.clone(),
@@ -124,7 +133,8 @@ pub trait Main<W: Work>:
     fn participant_entry(entry: Self::Entry) -> Option<participant::Entry<W>>;
     fn unfinished(&self) -> usize;
 
-    /// The transactions that `input` aborts, each with the participant that has not voted yes.
+    /// The transactions that will abort when this machine handles `input`, each with the participant whose
+    /// yes vote is missing. This is only used to name that participant in the caller's error.
     fn lacking_votes(&self, _input: &InputOf<Self>) -> Vec<(TxId, NodeId)> {
         Vec::new()
     }
@@ -202,16 +212,17 @@ pub struct Host<W, M> {
     me: NodeId,
     main: M,
     locals: BTreeMap<Slot, Participant<W>>,
-    /// One for each participant.
+    /// For each participant, the field and variant names of its stored work (see `shape.rs`).
     shapes: BTreeMap<Slot, ShapeTracker>,
     catalog: Catalog,
     receipts: Receipts,
     stores_receipts: bool,
-    /// The replicas of other coordinators, each with the id of its coordinator.
+    /// Maps each replica of a replicated coordinator to the id that the replicas share.
     replicas: BTreeMap<NodeId, NodeId>,
-    /// Messages between the main machine and a local participant, and its own acknowledgements. Empty between steps.
+    /// The messages to deliver within this step: those between the main machine and local participants, and a
+    /// served participant's acknowledgements, which may have to be held back. Empty between steps.
     mail: VecDeque<Mail<W>>,
-    /// The acknowledgements of outcomes that are not carried out yet.
+    /// The acknowledgements that we hold back until the resource has committed or aborted.
     delayed: BTreeMap<(Slot, TxId), Message<W>>,
     tick: Delay,
     is_draining: bool,
@@ -268,9 +279,11 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         Ok(host)
     }
 
-    /// Whether a commit or an abort may still follow the yes vote of a branch.
+    /// Whether a branch's receipt must be kept, because we may still have to call the resource to commit or
+    /// abort it.
     fn needs_receipt(&self, slot: Slot, tx: TxId) -> bool {
-        // A resource that this start lacks may return later.
+        // The resource is missing from the current configuration, but an operator may add it back while its
+        // branch is still in doubt. Keep the receipt unless the resource has been written off.
         let Some(participant) = self.participant(slot) else {
             return !self.main.has_written_off(slot.node());
         };
@@ -282,7 +295,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         self.receipts.of(slot)
     }
 
-    /// Turn it off while a replica cannot read receipts.
+    /// Sets whether receipts are persisted. A replicated coordinator turns this off until all its replicas
+    /// run a release that can read them.
     pub const fn set_stores_receipts(&mut self, stores_receipts: bool) {
         self.stores_receipts = stores_receipts;
     }
@@ -296,13 +310,14 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::Persist(Record::Discard { upto, .. }) => {
                 cx.persist(Record::Discard { log: RECEIPTS, upto });
             }
-            // A journal has no other effects.
+            // `Receipts` only appends to and discards from its journal.
             _ => {}
         };
         self.receipts.step(Input::Request(receipt), &mut InnerContext::<Self, _, _, Never>::new(cx, emit));
     }
 
-    /// Checks that this type reads the unfinished work as it was stored, and begins to track the shape of new work.
+    /// Checks that `W` decodes the stored unfinished work to the values that were written, and starts
+    /// tracking the field and variant names of new work (see `shape.rs`).
     pub fn track_shapes(&mut self, store: &dyn DurableState<Cell<M>, Entry<W, M>>) -> Result<(), ShapeError> {
         for slot in self.locals.keys().copied().chain([Slot::MAIN]) {
             let Some(participant) = self.participant(slot) else { continue };
@@ -317,7 +332,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         Ok(())
     }
 
-    /// Persists the shape of the work in `message`, before the participant in `slot` persists that work.
+    /// If the work in `message` uses field or variant names that are not recorded yet, persists them. This
+    /// must happen before the participant in `slot` persists the work itself.
     fn note_shape(&mut self, slot: Slot, message: &Message<W>, cx: &mut impl Context<Self>) {
         if let Message::Prepare { work, .. } | Message::OnePhase { work, .. } = message
             && let Some(shape) = self.shapes.get_mut(&slot).and_then(|tracker| tracker.note(work))
@@ -326,7 +342,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         }
     }
 
-    /// Those of `slots` whose participants would be recovered. Reads no work.
+    /// Filters `slots` down to the resources that are not written off, which are those that `recover` would
+    /// run. It decodes no work, so it succeeds even if the work's type has changed.
     pub fn running_slots(
         me: NodeId,
         config: &Arc<Config>,
@@ -341,8 +358,9 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         Ok(slots.iter().copied().filter(|slot| !main.has_written_off(slot.node())).collect())
     }
 
-    /// Names the replicas of other coordinators, each with the id of its coordinator. A message for that id goes to all its replicas,
-    /// and a message of any of them counts as the coordinator's.
+    /// Registers the replicas of replicated coordinators, each mapped to the id that its group shares. A
+    /// message for that id then goes to all replicas, and a message from any replica counts as coming from
+    /// that id.
     pub fn set_replicas(&mut self, replicas: BTreeMap<NodeId, NodeId>) {
         self.replicas = replicas;
     }
@@ -365,7 +383,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
     }
 
     fn start(&mut self, cx: &mut impl Context<Self>) {
-        // No resource sees an id before this is durable: all calls follow a notice.
+        // Branch ids contain the catalog's store number and slots, so the catalog must be durable before a
+        // resource sees one. It is, because every call is triggered by a notice, which waits for this record.
         self.persist_catalog(cx);
         self.step_main(Input::Start, cx);
         for slot in self.locals.keys().copied().collect::<Vec<_>>() {
@@ -382,7 +401,9 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Request::Prepared(receipt) => {
                 let yes = participant::Request::Vote { tx: receipt.tx, vote: Vote::Yes };
                 let vote = Request::Participant(receipt.slot, yes);
-                // The vote may come after an abort.
+                // The transaction may have aborted while the prepare was running, and then the receipt is not
+                // needed. Otherwise persist it before the vote, so that no durable yes vote lacks its
+                // receipt.
                 let phase = self.participant(receipt.slot).and_then(|it| it.phase(receipt.tx));
                 if self.stores_receipts && phase == Some(participant::Phase::Preparing) {
                     self.persist_receipt(receipt, cx);
@@ -460,7 +481,9 @@ impl<W: Work, M: Main<W>> Host<W, M> {
         let mail = &mut self.mail;
         let emit = |effect: EffectOf<M>, cx: &mut C| match effect {
             Effect::Persist(record) => cx.persist(Slot::MAIN.place(record, Stored::Main, Stored::Main)),
-            // Damage is reported at once.
+            // Route an ordinary acknowledgement through `mail`, where it is held back until the resource has
+            // carried out the outcome. One that reports heuristic damage skips this, and goes out through the
+            // next arm.
             Effect::Send {
                 message: message @ Message::Acknowledge { heuristic_outcome: None, .. }, ..
             } => {
@@ -481,11 +504,13 @@ impl<W: Work, M: Main<W>> Host<W, M> {
             Effect::Load { .. } => {}
         };
         let cx = InnerContext::<Self, _, _, Message<W>>::new(cx, emit);
-        // Local work needs no message. For remote work, the driver has checked `max_work_bytes` at the start.
+        // Hide the message size limit from the machine, because work for a local resource is never sent. For
+        // remote work, the driver has checked at startup that `max_work_bytes` fits in a message.
         self.main.step(input, &mut cx.with_encoding(|message| message).without_message_limit());
     }
 
-    /// Steps a local participant. An input for one that does not run is lost, as for a node that is down.
+    /// Steps a local participant. If it is not running, because its resource is not configured or is written
+    /// off, the input is dropped, as for a node that is down.
     fn step_local<C: Context<Self>>(&mut self, slot: Slot, input: InputOf<Participant<W>>, cx: &mut C) {
         let Some(local) = self.locals.get_mut(&slot) else { return };
         let class = class_of::<W, Participant<W>>(&input);
@@ -508,7 +533,8 @@ impl<W: Work, M: Main<W>> Host<W, M> {
                     release,
                 });
             }
-            // Its coordinator is never down while it runs, so it needs no peers.
+            // Drop inquiries to peers. A local participant runs in the same process as its coordinator, so it
+            // can always ask that instead.
             Effect::Send { .. } | Effect::Load { .. } => {}
         };
         local.step(input, &mut InnerContext::<Self, _, _, Message<W>>::new(cx, emit));
@@ -551,7 +577,8 @@ impl<W: Work, M: Main<W>> Machine for Host<W, M> {
         let ticks = matches!(input, Input::Start | Input::Timer(Timer::Tick));
         match input {
             Input::Start => self.start(cx),
-            // To the coordinator, this node is down already: it sends the prepare again, or aborts.
+            // We are shutting down, so drop prepares for new transactions, as if we were down already. The
+            // coordinator will retransmit them or abort.
             Input::Message { message, .. } if self.is_draining && self.is_new_work(&message) => {}
             Input::Message { from, message: Message::Declined { tx, reason } } => {
                 cx.notify(Notice::Declined { tx, from, reason });

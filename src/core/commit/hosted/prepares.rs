@@ -1,8 +1,9 @@
-//! The prepares of one resource that wait or run, with a bulkhead for each class.
+//! Schedules the prepare calls of one resource, with a bulkhead between classes of transactions.
 //!
-//! Transactions of one coordinator over the same resources form a *class*. The prepares of one class may stall, for example at a locked row. So a class
-//! runs at most three quarters of the prepares that the resource serves at once, and the rest remain for other classes. Several
-//! stalled classes can fill the resource.
+//! A *class* consists of one coordinator's transactions over the same set of resources. The prepares of a
+//! class may stall, for example on a locked row. So one class may run only about three quarters of the
+//! prepares that the resource can serve concurrently, which leaves the rest for other classes. Several
+//! stalled classes together can still fill the resource.
 //!
 //! The prepares of a class begin in the order of their arrival, and the classes take turns (round robin).
 
@@ -11,7 +12,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use crate::commit::{Nodes, TxId};
 use crate::id::NodeId;
 
-/// The coordinator belongs to a class, because all coordinators give their local resources the same ids.
+/// The key by which prepares are grouped. It includes the coordinator, because all coordinators number their
+/// local resources alike, so equal `participants` could otherwise mean different resources.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Class {
     coordinator: NodeId,
@@ -22,14 +24,16 @@ struct Class {
 pub(super) struct Prepares {
     /// A queue for each class, none of them empty. The class whose turn is next comes first.
     waiting: VecDeque<(Class, VecDeque<TxId>)>,
-    /// A prepare counts until it returns, also after its transaction has aborted.
+    /// The prepares in flight. Each counts until the call returns, even if its transaction has aborted
+    /// meanwhile.
     running: BTreeMap<TxId, Class>,
     max_running: usize,
     max_per_class: usize,
 }
 
 impl Prepares {
-    /// For a resource that states no limit. The share is rounded up, so one class can use all of a `max_calls` below 4.
+    /// Creates the queue for a resource that sets no limit of its own. The per-class share of three quarters
+    /// is rounded up, so one class can use everything if `max_calls` is below 4.
     pub(super) const fn new(max_calls: usize) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -39,7 +43,8 @@ impl Prepares {
         }
     }
 
-    /// The resource serves only `limit` prepares at once. The share is rounded down, so a limit of 2 or 3 leaves one to other classes.
+    /// Applies the resource's own `limit` on concurrent prepares. Here the per-class share is rounded down,
+    /// so that even a limit of 2 or 3 leaves one call for other classes.
     pub(super) fn limit(&mut self, limit: usize) {
         self.max_running = self.max_running.min(limit).max(1);
         self.max_per_class = (self.max_running - self.max_running.div_ceil(4)).max(1);
@@ -63,7 +68,7 @@ impl Prepares {
         });
     }
 
-    /// The next prepare that may begin. It counts as running.
+    /// Takes the next prepare that the limits allow, and counts it as running.
     pub(super) fn pop(&mut self) -> Option<TxId> {
         if self.running.len() >= self.max_running {
             return None;

@@ -1,9 +1,12 @@
-//! The durable receipts of prepared branches: see [`BranchId::add_receipt`](super::BranchId::add_receipt).
+//! Durable storage for *receipts*: text that a resource attaches to a branch when it prepares, and gets back
+//! when it commits or aborts. See [`BranchId::add_receipt`](super::BranchId::add_receipt).
 //!
-//! **A receipt is persisted before its yes vote.** So every prefix of the records that lets a branch commit has its receipt.
+//! **A receipt is persisted before its yes vote.** So wherever a crash cuts off the records, a branch that
+//! can commit still has its receipt.
 //!
-//! Receipts have a journal of their own, which a release without them never reads. The end of a receipt needs no entry: recovery
-//! asks the participant whether the branch is unfinished, and no id is reused.
+//! Receipts have their own journal, which older releases never read. Releasing a receipt writes nothing,
+//! because recovery can ask the participant whether the branch is still unfinished, and transaction ids are
+//! never reused.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -18,7 +21,7 @@ use crate::machine::{Context, Input, InputOf, Machine, Never};
 /// The journal is compacted above this number of entries.
 const COMPACT_ABOVE_ENTRIES: u64 = 256;
 
-/// The receipt of one branch, and its entry in the journal.
+/// The receipt of one branch. This is also the type of the journal's entries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct Receipt {
@@ -28,10 +31,11 @@ pub struct Receipt {
     pub text: String,
 }
 
-/// The receipts of unfinished branches, whose number the participants bound. A request persists one more.
+/// The receipts of unfinished branches. The participants' transaction limits bound their number. This is a
+/// `Machine` whose only request persists a receipt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Receipts {
-    /// Each with the index of its last entry.
+    /// Each receipt with the index of its latest journal entry.
     held: BTreeMap<(Slot, TxId), (Receipt, u64)>,
     journal: Journal<(Slot, TxId)>,
 }
@@ -55,7 +59,7 @@ impl Receipts {
         self.held.values().map(|(receipt, _)| receipt).filter(move |receipt| receipt.slot == slot)
     }
 
-    /// The branch has ended.
+    /// Drops the receipt of a branch that has committed or aborted.
     pub(super) fn release(&mut self, slot: Slot, tx: TxId) {
         self.journal.release(self.held.remove(&(slot, tx)).map(|(_, index)| index));
     }
@@ -112,7 +116,8 @@ mod tests {
         Receipt { slot: Slot(2), tx: TxId { coordinator: NodeId(100), number }, text: "a".into() }
     }
 
-    /// These types are not exported, so `tests/golden` cannot pin them. Never change the bytes.
+    /// These types are not exported, so `tests/golden` cannot check their encoding. The bytes are stored on
+    /// disk, and must never change.
     #[test]
     fn the_bytes_of_receipts_and_levels_are_pinned() {
         let entry =
@@ -122,7 +127,8 @@ mod tests {
         assert_eq!(cell.unwrap(), Stored::Adapter(AdapterCell::Level(1)));
     }
 
-    /// Only a plain coordinator leaves the decision to a served resource. The vote is then the commit.
+    /// The adapter's coordinator never uses one-phase commit, but a plain `Coordinator` may send it to a
+    /// served resource. The yes vote is then also the commit, so the receipt must be durable first.
     #[test]
     fn a_one_phase_commit_has_its_receipt_after_any_crash() {
         let receipt = Receipt { slot: Slot::MAIN, ..receipt(1) };

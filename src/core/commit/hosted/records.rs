@@ -1,7 +1,8 @@
-//! The layout of the store: the records of the main machine, the catalog, the receipts, and one journal for each local resource.
+//! How several machines share one store. It holds the main machine's records, the catalog, the receipts, and
+//! cells and a journal for each local resource.
 //!
-//! The main machine's records are encoded as if it ran alone. So the store of a plain coordinator or participant opens
-//! without a migration.
+//! The main machine's records are encoded exactly as if it ran alone. So the store of a plain coordinator or
+//! participant can be opened without a migration.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,12 +25,14 @@ pub(super) const CATALOG: CellId = CellId(15);
 const MAIN_SHAPE: CellId = CellId(14);
 /// The journal of the [receipts](super::Receipt).
 pub(super) const RECEIPTS: LogId = LogId(15);
-/// The most local resources in the life of a store.
+/// The most local resources that a store can ever have. Slots are never reused.
 pub(super) const SLOTS_MAX: u8 = 60;
-/// The variant number of [`Stored::Adapter`]. The enums of the main machines stay far below it.
+/// The serde variant index that marks [`Stored::Adapter`]. It must not collide with a variant of the main
+/// machine's own enums, which stay far below it.
 const ADAPTER_VARIANT: u32 = 127;
 
-/// The place of a machine in the store. Local resources have the slots from 1 to `SLOTS_MAX`.
+/// Identifies a machine within a store, and determines which cells and log it uses. The main machine has slot
+/// 0, and local resources have the slots from 1 to `SLOTS_MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u8);
 
@@ -38,7 +41,8 @@ no_nodes_inside!(Slot, Catalog, Shape);
 impl Slot {
     pub const MAIN: Self = Self(0);
 
-    /// The node id of a local resource's participant. No other node can reach it.
+    /// The node id of a local resource's participant, counted down from `u64::MAX`. It has a meaning only
+    /// inside this host.
     pub fn node(self) -> NodeId {
         NodeId(u64::MAX - u64::from(self.0))
     }
@@ -48,22 +52,26 @@ impl Slot {
         u8::try_from(u64::MAX - node.0).ok().filter(|slot| (1..=SLOTS_MAX).contains(slot)).map(Self)
     }
 
-    /// Each local resource has four cells, from 16 on.
+    /// Maps a cell id of this slot's machine to the id in the shared store. The main machine keeps its ids,
+    /// and each local resource gets a block of four, starting at 16.
     fn cell(self, cell: CellId) -> CellId {
         if self == Self::MAIN { cell } else { CellId(12 + 4 * self.0 + cell.0) }
     }
 
-    /// The cell of the [`Shape`] of this slot's work. A participant uses only its first two cells.
+    /// The cell with the [`Shape`] of this slot's work. For a local resource that is the third cell of its
+    /// block, which is free because a participant uses only two.
     pub(super) fn shape_cell(self) -> CellId {
         if self == Self::MAIN { MAIN_SHAPE } else { self.cell(CellId(2)) }
     }
 
-    /// Each local resource has one log, from 16 on.
+    /// Maps a log id of this slot's machine to the id in the shared store. The main machine keeps its ids,
+    /// and each local resource gets one log, starting at 16.
     pub(super) fn log(self, log: LogId) -> LogId {
         if self == Self::MAIN { log } else { LogId(15 + self.0) }
     }
 
-    /// Moves a record of this slot's machine to its place in the store.
+    /// Translates a record of this slot's machine for the shared store: remaps its cell or log id, and wraps
+    /// its values.
     pub(super) fn place<V, E: Clone, X, F>(
         self,
         record: Record<V, E>,
@@ -82,17 +90,18 @@ impl Slot {
     }
 }
 
-/// What makes the ids of branches unique and stable.
+/// The durable data that keeps branch ids unique between stores and stable across restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Catalog {
-    /// A random number.
+    /// A random number that identifies this store. It is part of every branch id.
     pub store: u64,
     /// The names of all local resources that the store ever had, by slot from 1 on.
     pub names: Vec<String>,
 }
 
 impl Catalog {
-    /// The catalog in `store`. A store without one gets the number `random`.
+    /// Loads the catalog from `store`. If there is none yet, creates an empty one with `random` as the
+    /// store's number.
     pub fn load<V, E>(
         store: &dyn DurableState<Stored<V, AdapterCell>, E>,
         random: u64,
@@ -123,18 +132,19 @@ impl Catalog {
     }
 }
 
-/// A cell that is not the main machine's.
+/// A cell that the host adds to the store, as opposed to a cell of the main machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub enum AdapterCell {
     Catalog(Catalog),
     Local(participant::Cell),
     Shape(Shape),
-    /// The active level of a replicated coordinator.
+    /// The rolling-upgrade level that a replicated coordinator has activated (see `on_raft/level.rs`).
     Level(u8),
 }
 
-/// A cell or an entry. `M` must be an enum.
+/// A value of the main machine, or one that the adapter adds. `Main` is encoded exactly like a bare `M`, and
+/// `Adapter` like an extra variant of `M`, so `M` must be an enum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub enum Stored<M, A> {
@@ -188,7 +198,7 @@ impl<'de, M: Deserialize<'de>, A: Deserialize<'de>> Visitor<'de> for ByVariant<M
     }
 }
 
-/// A variant whose number was already read.
+/// Replays an enum variant whose index we have already consumed, so that `M` can deserialize it as usual.
 struct Variant<C> {
     number: u32,
     content: C,
@@ -203,7 +213,8 @@ impl<'de, C: VariantAccess<'de>> EnumAccess<'de> for Variant<C> {
     }
 }
 
-/// The durable state of the machine in one slot.
+/// A view of the shared store that shows only the records of the machine in `slot`, under that machine's own
+/// ids.
 pub(super) struct Part<'a, V, E, X, F> {
     pub(super) store: &'a dyn DurableState<V, E>,
     pub(super) slot: Slot,

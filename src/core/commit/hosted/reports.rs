@@ -15,12 +15,13 @@ use crate::retryable::Retryable;
 /// The most bytes of an error's text that are sent to another node.
 const REASON_BYTES_MAX: usize = 512;
 
-/// The error of a call to a resource. No decision depends on its content, so all are equal.
+/// The error of a call to a resource. No decision depends on its content, so `PartialEq` and `Hash` treat all
+/// values as equal.
 #[derive(Clone, Debug)]
 pub struct CallFailure(pub Arc<dyn core::error::Error + Send + Sync>);
 
 impl CallFailure {
-    /// The error as it is sent to another node.
+    /// The error's text, truncated to `REASON_BYTES_MAX`, for sending to another node.
     pub fn to_reason(&self) -> String {
         let text = self.0.to_string();
         let fits = |(at, letter): &(usize, char)| at + letter.len_utf8() <= REASON_BYTES_MAX;
@@ -53,7 +54,8 @@ impl Hash for CallFailure {
 pub struct BranchEnded;
 
 impl BranchEnded {
-    /// Nodes of all releases exchange this text, so it never changes.
+    /// Other nodes, including those on other releases, recognise this error by its text. So the text must
+    /// never change.
     const TEXT: &str = "the statements ended their transaction: remove COMMIT or ROLLBACK";
 
     fn is_cause_of(error: &Error) -> bool {
@@ -85,8 +87,8 @@ pub enum Error {
         /// Without a `resource`, the one whose yes vote was missing: it was too slow or too busy, or its reason did not arrive.
         awaited: Option<String>,
     },
-    /// The node or its leader stopped or stalled before the answer, or the only resource is remote and did not answer. A transaction
-    /// still commits everywhere or nowhere. To repeat it safely, put a key of your own into its work.
+    /// The node or its leader stopped or stalled before the answer. A transaction still commits everywhere or
+    /// nowhere. To retry it safely, put an idempotency key of your own into its work.
     #[non_exhaustive]
     Unknown {
         /// The transaction, if its id is known.
@@ -240,11 +242,13 @@ pub enum Event {
     /// A clean stop has ended with at least `count` unfinished transactions. The next start resumes or aborts them.
     #[non_exhaustive]
     Unfinished { count: usize },
-    /// A transaction has failed with [`Error::Busy`]: it got no place among the `limit` prepared branches of `resource` in time.
+    /// A transaction has failed with [`Error::Busy`], because it waited too long for `resource` to get below
+    /// its `limit` of prepared branches.
     #[non_exhaustive]
     Crowded { resource: String, limit: usize },
-    /// The scans have listed a branch of another store for longer than `vote_timeout`. Its coordinator may be slow, down or lost. This one
-    /// never ends that branch, and reports it once in each start or leadership.
+    /// The scans have listed a branch of another store for longer than `vote_timeout`. The coordinator that
+    /// owns it may be slow, down or lost. This coordinator never commits or aborts that branch, and reports
+    /// it once per restart or leadership.
     #[non_exhaustive]
     ForeignBranch { resource: String, branch: BranchId },
 }

@@ -9,10 +9,10 @@ use crate::commit::Mode;
 use crate::commit::coordinator::{Refusal, Request};
 use crate::id::{NodeId, RequestId};
 
-/// See the module.
+/// The resources that a coordinator knows by name, and the settings with which it begins transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Roster {
-    /// The participants of all resources that have a name.
+    /// Maps each resource name to the node id of its participant.
     pub nodes: BTreeMap<String, NodeId>,
     /// The presumption for remote resources.
     pub mode: Mode,
@@ -24,8 +24,9 @@ impl Roster {
         self.nodes.get(resource).copied().ok_or_else(|| Error::NoSuchResource(resource.into()))
     }
 
-    /// The participants of `branches` in the order of their names, so that transactions do not deadlock across them. Node ids
-    /// would not do: those of local resources differ between coordinators.
+    /// Sorts `branches` by resource name, and replaces the names with node ids. If all transactions prepare
+    /// in this order, they cannot deadlock across resources. Sorting by node id would not work, because two
+    /// coordinators can give the same local resource different ids.
     pub fn order<W>(&self, mut branches: Vec<(impl AsRef<str>, W)>) -> Result<Vec<(NodeId, W)>, Error> {
         branches.sort_by(|(a, _), (b, _)| a.as_ref().cmp(b.as_ref()));
         branches.into_iter().map(|(name, work)| Ok((self.find(name.as_ref())?, work))).collect()
@@ -33,7 +34,9 @@ impl Roster {
 
     /// The request that begins a transaction of [ordered](Self::order) branches.
     pub(super) fn begin<W>(&self, id: RequestId, branches: Vec<(NodeId, W)>) -> Request<W> {
-        // The coordinator must retain a commit until a local resource has carried it out, or a write-off would miss it.
+        // Switch to presumed nothing where the coordinator would otherwise not wait for a commit to be
+        // carried out: with a single branch (one-phase commit), and with presumed commit on a local resource.
+        // A write-off could not report a commit that the coordinator has already forgotten.
         let has_local = branches.iter().any(|(node, _)| Slot::of(*node).is_some());
         let forgets_commits = branches.len() == 1 || (has_local && self.mode == Mode::PresumedCommit);
         let mode = if forgets_commits { Mode::PresumedNothing } else { self.mode };

@@ -1,8 +1,11 @@
-//! Detects a change of the work's type (schema evolution) that would read unfinished work as other values.
+//! Detects a change to the work's type (schema evolution) that would make stored, unfinished work decode to
+//! wrong values.
 //!
-//! Work is stored as postcard, which has no names: the bytes of `{ account, cents }` also decode as `{ cents, account }`. So each
-//! participant has a cell with the *shape* of its work: the name at each position that a value has used. The cell is persisted before
-//! the work. A start compares the unfinished work, as its own type reads it, with that cell.
+//! Work is stored as postcard, which omits names: the bytes of `{ account, cents }` also decode as
+//! `{ cents, account }`. So each participant has a cell with the *shape* of its work: the field or variant
+//! name at each position that stored values have used. That cell is persisted before the work. At startup we
+//! decode the unfinished work with the current type, and compare the names that it uses with the stored
+//! shape.
 //!
 //! | change | verdict |
 //! |---|---|
@@ -26,16 +29,17 @@ use crate::commit::participant::{Cell, Entry};
 use crate::config::{ConfigError, require};
 use crate::durable::{DurableState, JOURNAL, RecoverError};
 
-/// The most names of a shape. Only a recursive type is likely to have more, and is then not checked.
+/// The most names that a shape records. Only a recursive type is likely to exceed this, and such a type is
+/// not checked.
 const NAMES_MAX: usize = 1024;
-/// The index under which the encoding of a number or a text is noted.
+/// The pseudo-index under which we record how a primitive value (a number or a string) is encoded.
 const LEAF: u32 = u32::MAX;
 
 /// Why the unfinished work of a store cannot be continued.
 #[derive(Debug)]
 pub enum ShapeError {
     Store(RecoverError),
-    /// This type would read it as other values.
+    /// The current type would decode the stored work to wrong values.
     Changed(ConfigError),
 }
 
@@ -45,17 +49,19 @@ impl From<RecoverError> for ShapeError {
     }
 }
 
-/// The names that stored work has used.
+/// The field names, variant names and primitive encodings that stored work has used, by position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Shape {
-    /// The indexes and names under each [`Place`]. A hand-written `Serialize` may use several names for one index.
+    /// For each position (the `path` of a [`Place`]), the indices and names of the fields or variants
+    /// directly below it. A hand-written `Serialize` may use several names for one index.
     names: BTreeMap<u64, Vec<(u32, String)>>,
-    /// Whether [`NAMES_MAX`] was exceeded. `names` is then empty: a part of them could refuse an unchanged type.
+    /// Whether [`NAMES_MAX`] was exceeded. `names` is then left empty, because checking against an incomplete
+    /// set could reject a type that has not changed.
     has_overflowed: bool,
 }
 
 impl Shape {
-    /// Returns whether the shape has changed.
+    /// Records `labels`, and returns whether that changed the shape.
     fn add(&mut self, labels: &BTreeSet<Label>) -> bool {
         if self.has_overflowed {
             return false;
@@ -74,11 +80,14 @@ impl Shape {
         has_changed
     }
 
-    /// The name that was stored at the position of `label`, if that means another value.
+    /// Checks `label` against the stored shape. If its position was stored with an incompatible meaning,
+    /// returns the name that was stored there.
     fn conflict(&self, label: &Label) -> Option<&str> {
         let siblings = self.names.get(&label.parent)?;
         let mut stored = siblings.iter().filter(|(index, _)| *index == label.index).map(|(_, name)| name);
-        // A value shows all its fields, so an unknown one is renamed. An unknown variant may be inserted.
+        // Serializing a struct records all its fields, so a field name that we have never seen is a harmless
+        // rename. An enum records only the variants in use, so an unseen name may be a new variant that has
+        // shifted the others.
         let is_renamed = label.is_field && siblings.iter().all(|(_, name)| name != label.name);
         if is_renamed || stored.clone().any(|name| name == label.name) {
             return None;
@@ -95,7 +104,8 @@ pub(super) struct ShapeTracker {
 }
 
 impl ShapeTracker {
-    /// Checks the unfinished work in `journal` against its stored shape. The shape of finished work is dropped.
+    /// Checks the unfinished work in `journal` against the stored shape. The new tracker covers only that
+    /// work, so that finished transactions no longer restrict changes to the type.
     pub(super) fn recover<W: Serialize, V, E>(
         journal: &Part<'_, Stored<V, AdapterCell>, E, Cell, Entry<W>>,
         has_unfinished: bool,
@@ -112,7 +122,8 @@ impl ShapeTracker {
                     Entry::Prepared { tx, work, .. } | Entry::Decided { tx, work: Some(work), .. } => {
                         unfinished.insert(tx, work)
                     }
-                    // The start aborts a transaction without a vote, so no resource gets its work.
+                    // The transaction has finished, or needs no work to finish. That includes `Preparing`,
+                    // which is aborted at startup without passing its work to a resource.
                     entry => unfinished.remove(&entry.tx()),
                 };
                 true
@@ -127,7 +138,8 @@ impl ShapeTracker {
         Ok(Self { is_persisted: shape == stored, shape })
     }
 
-    /// Notes new work. Returns the cell to persist before it, if the stored one is out of date.
+    /// Adds the names that `work` uses. If the stored shape is now out of date, returns the cell that must be
+    /// persisted before the work.
     pub(super) fn note(&mut self, work: &impl Serialize) -> Option<AdapterCell> {
         let has_changed = self.shape.add(&labels(work));
         let was_persisted = core::mem::replace(&mut self.is_persisted, true);
@@ -149,7 +161,7 @@ fn require_same(stored: &Shape, labels: &BTreeSet<Label>, tx: TxId) -> Result<()
     Ok(())
 }
 
-/// A field, a variant or the encoding of a leaf, and its position.
+/// One name in a serialized value (of a field, a variant, or a primitive's encoding), and its position.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Label {
     parent: u64,
@@ -161,20 +173,23 @@ struct Label {
 #[derive(Default)]
 struct Labels {
     all: BTreeSet<Label>,
-    /// Saves a search for each element of a sequence of numbers.
+    /// The label added last. Elements of a sequence of numbers all have the same label, so this saves a set
+    /// lookup for each.
     last: Option<Label>,
 }
 
 fn labels(work: &impl Serialize) -> BTreeSet<Label> {
     let mut labels = Labels::default();
-    // Work that fails to serialize is never stored.
+    // We can ignore the error, because work that fails to serialize is never stored.
     let _ = work.serialize(Place { path: 0, labels: &mut labels });
     labels.all
 }
 
-/// A position in a value.
+/// A position within a value. It is also a `Serializer` that collects the labels of everything at and below
+/// that position.
 struct Place<'a> {
-    /// A hash of the indexes that lead to it. It is stored, so it must never change.
+    /// A hash of the field and variant indices that lead to this position. It is stored on disk, so the hash
+    /// function must never change.
     path: u64,
     labels: &'a mut Labels,
 }
@@ -209,7 +224,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The types of one row read each other's bytes as the same value, or fail.
+/// Implements the `Serializer` methods for primitives. Types that share a name in the list are
+/// interchangeable: each decodes the other's bytes to the same value, or fails.
 macro_rules! leaves {
     ($($name:literal: $($method:ident($type:ty)),+;)+) => {$($(
         fn $method(mut self, _: $type) -> fmt::Result {
@@ -351,7 +367,7 @@ impl ser::SerializeMap for Place<'_> {
     }
 }
 
-/// The fields of a tuple or a struct.
+/// Serializes the fields of a tuple or a struct. `next` is the index of the next field.
 struct Fields<'a> {
     place: Place<'a>,
     next: u32,

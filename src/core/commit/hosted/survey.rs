@@ -1,4 +1,8 @@
-//! The search for branches that another store has left. This store may be the successor of a lost one.
+//! Finds branches that another coordinator's store has left prepared at a resource, so that they can be
+//! reported. This happens, for example, if our store replaces one that was lost.
+//!
+//! An ordinary scan lists only our own branches. A *survey* is a scan that also lists those of all other
+//! stores.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -6,16 +10,19 @@ use alloc::vec::Vec;
 use super::{BranchId, CallLimits};
 use crate::time::Time;
 
-/// One in so many scans is a survey, unless a branch waits for its report.
+/// About one scan in this many is a survey. The next survey comes sooner if a foreign branch is due to be
+/// reported.
 const SCANS_PER_SURVEY: u32 = 12;
 
-/// Lets some scans of a resource also list the branches of all stores.
+/// Decides which scans of a resource also list the branches of other stores, and when to report those
+/// branches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Survey {
     due: Time,
     /// Whether the current scan includes a survey.
     pub(super) is_running: bool,
-    /// The branches of the last survey, each with the time of its report. `None` once it is reported.
+    /// The foreign branches that the last survey found, each with the time at which to report it, or `None`
+    /// if it has been reported.
     branches: BTreeMap<BranchId, Option<Time>>,
 }
 
@@ -28,7 +35,8 @@ impl Survey {
         self.is_running = self.due <= now;
     }
 
-    /// Takes the branches of other stores. Returns those that have been listed for `vote_timeout`, each once.
+    /// Handles the branches of other stores that a survey has listed. Returns those that have been there for
+    /// at least `vote_timeout`, each only once.
     pub(super) fn listed(
         &mut self,
         foreign: impl Iterator<Item = BranchId>,

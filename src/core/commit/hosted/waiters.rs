@@ -22,10 +22,10 @@ pub enum Answer {
     Handled,
 }
 
-/// What the caller of a request is told.
+/// The id of a request, and the result to give to its caller.
 pub(super) type Verdict = (RequestId, Result<Answer, Error>);
 
-/// A transaction whose caller waits.
+/// A transaction whose caller is still waiting for the result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Run {
     id: RequestId,
@@ -36,7 +36,7 @@ struct Run {
     busy: BTreeSet<Slot>,
     /// The first resource that did not prepare, and its error.
     blamed: Option<(String, Option<CallFailure>)>,
-    /// The resource whose missing yes vote has aborted the transaction.
+    /// The resource whose yes vote was missing when the transaction aborted.
     awaited: Option<String>,
 }
 
@@ -60,7 +60,8 @@ impl Run {
 pub(super) struct Waiters {
     roster: Arc<Roster>,
     vote_timeout: Duration,
-    /// The transactions that have no id yet, and in how many turns their resources prepare.
+    /// The requests for which the coordinator has not assigned a transaction id yet, each with its number of
+    /// prepare rounds: one if the resources prepare in parallel, and otherwise one per resource.
     beginning: BTreeMap<RequestId, u32>,
     runs: BTreeMap<TxId, Run>,
 }
@@ -79,8 +80,8 @@ impl Waiters {
     pub(super) fn on_notice(&mut self, notice: Notice, now: Time) -> Option<Verdict> {
         match notice {
             Notice::Begun { id, tx } => {
-                // The coordinator decides within two vote timeouts for the first turn, and three for each later one. Only a single
-                // remote resource that does not answer takes longer.
+                // The coordinator decides within two vote timeouts for the first prepare round, and three for
+                // each later one. So this deadline is only a backstop in case no decision is reported.
                 let periods = self.beginning.remove(&id)?.saturating_mul(3);
                 let deadline = now.after(self.vote_timeout.saturating_mul(periods));
                 self.runs.insert(
@@ -114,20 +115,24 @@ impl Waiters {
         }
     }
 
-    /// A local resource is asked to prepare. This precedes the decision, because local messages are delivered at once.
+    /// Notes that a local resource was asked to prepare, so the caller must wait for it to finish. This is
+    /// always called before the decision arrives, because the host delivers local messages within the same
+    /// step.
     pub(super) fn wait_for_resource(&mut self, tx: TxId, slot: Slot) {
         if let Some(run) = self.runs.get_mut(&tx) {
             run.busy.insert(slot);
         }
     }
 
-    /// A local resource has finished its part, or has failed to do so once.
+    /// Stops waiting for a local resource, which has finished its part or has failed once to commit or abort.
+    /// Returns the caller's result if nothing else is outstanding.
     pub(super) fn resource_finished(&mut self, tx: TxId, slot: Slot) -> Option<Verdict> {
         self.runs.get_mut(&tx)?.busy.remove(&slot);
         self.end_if_finished(tx)
     }
 
-    /// A resource did not prepare. Returns `cause` if no caller will receive it.
+    /// Records that `resource` failed to prepare or voted no, for the caller's error. Returns `cause` if no
+    /// caller will see it, because nobody waits or another resource was blamed first.
     pub(super) fn blame(
         &mut self,
         tx: TxId,
@@ -150,14 +155,16 @@ impl Waiters {
         }
     }
 
-    /// Ends the wait for a resource that hangs, and for a single remote resource that does not answer.
+    /// Answers the callers whose deadline has passed, for example because a resource hangs in a commit. They
+    /// get the outcome if it is known, and `Error::Unknown` otherwise.
     pub(super) fn expire(&mut self, now: Time) -> Vec<Verdict> {
         let due: Vec<TxId> =
             self.runs.iter().filter(|(_, run)| run.deadline <= now).map(|(tx, _)| *tx).collect();
         due.into_iter().filter_map(|tx| Some(self.runs.remove(&tx)?.end(tx))).collect()
     }
 
-    /// The node has stopped. Each transaction with an id gets what is known of it.
+    /// Called when the node stops. Answers each transaction that has an id: with the outcome if it is known,
+    /// and with `Error::Unknown` otherwise.
     pub(super) fn stop(&mut self) -> impl Iterator<Item = Verdict> + use<> {
         self.beginning.clear();
         core::mem::take(&mut self.runs).into_iter().map(|(tx, run)| run.end(tx))

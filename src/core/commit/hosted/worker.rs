@@ -1,6 +1,8 @@
-//! The queues of calls to one resource: one call at a time for each branch, a limit on all, and retries.
+//! Queues the calls to one resource. At most one call runs per branch, the number of concurrent calls is
+//! limited, and failed commits and aborts are retried.
 //!
-//! Prepares have a limit of their own. They may wait for locks that only a commit or an abort releases.
+//! Prepares are limited separately from commits and aborts. A prepare may wait for locks that only a commit
+//! or an abort releases, so with a shared limit, blocked prepares could cause a deadlock.
 
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,7 +20,7 @@ pub enum Call<W> {
     Abort,
 }
 
-/// The result of a call that has succeeded. Only that of a prepare has a meaning.
+/// The result of a successful call. The fields are only meaningful for a prepare.
 #[derive(Clone, Debug)]
 pub struct CallSuccess {
     pub vote: Vote,
@@ -30,7 +32,7 @@ pub struct CallSuccess {
 struct Branch<W> {
     next: Option<Call<W>>,
     is_running: bool,
-    /// Whether it has an instruction to commit or abort.
+    /// Whether the participant has told us to commit or abort this branch.
     is_ending: bool,
     has_failed: bool,
 }
@@ -39,7 +41,7 @@ impl<W> Branch<W> {
     const IDLE: Self = Self { next: None, is_running: false, is_ending: false, has_failed: false };
 }
 
-/// Calls with a common limit.
+/// A queue of calls that share one concurrency limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Lane {
     waiting: BTreeSet<TxId>,
@@ -47,7 +49,7 @@ struct Lane {
 }
 
 impl Lane {
-    /// The next call, if fewer than `limit` run. It counts as running.
+    /// Takes the next call and counts it as running, unless `limit` calls are running already.
     fn pop(&mut self, limit: usize) -> Option<TxId> {
         if self.running >= limit {
             return None;
@@ -60,7 +62,8 @@ impl Lane {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Worker<W> {
-    /// Bounded by the participant's `max_transactions`, and by what a scan finds.
+    /// The unfinished branches. Their number is bounded by the participant's `max_transactions`, plus the
+    /// orphans that a scan finds.
     branches: BTreeMap<TxId, Branch<W>>,
     /// The receipts of the branches that have not ended.
     pub(super) receipts: BTreeMap<TxId, String>,
@@ -92,7 +95,7 @@ impl<W> Worker<W> {
         self.prepares.limit(limit);
     }
 
-    /// Queues the prepare of a transaction with the participants `class`, unless its branch has an instruction already.
+    /// Queues a prepare, unless we already track the branch. `class` lists the transaction's participants.
     pub(super) fn push_prepare(&mut self, tx: TxId, work: Arc<W>, class: Nodes) {
         if let Entry::Vacant(entry) = self.branches.entry(tx) {
             entry.insert(Branch { next: Some(Call::Prepare(work)), ..Branch::IDLE });
@@ -124,7 +127,9 @@ impl<W> Worker<W> {
         Some((tx, call))
     }
 
-    /// A prepare has returned. `is_finished` if it has left nothing behind. Returns whether its vote is still wanted.
+    /// Handles the return of a prepare. `is_finished` means that it left nothing behind (a no or read-only
+    /// vote). Returns whether the vote is still wanted, which it is not if an abort was ordered in the
+    /// meantime.
     pub(super) fn prepare_returned(&mut self, tx: TxId, is_finished: bool) -> bool {
         self.prepares.returned(tx);
         let Some(branch) = self.branches.get_mut(&tx) else { return false };
@@ -143,13 +148,14 @@ impl<W> Worker<W> {
     pub(super) fn ended(&mut self, tx: TxId) {
         self.endings.running = self.endings.running.saturating_sub(1);
         self.receipts.remove(&tx);
-        // The resource works again, so the other failed calls need not wait for the next round.
+        // A retry has succeeded, so the resource seems to work again. Retry the next failed call now, instead
+        // of on the next tick.
         if self.branches.remove(&tx).is_some_and(|branch| branch.has_failed) {
             self.retry(1);
         }
     }
 
-    /// A commit or an abort has failed. It waits for [`retry`](Self::retry).
+    /// Handles a failed commit or abort. The call is kept until [`retry`](Self::retry) queues it again.
     pub(super) fn failed(&mut self, tx: TxId, call: Call<W>) {
         self.endings.running = self.endings.running.saturating_sub(1);
         self.branches

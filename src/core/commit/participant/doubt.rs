@@ -1,5 +1,5 @@
-//! Resolves doubt: a participant that has voted yes never decides alone. It asks its coordinator, then its peers
-//! (cooperative termination).
+//! Finds out the outcome of transactions that are in doubt. A participant that has voted yes must not decide
+//! by itself, so it asks its coordinator, and then the other participants (cooperative termination).
 
 use super::table::{Doubt, Lookup, State};
 use super::{Notice, Participant, Rejection, Timer, reject};
@@ -16,8 +16,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Inquires about each transaction that was in doubt for a full period: at the coordinator first, and from the
-    /// next expiry on also at all peers.
+    /// Asks for the outcome of each transaction that has been in doubt for a full timer period. The first
+    /// inquiry goes only to the coordinator. If that stays unanswered, the following ones also go to all
+    /// peers.
     pub(super) fn on_inquiry_timeout(&mut self, cx: &mut impl Context<Self>) {
         let me = self.me;
         self.inquiry_timer_set = false;
@@ -36,7 +37,7 @@ impl<W: Payload> Participant<W> {
                 }
                 Doubt::Waited => *doubt = Doubt::Inquired,
                 Doubt::Inquired => {
-                    // Immediate: the notice only states how long this has lasted.
+                    // `InDoubt` only says that we are still waiting, so it need not wait for an fsync.
                     cx.notify_immediate(Notice::InDoubt { tx });
                     for peer in request.peers.iter().filter(|peer| **peer != me) {
                         cx.send(*peer, Message::InquirePeer { tx });
@@ -50,8 +51,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Handles the answer to an inquiry. It is ignored if the outcome is already known here: a late answer may be no
-    /// more than the presumption.
+    /// Handles the answer to an inquiry, but only while the transaction is still in doubt. Once we have
+    /// acknowledged an outcome, the coordinator may forget it and answer a delayed inquiry with the presumed
+    /// outcome, which can be wrong.
     pub(super) fn on_answer(
         &mut self,
         from: NodeId,
@@ -69,24 +71,29 @@ impl<W: Payload> Participant<W> {
         }
         match outcome {
             Some(outcome) => self.learn_and_acknowledge(found, tx, outcome, cx),
-            // The coordinator is up and will decide, so the peers need not be asked.
+            // The coordinator is up and still collecting votes. Restart the wait, so that we do not ask the
+            // peers: a peer that has not voted yet would abort.
             None if from == tx.coordinator => *doubt = Doubt::Fresh,
             None => {}
         }
     }
 
-    /// The coordinator has written this node off. That is no outcome: if it were stored as one, peers would learn it.
+    /// Handles the news that the coordinator has written this node off. We only tell the application, and
+    /// stay in doubt. If we treated it as an abort, we would pass that on to peers that ask, although the
+    /// transaction may have committed.
     pub(super) fn on_written_off(&self, tx: TxId, cx: &mut impl Context<Self>) {
         if matches!(self.lookup(tx), Lookup::Found(State::Prepared { .. })) {
             cx.notify(Notice::WrittenOff { tx });
         }
     }
 
-    /// Answers a peer in doubt. If this node has not voted, it can still abort, which resolves the peer's doubt too
-    /// (cooperative termination).
+    /// Answers a peer that is in doubt (cooperative termination). If we have not voted yet, we abort. The
+    /// transaction can then never commit, so the peer can abort too.
     pub(super) fn on_inquire_peer(&mut self, from: NodeId, tx: TxId, cx: &mut impl Context<Self>) {
         let outcome = match self.lookup(tx) {
             Lookup::Unknown => {
+                // Persist the abort before we answer, so that a prepare that arrives later gets a no vote,
+                // even after a crash.
                 self.persist_state(
                     tx,
                     State::Finished { outcome: Some(Outcome::Abort), heuristic_outcome: None },
@@ -101,7 +108,8 @@ impl<W: Payload> Participant<W> {
                 self.abort_unilaterally(tx, false, cx);
                 Some(Outcome::Abort)
             }
-            // An operator's decision is not the outcome.
+            // We do not know the outcome. An operator's heuristic decision may be wrong, so we do not pass it
+            // on, and a transaction below the low watermark may have ended either way.
             Lookup::Found(State::Prepared { .. }) | Lookup::BelowWatermark => None,
             Lookup::Found(State::Decided { outcome, .. }) => Some(*outcome),
             Lookup::Found(State::Finished { outcome, .. }) => *outcome,

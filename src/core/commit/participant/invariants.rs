@@ -79,7 +79,9 @@ impl<W: Payload> Participant<W> {
                 return Err("an outcome has a position past its entry");
             }
             match &branch.state {
-                // A prepare that was recorded under an earlier configuration recovers as expired.
+                // Without `record_prepares`, a preparing transaction has no journal entry. The exception is
+                // an entry written before the option was turned off, which recovery marks with
+                // `prepare_timer_expired: true`.
                 State::Preparing { prepare_timer_expired: false, .. }
                     if branch.journal_index.is_some() && !self.config.record_prepares =>
                 {

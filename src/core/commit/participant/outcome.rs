@@ -10,7 +10,7 @@ use crate::commit::message::Message;
 use crate::machine::Context;
 
 impl<W: Payload> Participant<W> {
-    /// Handles the outcome from the coordinator, which may be a repetition.
+    /// Handles the coordinator's decision, which may be a duplicate.
     pub(super) fn on_decision(
         &mut self,
         tx: TxId,
@@ -21,7 +21,8 @@ impl<W: Payload> Participant<W> {
         let mut heuristic_outcome = None;
         let found = self.table.find(tx);
         match self.table.lookup(tx, found) {
-            // The abort overtook the prepare, which may still arrive and must then find this tombstone.
+            // The abort arrived before the prepare. Leave a tombstone, so that we vote no if the prepare
+            // still arrives.
             Lookup::Unknown if outcome == Outcome::Abort => {
                 self.persist_state(
                     tx,
@@ -70,8 +71,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Records the outcome of a transaction that is preparing or in doubt, and instructs the application. Returns
-    /// what the acknowledgement needs: the mode, and an operator's decision that contradicts the outcome.
+    /// Persists the outcome of a transaction that is preparing or in doubt, and tells the application to
+    /// commit or abort. Returns what the caller needs for the acknowledgement: the mode, and the operator's
+    /// heuristic decision if it contradicts the outcome.
     pub(super) fn learn(
         &mut self,
         tx: TxId,
@@ -82,7 +84,8 @@ impl<W: Payload> Participant<W> {
         self.learn_at(place, tx, outcome, cx)
     }
 
-    /// [`learn`](Self::learn) for a transaction at a known place.
+    /// Like [`learn`](Self::learn), for a caller that has already looked up the transaction's `Place` in the
+    /// table.
     #[inline]
     fn learn_at(
         &mut self,
@@ -105,7 +108,8 @@ impl<W: Payload> Participant<W> {
         Some((mode, None))
     }
 
-    /// Records the outcome of a transaction that an operator has already decided.
+    /// Persists the real outcome of a transaction that an operator has already decided heuristically, and
+    /// reports damage if the two differ.
     #[cold]
     fn learn_resolved(
         &mut self,
@@ -132,8 +136,9 @@ impl<W: Payload> Participant<W> {
                     work: work(outcome),
                 }
             }
-            // Kept until the damage was handled, even if the operator's decision is carried out. The position stays
-            // the same: otherwise the application would take a repeated instruction for a new one.
+            // The operator's decision was wrong. Stay in `Decided` until the application confirms that it has
+            // handled the damage, even if it has already carried out that decision. Keep the old `position`,
+            // because the application would otherwise mistake a redelivered instruction for a new one.
             Heuristic { outcome: heuristic_outcome, position, done } => {
                 let work = work(heuristic_outcome).filter(|_| !done);
                 State::Decided { outcome, heuristic_outcome: Some(heuristic_outcome), done, position, work }
@@ -147,7 +152,8 @@ impl<W: Payload> Participant<W> {
         Some((mode, heuristic_outcome))
     }
 
-    /// Whether the application has an instruction that it has not carried out.
+    /// Whether we have told the application to commit or abort `tx`, and it has not yet confirmed that it
+    /// did.
     pub(in crate::commit) fn has_unapplied_outcome(&self, tx: TxId) -> bool {
         match self.lookup(tx) {
             Lookup::Found(State::Decided { done, .. }) => !done,
@@ -166,7 +172,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Repeats the instruction to the application if it is not carried out, and reports damage.
+    /// Tells the application to commit or abort `tx`, according to the stored outcome or heuristic decision,
+    /// and reports any heuristic damage. With damage, the instruction is left out if the application has
+    /// already carried it out.
     pub(in crate::commit) fn notify_outcome(&self, tx: TxId, cx: &mut impl Context<Self>) {
         let (carry_out, position, work, heuristic, done, damage) = match self.lookup(tx) {
             Lookup::Found(State::Decided { outcome, heuristic_outcome, done, position, work }) => {
@@ -187,7 +195,7 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// The application has durably carried out its instruction.
+    /// Handles `Request::Done`: the application has durably committed or aborted, as instructed.
     pub(super) fn done(&mut self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
         let Some(place) = self.table.find(tx) else { return Err((tx, Refusal::NotDecided)) };
         match self.table.at(place).map(|branch| &branch.state) {
@@ -206,7 +214,8 @@ impl<W: Payload> Participant<W> {
         Ok(())
     }
 
-    /// An operator states that the outcome will never be carried out here: the transaction finishes, with damage.
+    /// Finishes a decided transaction whose outcome, according to an operator, can never be carried out here.
+    /// This is recorded as heuristic damage, as if the operator had chosen the opposite outcome.
     pub(in crate::commit) fn give_up(
         &mut self,
         tx: TxId,
@@ -234,8 +243,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// An operator's decision no longer needs to be reported: its damage was handled, or it is carried out and no
-    /// node is left that knows the outcome. From then on it counts as the outcome.
+    /// Handles `Request::Forget`, which drops a heuristic decision. If the real outcome is known, we stop
+    /// reporting the damage. If we are still in doubt and the application has carried out the decision, we
+    /// stop inquiring and treat the decision as the outcome from now on.
     pub(in crate::commit) fn forget(&mut self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
         let outcome = match self.lookup(tx) {
             Lookup::Found(State::Finished { outcome, heuristic_outcome: Some(_) }) => *outcome,
@@ -277,8 +287,8 @@ impl<W: Payload> Participant<W> {
                 self.notify_outcome(tx, cx);
                 return Ok(());
             }
-            // The application was asked before the crash, but this node never voted. The tombstone prevents a delayed
-            // prepare from beginning the transaction again.
+            // We asked the application to prepare and then crashed before our vote was durable, so we may
+            // abort. The tombstone stops a delayed prepare from starting the transaction again.
             Lookup::Unknown if self.can_be_prepared(tx) => {
                 self.persist_state(
                     tx,
@@ -286,19 +296,20 @@ impl<W: Payload> Participant<W> {
                     cx,
                 );
             }
-            // No tombstone is needed: a prepare for any of these would not begin the transaction again.
+            // No tombstone is needed here, because a prepare would not start the transaction again: either
+            // its id is invalid, or we already know it as finished.
             Lookup::Unknown | Lookup::Found(State::Finished { .. }) | Lookup::BelowWatermark => {}
         }
         Err((tx, Refusal::AlreadyFinished))
     }
 
-    /// Whether this node would accept a prepare for the transaction.
+    /// Whether `tx` is an id for which we would accept a prepare: a valid number from another member.
     fn can_be_prepared(&self, tx: TxId) -> bool {
         tx.number > 0 && tx.coordinator != self.me && self.config.is_member(tx.coordinator)
     }
 }
 
-/// The instruction to the application for an outcome.
+/// Builds the `Commit` or `Abort` notice that tells the application to carry out `outcome`.
 fn outcome_notice<W: Payload>(
     tx: TxId,
     outcome: Outcome,
@@ -312,7 +323,8 @@ fn outcome_notice<W: Payload>(
     }
 }
 
-/// Acknowledges the outcome if the coordinator waits for that. Damage is always reported.
+/// Sends an acknowledgement if `mode` requires one for this outcome, or if there is heuristic damage to
+/// report.
 fn acknowledge<W: Payload>(
     tx: TxId,
     mode: Mode,

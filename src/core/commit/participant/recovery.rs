@@ -97,8 +97,8 @@ impl<W> Entry<W> {
     }
 }
 
-/// Appends the current state of a transaction to the journal. Inlined, so that where the state is known the entry is
-/// built in place.
+/// Appends the current state of a transaction to the journal. It is always inlined, so that a caller that has
+/// just set the state can build the matching entry directly, without a `match` at run time.
 #[inline(always)]
 pub(super) fn record<W: Payload>(
     tx: TxId,
@@ -139,7 +139,8 @@ fn entry<W: Clone>(tx: TxId, state: &State<W>) -> Entry<W> {
 /// The state that a journal entry describes.
 fn state<W>(entry: Entry<W>) -> State<W> {
     match entry {
-        // The start aborts it, which needs neither its mode nor its peers.
+        // The entry stores neither the mode nor the peers. Placeholders will do, because `start` aborts the
+        // transaction.
         Entry::Preparing { work, .. } => State::Preparing {
             request: PrepareRequest { one_phase: false, ..PrepareRequest::one_phase(work) },
             prepare_timer_expired: true,
@@ -157,10 +158,11 @@ fn state<W>(entry: Entry<W>) -> State<W> {
 }
 
 impl<W: Payload> Participant<W> {
-    /// Starts the node: repeats the instructions that were not carried out, in the order of their positions, and
-    /// inquires about transactions in doubt.
+    /// Runs after recovery. Redelivers the unconfirmed commit and abort instructions in their original order,
+    /// and asks for the outcome of the transactions that are in doubt.
     pub(super) fn start(&mut self, cx: &mut impl Context<Self>) {
-        // The crash may have come after a tombstone was written, but before the low watermark that makes room for it.
+        // We may have crashed after writing a tombstone, but before raising the low watermark. In that case
+        // there are more than `max_tombstones` of them.
         let coordinators: Vec<NodeId> = self.table.origins.iter().map(|origin| origin.coordinator).collect();
         coordinators.into_iter().for_each(|coordinator| self.drop_excess_tombstones(coordinator, cx));
         let mut last = None;
@@ -174,7 +176,9 @@ impl<W: Payload> Participant<W> {
         }
         told.sort_unstable();
         for (position, tx) in told {
-            // Damage is reported until it was handled, which the position does not tell.
+            // An instruction at or below `applied` has been carried out, so we mark it as done instead of
+            // redelivering it. Heuristic damage is the exception: `applied` does not show whether the
+            // application has handled the damage, so we report it again.
             let damage =
                 matches!(self.lookup(tx), Lookup::Found(State::Decided { heuristic_outcome: Some(_), .. }));
             if position > self.applied || damage || self.done(tx, cx).is_err() {
@@ -187,8 +191,9 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Aborts the recorded prepares that have no vote: the application may have done a part of their work. These
-    /// instructions have new positions, so they follow the repeated ones.
+    /// Aborts the transactions that we had recorded (see `Config::record_prepares`) but not voted on when we
+    /// crashed. The application may have done part of the work, so it is told to abort. These instructions
+    /// get new positions, so this must run after the old instructions have been redelivered.
     fn abort_interrupted(&mut self, cx: &mut impl Context<Self>) {
         let mut last = None;
         while let Some(tx) = self.table.next_where(last, |state| matches!(state, State::Preparing { .. })) {
@@ -199,7 +204,8 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// The position of an instruction that the application has not confirmed.
+    /// The position (sequence number) of the commit or abort instruction for `tx`, if the application has not
+    /// confirmed it yet.
     pub(super) fn unconfirmed_position(&self, tx: TxId) -> Option<u64> {
         match self.lookup(tx) {
             Lookup::Found(State::Decided { position, .. }) => Some(*position),

@@ -1,14 +1,18 @@
-//! The transaction table of a participant, and the limit on finished transactions.
+//! The transaction table of a participant, and how the number of finished transactions in it is bounded.
 //!
-//! **Finished transactions leave a durable tombstone.** It answers a delayed prepare: see `docs/learn/decisions.md`.
+//! **A finished transaction leaves a durable *tombstone***, which stores only its outcome. Without it, a
+//! delayed prepare would look like a new transaction and be executed again (see `docs/learn/decisions.md`).
 //!
-//! **A low watermark replaces the oldest tombstones.** A coordinator numbers its transactions upwards. An unknown
-//! transaction at or below the low watermark is never voted for. A tombstone with heuristic damage stays until an
-//! operator forgets it, since the coordinator may not have learned of the damage yet.
+//! **A *low watermark* replaces the oldest tombstones.** Each coordinator numbers its transactions in
+//! ascending order, so we can drop old tombstones and keep only the highest dropped number. We never vote on
+//! an unknown transaction at or below that number. A tombstone with heuristic damage is kept until an
+//! operator forgets it, because the coordinator may not have heard of the damage yet.
 //!
-//! **An announced transaction is exempt from the low watermark.** It was unknown and above the watermark at its
-//! announcement, so this node has sent nothing about it. Its first state ends the exemption. So does a crash, after which
-//! the transaction may abort.
+//! **An announced transaction is exempt from the low watermark**, because its prepare may legitimately come
+//! late (see `coordinator/turns.rs`). This is safe because the transaction was unknown and above the
+//! watermark when it was announced, so we cannot have voted on it. The exemption ends when the transaction
+//! enters the table. It is not persisted, so after a crash the prepare may be rejected and the transaction
+//! aborts.
 
 use alloc::vec::Vec;
 
@@ -35,9 +39,9 @@ pub(super) struct Table<W> {
 pub(super) struct Counts {
     /// Transactions that have not finished.
     pub(super) live: usize,
-    /// Of these, how many the application has not answered.
+    /// The live transactions for which we still wait for the application's vote.
     pub(super) preparing: usize,
-    /// Of these, how many are in doubt.
+    /// The live transactions that are in doubt.
     pub(super) in_doubt: usize,
     /// Transactions with a remembered heuristic decision.
     pub(super) resolved: usize,
@@ -54,11 +58,14 @@ pub(super) struct Origin<W> {
     /// A transaction with this number or a lower one that is not in `branches` has finished, or will never be voted
     /// for.
     pub(super) low_watermark: u64,
-    /// How many of `branches` are tombstones without damage. Invariant: their numbers are above `low_watermark`.
+    /// How many of `branches` are tombstones that the low watermark can replace, because they record no
+    /// heuristic damage. Invariant: their numbers are above `low_watermark`.
     pub(super) tombstones: usize,
-    /// Ascending by number. A `Vec`, since branches are added at the end and dropped many at a time.
+    /// Sorted by number. A `Vec` is efficient here, because branches are usually added at the end and are
+    /// dropped in batches.
     pub(super) branches: Vec<Branch<W>>,
-    /// The numbers of the announced transactions, ascending. Invariant: none is in `branches`.
+    /// The numbers of the transactions that an `Announce` has exempted from the low watermark, sorted.
+    /// Invariant: none is in `branches`.
     #[cfg_attr(feature = "serde", serde(default))]
     pub(super) announced: Vec<u64>,
 }
@@ -68,7 +75,8 @@ impl<W> Origin<W> {
         Self { coordinator, low_watermark, tombstones: 0, branches: Vec::new(), announced: Vec::new() }
     }
 
-    /// Whether the low watermark applies to a transaction that is not in `branches`.
+    /// Whether `number` is at or below the low watermark, and not exempted by an announcement. Only
+    /// meaningful for a transaction that is not in `branches`.
     fn has_passed(&self, number: u64) -> bool {
         number <= self.low_watermark && self.announced.binary_search(&number).is_err()
     }
@@ -85,7 +93,7 @@ impl<W> Origin<W> {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Branch<W> {
     pub(super) number: u64,
-    /// The index of its last journal entry, if it has one.
+    /// The index of this branch's latest journal entry, if it has one.
     pub(super) journal_index: Option<u64>,
     pub(super) state: State<W>,
 }
@@ -97,7 +105,7 @@ pub(super) struct Branch<W> {
 pub(super) enum State<W> {
     /// The application was asked to prepare. No vote is durable, so this node may abort alone.
     Preparing { request: PrepareRequest<W>, prepare_timer_expired: bool },
-    /// This node has voted yes. Only the outcome ends this state.
+    /// We have voted yes, so we are in doubt and may no longer abort on our own.
     Prepared { request: PrepareRequest<W>, heuristic: Option<Heuristic>, doubt: Doubt },
     /// The outcome is known, and the application has not carried it out.
     Decided {
@@ -146,19 +154,20 @@ pub struct Heuristic {
     pub done: bool,
 }
 
-/// How long a transaction has been in doubt.
+/// How long a transaction has been in doubt, measured in expiries of `Timer::Inquiry`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Doubt {
-    /// For less than one period.
+    /// The timer has not fired yet, so the transaction may have been in doubt only for a moment.
     Fresh,
-    /// For one period. The next expiry asks the coordinator.
+    /// The timer has fired once. At the next expiry we ask the coordinator.
     Waited,
-    /// The coordinator was asked. The next expiry also asks the peers.
+    /// We have asked the coordinator. At each further expiry we also ask the peers.
     Inquired,
 }
 
-/// The place of a transaction in the table. Valid until another transaction is added or dropped.
+/// The indices of a transaction in `Table::origins` and `Origin::branches`, which save a second search. They
+/// are valid only until a transaction is added or dropped.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     origin: usize,
@@ -170,7 +179,7 @@ pub(super) enum Lookup<'a, W> {
     Found(&'a State<W>),
     /// Not in the table, and at or below the low watermark.
     BelowWatermark,
-    /// Never seen, or prepared before a crash without a vote.
+    /// We have never seen the transaction, or we crashed before anything about it was durable.
     Unknown,
 }
 
@@ -184,7 +193,8 @@ impl<W> State<W> {
         matches!(self, Self::Finished { heuristic_outcome: None, .. })
     }
 
-    /// Whether an operator's decision is remembered: the outcome is unknown, or contradicts it.
+    /// Whether we must remember an operator's heuristic decision, because the real outcome is still unknown
+    /// or contradicts it.
     pub(super) const fn is_resolved(&self) -> bool {
         matches!(
             self,
@@ -216,13 +226,13 @@ impl<W: Payload> Table<W> {
         Some(Place { origin, branch })
     }
 
-    /// The branch at a place.
+    /// The branch that `place` points to.
     #[inline]
     pub(super) fn at(&self, place: Place) -> Option<&Branch<W>> {
         self.origins.get(place.origin)?.branches.get(place.branch)
     }
 
-    /// The branch at a place, mutable.
+    /// The branch that `place` points to, for modification.
     #[inline]
     pub(super) fn at_mut(&mut self, place: Place) -> Option<&mut Branch<W>> {
         self.origins.get_mut(place.origin)?.branches.get_mut(place.branch)
@@ -276,8 +286,9 @@ impl<W: Payload> Table<W> {
         origin.is_some_and(|origin| origin.announced.contains(&tx.number))
     }
 
-    /// Exempts an unknown transaction from the low watermark. Above `most` exemptions for one coordinator the oldest one
-    /// ends: an abort that was lost leaves its announcement behind.
+    /// Exempts an unknown transaction from the low watermark. We keep at most `most` exemptions per
+    /// coordinator and drop the oldest. Otherwise they could pile up, because an exemption is never removed
+    /// if the transaction aborts and the abort message is lost.
     pub(super) fn announce(&mut self, tx: TxId, most: usize) {
         if !matches!(self.lookup(tx, self.find(tx)), Lookup::Unknown) {
             return;
@@ -308,8 +319,9 @@ impl<W: Payload> Table<W> {
         }
     }
 
-    /// Sets the state of the transaction at a place. Inlined together with its callers and callees: where the state
-    /// is known, so are the counts that change.
+    /// Sets the state of the transaction at `place`, and updates the counts. This is always inlined, like its
+    /// callers and `Counts::change`, so that the compiler can work out from a constant `state` which counts
+    /// change.
     #[inline(always)]
     pub(super) fn set_state_at(&mut self, place: Place, state: State<W>) -> Option<&mut Branch<W>> {
         let origin = self.origins.get_mut(place.origin)?;
@@ -323,7 +335,7 @@ impl<W: Payload> Table<W> {
         Some(branch)
     }
 
-    /// Adds a missing transaction at its place.
+    /// Inserts a new transaction at `place`, which must be the insertion point that `Origin::find` returned.
     #[inline]
     fn add(&mut self, place: Place, number: u64, state: State<W>) -> Option<&mut Branch<W>> {
         let origin = self.origins.get_mut(place.origin)?;
@@ -397,7 +409,8 @@ impl<W: Payload> Participant<W> {
         self.cancel_unused_timers(cx);
     }
 
-    /// [`persist_state`](Self::persist_state) for a transaction at a known place.
+    /// Like [`persist_state`](Self::persist_state), for a caller that has already looked up the transaction's
+    /// `Place`.
     #[inline(always)]
     pub(super) fn persist_state_at(
         &mut self,
@@ -430,7 +443,8 @@ impl<W: Payload> Participant<W> {
         self.cancel_unused_timers(cx);
     }
 
-    /// Persists that this node is prepared, ahead of its yes vote.
+    /// Marks the transaction as prepared and persists that. The caller sends the yes vote afterwards, so the
+    /// vote is held back until this record is durable.
     #[inline]
     pub(super) fn persist_prepared(&mut self, found: Option<Place>, tx: TxId, cx: &mut impl Context<Self>) {
         if let Some(branch) = found.and_then(|place| self.table.mark_prepared(place)) {
@@ -452,7 +466,8 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// Keeps the number of tombstones within its limit.
+    /// Called when `tx` has become a tombstone. Drops the tombstone if the low watermark already covers it,
+    /// and raises the watermark if there are more than `max_tombstones`.
     #[inline]
     fn limit_tombstones(&mut self, origin: usize, tx: TxId, cx: &mut impl Context<Self>) {
         let most = self.config.max_tombstones;
@@ -466,7 +481,8 @@ impl<W: Payload> Participant<W> {
         }
     }
 
-    /// If a coordinator has too many tombstones, drops the lowest half and raises its low watermark instead.
+    /// If we hold more than `max_tombstones` tombstones for `coordinator`, drops the oldest until half that
+    /// many are left, and raises the low watermark to cover them.
     pub(super) fn drop_excess_tombstones(&mut self, coordinator: NodeId, cx: &mut impl Context<Self>) {
         let Ok(at) = self.table.origin(coordinator) else { return };
         let most = self.config.max_tombstones;
@@ -488,14 +504,16 @@ impl<W: Payload> Participant<W> {
             !drop
         });
         origin.tombstones = origin.tombstones.saturating_sub(dropped);
-        // Persisted before the journal discards the entries of these tombstones.
+        // Persist the new watermark now, before compaction truncates the dropped tombstones from the journal.
+        // Otherwise a crash could lose both, and a delayed prepare would start a finished transaction again.
         cx.persist(Record::Put {
             cell: LOW_WATERMARKS,
             value: Cell::LowWatermarks(self.table.low_watermarks().collect()),
         });
     }
 
-    /// Drops a tombstone at or below the low watermark, which makes it redundant.
+    /// Drops the tombstone of `tx` if it is at or below the low watermark, where it is redundant. A tombstone
+    /// with heuristic damage is kept.
     pub(super) fn drop_tombstone_below_watermark(&mut self, tx: TxId) {
         let Ok(at) = self.table.origin(tx.coordinator) else { return };
         let Some(origin) = self.table.origins.get_mut(at).filter(|origin| tx.number <= origin.low_watermark)

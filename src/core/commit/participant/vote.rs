@@ -28,7 +28,9 @@ impl<W: Payload> Participant<W> {
             ) => {
                 match *outcome {
                     outcome if one_phase => send_answer(tx, Some(outcome), cx),
-                    // A no vote would let the coordinator forget the transaction without learning of the damage.
+                    // An operator committed here, but the transaction aborted. Reply with the damage report
+                    // instead of a no vote. The coordinator does not wait for a participant that voted no, so
+                    // it could forget the transaction without ever hearing of the damage.
                     Outcome::Abort if heuristic_outcome.is_some() => {
                         cx.send(
                             tx.coordinator,
@@ -107,13 +109,15 @@ impl<W: Payload> Participant<W> {
                 send_answer(tx, Some(Outcome::Commit), cx);
             }
             Vote::Yes => {
+                // A yes vote promises that we can commit even after a crash. `cx.send` holds the vote back
+                // until the record is durable.
                 self.persist_prepared(found, tx, cx);
                 send_vote(tx, given, cx);
                 self.set_inquiry_timer(cx);
             }
             Vote::ReadOnly => {
-                // A read-only vote leaves a tombstone too: otherwise a second prepare would find an unknown
-                // transaction, even after a crash.
+                // Even a read-only vote leaves a durable tombstone. Otherwise a duplicate prepare would look
+                // like a new transaction, and the application would be asked again.
                 self.persist_state(tx, State::Finished { outcome: None, heuristic_outcome: None }, cx);
                 send_vote(tx, given, cx);
             }
@@ -121,18 +125,20 @@ impl<W: Payload> Participant<W> {
         Ok(())
     }
 
-    /// The application failed to prepare, and needs the instruction to abort.
+    /// Handles `Request::Fail`. Unlike after a no vote, the application may have left partial work behind, so
+    /// we also tell it to abort.
     pub(super) fn fail(&mut self, tx: TxId, cx: &mut impl Context<Self>) -> Result<(), Refused> {
         let Lookup::Found(State::Preparing { request, .. }) = self.lookup(tx) else {
-            // Refused for the same reason as a vote.
+            // We are not waiting for a vote. `on_vote` changes nothing in that case, and returns the right
+            // refusal.
             return self.on_vote(tx, Vote::No, cx);
         };
         self.abort_unilaterally(tx, request.one_phase, cx);
         Ok(())
     }
 
-    /// Aborts transactions that the application has not answered for a full period. Safe, since this node has not
-    /// voted.
+    /// Aborts the transactions on which the application has not voted for at least a full timer period. A
+    /// participant may abort on its own as long as it has not voted yes.
     pub(super) fn on_prepare_timeout(&mut self, cx: &mut impl Context<Self>) {
         let mut last = None;
         let mut left = false;

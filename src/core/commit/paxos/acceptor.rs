@@ -34,14 +34,15 @@ use table::Origin;
 pub struct Acceptor<W> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether this node's identity has been emitted to disk.
+    /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
     /// The transactions of each coordinator, ascending by coordinator.
     origins: Vec<Origin>,
     /// The number of live transactions: those that are not finished.
     live: usize,
     journal: Journal<Owner>,
-    /// The index of the first journal entry of a finished transaction that may be missing in the cell [`FINISHED`].
+    /// The index of the oldest `Entry::Finished` that the [`FINISHED`] cell may not include yet. Compaction
+    /// must rewrite that cell before it truncates the journal past this index.
     finished_index: Option<u64>,
     /// Whether [`Timer::Idle`] is set.
     idle_timer_set: bool,
@@ -49,14 +50,15 @@ pub struct Acceptor<W> {
     work: core::marker::PhantomData<fn() -> W>,
 }
 
-/// What a journal entry describes.
+/// The piece of state that still needs a journal entry. Compaction saves that state again before it discards
+/// the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 enum Owner {
     /// A live transaction.
     Transaction(TxId),
-    /// The set of finished transactions. Its full state is in the cell [`FINISHED`].
+    /// The set of finished transactions, which compaction saves to the [`FINISHED`] cell.
     Finished,
 }
 
@@ -112,7 +114,8 @@ impl<W: Payload> Acceptor<W> {
         }
     }
 
-    /// Checks that a correct peer can send this message at all.
+    /// Rejects a message that no correct peer could have sent, because it is malformed or does not fit the
+    /// sender's role.
     fn validate_message(&self, from: NodeId, tx: TxId, message: &Message<W>) -> Result<(), Rejection> {
         if !self.config.commit.is_member(from) {
             return Err(Rejection::NotAMember);
@@ -141,7 +144,8 @@ impl<W: Payload> Acceptor<W> {
         if self.config.role(from) == role { Ok(()) } else { Err(Rejection::WrongRole) }
     }
 
-    /// A leader may only begin ballots of its own rank, and never ballot 0.
+    /// Checks that `ballot` belongs to the sender. A leader may only use ballots with its own rank, and never
+    /// round 0, which is reserved for the resource managers' own votes.
     fn check_ballot(&self, from: NodeId, ballot: Ballot) -> Result<(), Rejection> {
         let is_its_own = self.config.rank(from) == Some(ballot.rank);
         let is_a_round = ballot.round > 0 && ballot.round <= super::ballot::MAX_ROUND;
@@ -181,7 +185,8 @@ impl<W: Payload> Machine for Acceptor<W> {
 
 /// Read access for checks, metrics and tests.
 ///
-/// Never answer anybody from these values: the state is ahead of the disk, and only released effects are durable.
+/// The in-memory state may not be durable yet. Never answer a peer or a client from these methods, only from
+/// effects.
 impl<W: Payload> Acceptor<W> {
     /// This node.
     #[must_use]
@@ -227,5 +232,6 @@ impl<W: Payload> Acceptor<W> {
 }
 
 fn reject<W: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Acceptor<W>>) {
+    // The input changed nothing, so the notice need not wait for an fsync.
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

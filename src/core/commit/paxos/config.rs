@@ -34,9 +34,9 @@ pub struct Config {
     /// How many acceptors a resource manager first sends its vote to. F+1 saves messages (Gray and Lamport 2006,
     /// section 4.3); all of them avoids waiting for a slow one. When a leader asks again, the vote goes to all.
     pub initial_acceptors: usize,
-    /// A leader whose ballot was preempted begins a higher one after one to two of these. It is a random range, so that
-    /// two leaders do not preempt each other for ever. A leader that took over and reaches no majority gives up after
-    /// the same time.
+    /// A leader whose ballot was preempted begins a higher one after one to two of these periods. Use a
+    /// random range, so that two leaders do not keep preempting each other. A leader that cannot reach a
+    /// majority during a takeover gives up after the same time.
     pub ballot_timeout: Delay,
     /// An acceptor that has received nothing about a transaction for one to two of these delays asks a leader to finish
     /// it.
@@ -120,8 +120,9 @@ impl Config {
         }
     }
 
-    /// The most live transactions at an acceptor: as many as can be open in the whole cluster, at `max_transactions` a
-    /// member. With a lower limit, acceptors full of different transactions could block each other.
+    /// The most live transactions at an acceptor. It is the number that can be open in the whole cluster:
+    /// `max_transactions` for each member. With a lower limit, acceptors that are full of different
+    /// transactions could block each other.
     #[must_use]
     pub fn max_open_transactions(&self) -> usize {
         self.commit.max_transactions.saturating_mul(self.commit.members.len())

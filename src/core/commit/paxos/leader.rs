@@ -36,35 +36,38 @@ pub use api::{Notice, Request, Timer};
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Leader<W> {
     me: NodeId,
-    /// The index among the leaders, which distinguishes the ballots of different leaders.
+    /// Our index in `Config::leaders`. It is part of each ballot, so two leaders never use the same ballot.
     rank: u8,
     config: Shared<Config>,
-    /// Whether this node's identity has been emitted to disk.
+    /// Whether we have already emitted the record that stores this node's identity.
     identified: bool,
-    /// The next number, for a transaction or a round.
+    /// The next unused number. Transaction numbers and ballot rounds share this counter.
     next: u64,
-    /// Numbers up to this one are durably reserved: they are never given out again after a crash.
+    /// The highest number that we have reserved on disk. After a crash, `next` continues above it, so no
+    /// number is used twice.
     reserved: u64,
-    /// The transactions that are not forgotten here, ascending.
+    /// The transactions that we still track, sorted by id.
     transactions: Vec<Transaction<W>>,
     /// The total size of all work in `transactions`, in bytes.
     bytes: usize,
     armed: Armed,
 }
 
-/// A transaction that is not forgotten here.
+/// A transaction that this leader still tracks, because it is undecided or acknowledgements are missing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Transaction<W> {
     tx: TxId,
-    /// Whether this node began it since its last start, and so owes the outcome to the application.
+    /// Whether our application began the transaction since the last restart, and so expects to be told the
+    /// outcome. `false` if we took it over.
     begun_here: bool,
     phase: Phase,
     /// The resource managers, ascending. After the decision only those whose acknowledgement is missing.
     branches: SmallVec<[Branch<W>; 4]>,
-    /// Whether the timer of the current phase has expired since the phase began.
+    /// Whether the current phase's timer (`Timer::Votes` or `Timer::Ballot`) has fired since the phase began.
+    /// Timers are shared between transactions, so only the second expiry shows that a full period has passed.
     phase_timer_expired: bool,
-    /// Whether [`Timer::Resend`] has expired since the phase began.
+    /// Whether [`Timer::Resend`] has fired since the phase began. If so, each further expiry retransmits.
     unanswered: bool,
 }
 
@@ -73,11 +76,12 @@ struct Transaction<W> {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Branch<W> {
     node: NodeId,
-    /// The work to prepare. `None` if another leader sent the request, or once no more requests will be sent.
+    /// The work to send in the `Prepare`. `None` if we took the transaction over, or once ballot 0 is over.
     work: Option<W>,
-    /// In ballot 0 and in phase 1, the reported vote of the highest ballot; in phase 2, the proposed vote.
+    /// In ballot 0 and in phase 1, the highest-ballot vote that an acceptor has reported. In phase 2, the
+    /// vote that we propose.
     vote: Option<Accepted>,
-    /// In ballot 0, the acceptors that have reported the vote, as slots.
+    /// In ballot 0, the acceptors that have reported this vote, by their index in `Config::acceptors`.
     by: SlotSet,
 }
 
@@ -168,7 +172,8 @@ impl<W: Payload> Leader<W> {
         }
     }
 
-    /// Checks that a correct peer can send this message at all.
+    /// Rejects a message that no correct peer could have sent, because it is malformed or does not fit the
+    /// sender's role.
     fn validate_message(&self, from: NodeId, tx: TxId, message: &Message<W>) -> Result<(), Rejection> {
         if from == self.me {
             return Err(Rejection::Misdirected);
@@ -218,9 +223,11 @@ impl<W: Payload> Leader<W> {
         self.transactions.insert(at, transaction);
     }
 
-    /// Whether one more transaction can be begun here, or taken over. The two are counted separately to avoid a
-    /// deadlock: acceptors that are full of stalled transactions refuse new ones until a leader has taken over the
-    /// stalled ones.
+    /// Whether we have capacity to begin one more transaction (`begun_here`), or to take one over.
+    ///
+    /// The two kinds are limited separately, to avoid a deadlock. Acceptors that are full of stalled
+    /// transactions drop new ones until a leader takes the stalled ones over. So our own new transactions
+    /// must not use up the capacity for takeovers.
     fn has_room(&self, begun_here: bool) -> bool {
         let most = self.config.commit.max_transactions;
         let alike =
@@ -267,7 +274,8 @@ impl<W: Payload> Machine for Leader<W> {
             cx,
         );
         match input {
-            // Nothing to resume: nodes that wait for an open transaction will inquire about it.
+            // A leader persists no transactions, so there is nothing to resume. Nodes that wait for one will
+            // inquire, and we then take it over.
             Input::Start => {}
             Input::Message { from, message } => self.message(from, message, cx),
             Input::Timer(Timer::Votes) => self.on_votes_timeout(cx),
@@ -282,7 +290,8 @@ impl<W: Payload> Machine for Leader<W> {
 
 /// Read access for checks, metrics and tests.
 ///
-/// Never answer anybody from these values: the state is ahead of the disk, and only released effects are durable.
+/// The in-memory state may not be durable yet. Never answer a peer or a client from these methods, only from
+/// effects.
 impl<W: Payload> Leader<W> {
     /// This node.
     #[must_use]
@@ -359,5 +368,6 @@ impl<W: Permute> Permute for Leader<W> {
 }
 
 fn reject<W: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Leader<W>>) {
+    // The input changed nothing, so the notice need not wait for an fsync.
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

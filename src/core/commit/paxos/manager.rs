@@ -5,9 +5,9 @@
 //! operator can do then, and its limits. Only its messages are translated:
 //!
 //! - a vote goes to the acceptors;
-//! - an inquiry goes to any leader, and never to a peer;
-//! - after an abort no further vote is sent, since a vote is a proposal, and a ballot allows one proposal for each
-//!   instance.
+//! - an inquiry goes to a leader, and never to another resource manager;
+//! - once the transaction has aborted here, a repeated prepare is not answered. The participant would vote
+//!   no, but it may have voted yes before, and Paxos allows only one proposal per ballot in each instance.
 
 use alloc::vec::Vec;
 
@@ -47,7 +47,8 @@ impl<W: Payload> ResourceManager<W> {
 
     /// The inner participant, for the state of each transaction and the size of its work.
     ///
-    /// The state is ahead of the disk. Never answer a peer or a client from it: only released effects are durable.
+    /// The in-memory state may not be durable yet. Never answer a peer or a client from it, only from
+    /// effects.
     #[must_use]
     pub const fn participant(&self) -> &Participant<W> {
         &self.participant
@@ -61,7 +62,10 @@ impl<W: Payload> ResourceManager<W> {
         self.participant.check()
     }
 
-    /// Translates a leader's message for the participant. The participant sees the coordinator as its sender.
+    /// Translates a leader's message and passes it to the participant. The participant takes orders only from
+    /// a transaction's coordinator, so the message is presented as coming from there, even after a takeover.
+    ///
+    /// The rejections in here change nothing, so they need not wait for an fsync.
     fn message(&mut self, from: NodeId, message: Message<W>, cx: &mut impl Context<Self>) {
         let tx = message.tx();
         if let Err(reason) = self.validate_sender(from, tx) {
@@ -75,8 +79,9 @@ impl<W: Payload> ResourceManager<W> {
                     return cx.notify_immediate(Notice::Rejected { from, reason });
                 }
                 if self.has_aborted(tx) {
-                    // This node may have voted yes before it learnt of the abort. A second, different vote in ballot 0
-                    // would be unsafe. A leader that does not know the outcome learns it from the acceptors.
+                    // The participant would answer "no", but we may have voted yes before we learned of the
+                    // abort, and two different proposals in ballot 0 would break Paxos. So stay silent. The
+                    // leader can learn the outcome from the acceptors.
                     return;
                 }
                 if self.participant.peers(tx).is_some_and(|peers| *peers != managers) {
@@ -156,7 +161,7 @@ impl<W: Payload> Machine for ResourceManager<W> {
     }
 }
 
-/// The resource managers of some transactions, ascending by transaction.
+/// For some transactions, the list of their resource managers. Sorted by transaction id.
 type ManagersByTransaction = Vec<(TxId, Nodes)>;
 
 impl<W: Payload> ResourceManager<W> {
@@ -172,14 +177,16 @@ struct Translator<'a> {
     config: &'a Config,
     /// The leader whose message is being handled.
     from: Option<NodeId>,
-    /// The resource managers of all transactions that a vote or an inquiry in this step can concern.
+    /// The resource managers of each transaction for which this step may send a vote or an inquiry. They are
+    /// copied beforehand, because the participant is borrowed during its step.
     managers: &'a [(TxId, Nodes)],
 }
 
 impl Translator<'_> {
     fn emit<W: Payload>(&self, effect: EffectOf<Participant<W>>, cx: &mut impl Context<ResourceManager<W>>) {
         match effect {
-            // A participant sends nothing immediately, so the release is dropped.
+            // A participant never uses `send_immediate`, so we can ignore `release` and always wait for the
+            // fsync.
             Effect::Send { message, .. } => self.forward_message(message, cx),
             Effect::Notify { notice, release } => {
                 let notice = self.forward_notice(notice, cx);
@@ -196,11 +203,13 @@ impl Translator<'_> {
         match message {
             Said::Vote { tx, vote } => self.send_vote(tx, vote, cx),
             Said::Acknowledge { tx, heuristic_outcome } => {
-                // Reply to the sender of the decision: the coordinator may have failed.
+                // Acknowledge to the leader that sent the decision, which after a takeover is not the
+                // coordinator.
                 cx.send(self.from.unwrap_or(tx.coordinator), Message::Acknowledge { tx, heuristic_outcome });
             }
             Said::Inquire { tx, .. } => self.send_inquiry(tx, tx.coordinator, cx),
-            // No inquiries to peers: they know nothing that the acceptors do not know.
+            // Drop inquiries to other resource managers, because a leader can get the outcome from the
+            // acceptors. The participant sends none of the other messages here.
             Said::InquirePeer { .. }
             | Said::Prepare { .. }
             | Said::OnePhase { .. }
@@ -232,7 +241,8 @@ impl Translator<'_> {
 
     fn send_vote<W: Payload>(&self, tx: TxId, vote: Vote, cx: &mut impl Context<ResourceManager<W>>) {
         let Some(managers) = self.managers(tx) else { return };
-        // A leader that asks again has not received enough votes, so the vote now goes to all acceptors.
+        // If `from` is set, this vote answers a leader's message directly, usually a retransmitted `Prepare`.
+        // The first acceptors have then not produced a decision, so send the vote to all of them.
         let many = if self.from.is_some() { usize::MAX } else { self.config.initial_acceptors };
         for acceptor in self.config.acceptors.iter().take(many) {
             cx.send(*acceptor, Message::Vote { tx, managers: managers.clone(), vote });

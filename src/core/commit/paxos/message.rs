@@ -7,7 +7,7 @@ use crate::id::{Permutation, Permute};
 
 /// A message between two nodes. The names of the phases are the paper's (Gray and Lamport 2006, section 4).
 ///
-/// A list of resource managers always contains all of the transaction, ascending.
+/// A list of resource managers always contains all resource managers of the transaction, in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

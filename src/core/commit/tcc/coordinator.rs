@@ -42,8 +42,8 @@ impl<W: Payload> Coordinator<W> {
     fn message(&mut self, from: NodeId, message: Message<W>, cx: &mut impl Context<Self>) {
         let tx = message.tx();
         let message = match message {
-            // Before a decision: the service cancelled by itself a try that it never reported as reserved. This is a
-            // refusal.
+            // `Done` before we have decided means that the service cancelled the try by itself, after a
+            // timeout or a crash, and never reported a reservation. Count that as a no vote.
             Message::Done { heuristic_outcome: None, .. } if self.phase(tx) == Some(Phase::Collecting) => {
                 Message::Tried { tx, reserved: false }
             }
@@ -51,7 +51,8 @@ impl<W: Payload> Coordinator<W> {
         };
         match message.into_inner(self.inner.id()) {
             Some(message) => self.step_inner(Input::Message { from, message }, cx),
-            // Immediate: only reports progress, and is repeated. From a service that is not awaited it is late.
+            // Only `Stuck` has no translation. We report it if we still wait for that service, and otherwise
+            // ignore it as stale. Neither notice below changes any state, so they need not wait for an fsync.
             None if self.inner.awaited(tx).any(|awaited| awaited == from) => {
                 cx.notify_immediate(Notice::Stuck { tx, participant: from });
             }
@@ -79,6 +80,7 @@ impl<W: Payload> Coordinator<W> {
         self.inner.compact(&mut inner_context(cx));
         match abandoned {
             Ok(()) => cx.notify(Notice::Accepted { id }),
+            // A refusal only says that nothing changed, so it need not wait for an fsync.
             Err(reason) => cx.notify_immediate(Notice::Refused { id, reason }),
         }
     }
@@ -108,7 +110,8 @@ impl<W: Payload> Machine for Coordinator<W> {
     }
 }
 
-/// The context of the inner machine. Translates its messages.
+/// Wraps `cx` for the inner two-phase commit coordinator, and translates the messages that it sends to TCC
+/// messages.
 fn inner_context<W: Payload>(cx: &mut impl Context<Coordinator<W>>) -> impl Context<inner::Coordinator<W>> {
     InnerContext::new(cx, |effect: EffectOf<inner::Coordinator<W>>, cx| {
         cx.emit(match effect {
@@ -131,7 +134,8 @@ fn inner_context<W: Payload>(cx: &mut impl Context<Coordinator<W>>) -> impl Cont
 
 /// Read access for checks, metrics and tests.
 ///
-/// Never answer anybody from these values: the state is ahead of the disk, and only released effects are durable.
+/// The in-memory state may not be durable yet. Never answer a peer or a client from these methods, only from
+/// effects.
 impl<W: Payload> Coordinator<W> {
     /// This node.
     #[must_use]

@@ -67,8 +67,9 @@ impl<W> Message<W> {
         }
     }
 
-    /// Translates a message for the machine inside `receiver`; `None` for messages that only TCC has. A service never
-    /// learns the other services.
+    /// Translates this message for the two-phase commit machine inside `receiver`. Returns `None` for
+    /// `Stuck`, which only TCC has. A service is not told about the other services, so a `Try` lists only the
+    /// receiver as a peer.
     pub(super) fn into_inner(self, receiver: NodeId) -> Option<Inner<W>> {
         let mode = Mode::PresumedNothing;
         Some(match self {
@@ -82,8 +83,9 @@ impl<W> Message<W> {
         })
     }
 
-    /// Translates a message of the inner machine; `None` for inquiries. A service sends none, since its coordinator
-    /// resends the decision until it is acknowledged.
+    /// Translates a message from the inner two-phase commit machine. Returns `None` for those that TCC does
+    /// not use, such as inquiries. A service need not inquire, because its coordinator retransmits the
+    /// decision until it is acknowledged.
     pub(super) fn from_inner(message: Inner<W>) -> Option<Self> {
         Some(match message {
             Inner::Prepare { tx, work, .. } => Self::Try { tx, work },

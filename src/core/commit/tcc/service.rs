@@ -31,10 +31,11 @@ use carry_out::FailingTransaction;
 pub struct Service<W> {
     inner: inner::Participant<W>,
     config: Shared<Config>,
-    /// Transactions whose outcome the application failed to carry out, ascending. Invariant: all have an unapplied
-    /// outcome.
+    /// The transactions whose confirm or cancel has failed in the application, sorted by id. Invariant: each
+    /// has an outcome that is not carried out yet.
     failing: Vec<FailingTransaction>,
-    /// Reservations that existed when [`Timer::Expiry`] last expired, ascending.
+    /// The reservations that already existed when [`Timer::Expiry`] last fired, sorted by id. The next expiry
+    /// cancels those that are still held.
     expiring: Vec<TxId>,
     /// Whether [`Timer::Expiry`] is set.
     expiry_timer_set: bool,
@@ -56,15 +57,17 @@ impl<W: Payload> Service<W> {
         Self { inner, config, failing: Vec::new(), expiring: Vec::new(), expiry_timer_set: false }
     }
 
-    /// Passes an input to the inner machine, and reports what it has finished.
+    /// Steps the inner two-phase commit participant. Its acknowledgements and no votes are intercepted (see
+    /// `inner_context`), and are sent only if the application has nothing left to carry out.
     fn step_inner(&mut self, input: InputOf<inner::Participant<W>>, cx: &mut impl Context<Self>) {
         let mut finished = Vec::new();
         self.inner.step(input, &mut inner_context(cx, &mut finished));
         for (tx, is_known) in finished {
             match is_known {
                 true => self.send_status(tx, cx),
-                // Do not refuse before the application has released the reservation: the coordinator would not wait for
-                // that.
+                // Hold back the no vote until the application has released whatever it reserved. After a no
+                // vote the coordinator stops waiting for us, so it would never hear that the cancel had
+                // failed.
                 false if self.inner.has_unapplied_outcome(tx) => {}
                 false => cx.send(tx.coordinator, Message::Tried { tx, reserved: false }),
             }
@@ -75,6 +78,7 @@ impl<W: Payload> Service<W> {
     fn message(&mut self, from: NodeId, message: Message<W>, cx: &mut impl Context<Self>) {
         match message.into_inner(self.inner.id()) {
             Some(message) => self.step_inner(Input::Message { from, message }, cx),
+            // The message changed nothing, so the notice need not wait for an fsync.
             None => cx.notify_immediate(Notice::Rejected { from, reason: Rejection::Misdirected }),
         }
     }
@@ -125,9 +129,12 @@ impl<W: Payload> Machine for Service<W> {
     }
 }
 
-/// The context of the inner machine. Translates its effects, except the two replies after which a coordinator stops
-/// waiting: in TCC they require that the outcome is carried out, and not only known. The transactions with such a reply
-/// go to `finished`: with true if it acknowledges a decision, with false if it is a no.
+/// Wraps `cx` for the inner two-phase commit participant, and translates its effects.
+///
+/// Two replies make the coordinator stop waiting for us: an acknowledgement and a no vote. The participant
+/// sends them as soon as it knows the outcome, but in TCC they must wait until the application has carried it
+/// out. So they are pushed to `finished` instead of being sent, with `true` for an acknowledgement and
+/// `false` for a no vote. An acknowledgement that reports heuristic damage is not intercepted.
 fn inner_context<W: Payload>(
     cx: &mut impl Context<Service<W>>,
     finished: &mut Vec<(TxId, bool)>,
@@ -145,7 +152,8 @@ fn inner_context<W: Payload>(
                 Effect::SetTimer { timer: Timer::Try, after }
             }
             Effect::CancelTimer(inner::Timer::Prepare) => Effect::CancelTimer(Timer::Try),
-            // A service sends no inquiries.
+            // A service never asks for the outcome, because the coordinator retransmits it. So it needs no
+            // inquiry timer.
             Effect::SetTimer { timer: inner::Timer::Inquiry, .. }
             | Effect::CancelTimer(inner::Timer::Inquiry) => return,
             Effect::Notify { notice, release } => match Notice::from_inner(notice) {
@@ -159,7 +167,8 @@ fn inner_context<W: Payload>(
 
 /// Read access for checks, metrics and tests.
 ///
-/// Never answer anybody from these values: the state is ahead of the disk, and only released effects are durable.
+/// The in-memory state may not be durable yet. Never answer a peer or a client from these methods, only from
+/// effects.
 impl<W: Payload> Service<W> {
     /// This node.
     #[must_use]

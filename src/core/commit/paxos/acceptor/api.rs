@@ -9,7 +9,7 @@ use crate::id::{NodeId, no_nodes_inside};
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum Timer {
-    /// Asks a leader to finish every transaction without a message since the last time.
+    /// Asks a leader to finish each transaction about which no message has arrived for a full period.
     Idle,
 }
 

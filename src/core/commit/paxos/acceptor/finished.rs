@@ -1,16 +1,18 @@
 //! A compact set of the numbers of finished transactions, for one coordinator.
 //!
-//! A coordinator numbers its transactions upwards, and nearly all of them finish. So the finished numbers form a few
-//! spans, with gaps for transactions that are unfinished or never reached this acceptor. The set is exact, since a
-//! plain low watermark could pass a transaction that others still decide. Only when there are too many gaps does a low
-//! watermark replace the lowest spans. Below it, this acceptor takes part in no new transaction.
+//! A coordinator numbers its transactions in ascending order, and nearly all of them finish. So the finished
+//! numbers form a few ranges (*spans*), with gaps for transactions that are unfinished or never reached this
+//! acceptor. We store the spans instead of a single low watermark, which could move past a transaction that
+//! the other nodes are still deciding and lock this acceptor out of it. Only when there are too many gaps do
+//! we replace the lowest spans with a low watermark. At or below the watermark, we take part in no new
+//! transaction.
 
 use smallvec::SmallVec;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct FinishedNumbers {
-    /// Up to here, finished and unknown transactions are not distinguished.
+    /// For numbers up to and including this one, we no longer know which are finished and which we never saw.
     pub(super) low_watermark: u64,
     /// Spans `first..=last` above the low watermark. Invariant: ascending, with a gap between any two.
     pub(super) spans: SmallVec<[(u64, u64); 2]>,

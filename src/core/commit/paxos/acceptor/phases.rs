@@ -1,4 +1,5 @@
-//! The acceptor's part in Paxos: promising, accepting and forgetting, for all instances of a transaction at once.
+//! The acceptor's side of Paxos: promising, accepting and forgetting. A transaction has one Paxos instance
+//! per resource manager, and each ballot covers all of them together.
 
 use super::table::Lookup;
 use super::{Acceptor, Notice, Timer, reject};
@@ -12,8 +13,11 @@ use crate::id::NodeId;
 use crate::machine::Context;
 
 impl<W: Payload> Acceptor<W> {
-    /// Phase 2a of ballot 0, in the sender's own instance. The acceptor persists and reports all instances at once,
-    /// when it has all votes or one of them is a no. A vote counts as accepted only once it is reported.
+    /// Handles a resource manager's vote, which is phase 2a of ballot 0 in the sender's own Paxos instance.
+    ///
+    /// To save fsyncs and messages, we keep votes in memory until we have all of them or one is a no. Then we
+    /// persist them in one record and report them in one message. A vote counts as accepted only once it is
+    /// reported, so a crash may safely lose the others.
     pub(super) fn on_vote(
         &mut self,
         from: NodeId,
@@ -24,7 +28,7 @@ impl<W: Payload> Acceptor<W> {
     ) {
         match self.lookup(tx) {
             Lookup::Live(_) | Lookup::Unknown => {}
-            // A delayed vote: the transaction stays finished.
+            // The vote was delayed. Ignore it, because it must not reopen a finished transaction.
             Lookup::Finished => return,
             Lookup::BelowWatermark => return reject(from, Rejection::TooLate, cx),
         }
@@ -33,7 +37,8 @@ impl<W: Payload> Acceptor<W> {
         if !ballots.instances.iter().map(|(manager, _)| manager).eq(managers) {
             return reject(from, Rejection::Contradiction, cx);
         }
-        // A higher ballot is in progress and will decide the transaction without this vote.
+        // We have promised a leader's higher ballot, so we must not accept anything in ballot 0. That ballot
+        // will decide the transaction.
         if ballots.promised > Ballot::ZERO {
             return;
         }
@@ -51,8 +56,8 @@ impl<W: Payload> Acceptor<W> {
             }
             self.record(tx, cx);
         }
-        // A vote after the report is a duplicate, or came after a no. The report may have been lost, so it is sent
-        // again.
+        // Report the votes, even if we have done so before. In that case this vote is a duplicate or came
+        // after a no, and the earlier report may have been lost.
         self.report(tx.coordinator, tx, Ballot::ZERO, cx);
     }
 
@@ -71,7 +76,9 @@ impl<W: Payload> Acceptor<W> {
         let Some(ballots) = self.ballots_mut(tx) else { return };
         if ballot > ballots.promised {
             ballots.promised = ballot;
-            // Also persists votes of ballot 0 that were not reported yet: the promise reports them.
+            // Persist the promise before `Phase1b` is sent, or a crash could make us accept a lower ballot
+            // after all. The record also covers the ballot-0 votes that were only in memory, which `Phase1b`
+            // reports.
             self.record(tx, cx);
         }
         let Some(ballots) = self.ballots_mut(tx) else { return };
@@ -112,7 +119,8 @@ impl<W: Payload> Acceptor<W> {
         self.report(from, tx, ballot, cx);
     }
 
-    /// Whether this node takes part in a leader's ballot. If not, replies with the reason.
+    /// Returns whether we may take part in a leader's `ballot`, and adds the transaction if it is new to us.
+    /// Replies `Finished` if the transaction is over, and `Preempted` if we have promised a higher ballot.
     fn join_ballot(
         &mut self,
         from: NodeId,
@@ -132,13 +140,16 @@ impl<W: Payload> Acceptor<W> {
                 return false;
             }
         }
-        // A ballot finishes transactions that votes began, here or elsewhere. So it has a higher limit than a vote.
+        // Ballots get a higher table limit than votes. Stalled transactions are only cleared by a ballot, so
+        // acceptors that votes have filled with different transactions would otherwise block each other for
+        // ever.
         let most = self.config.max_open_transactions();
         let Some(ballots) = self.find_or_insert(tx, managers.clone(), most, cx) else { return false };
         if !ballots.instances.iter().map(|(manager, _)| *manager).eq(managers) {
             reject(from, Rejection::Contradiction, cx);
             return false;
         }
+        // The Paxos promise: never take part in a ballot below one that we have promised.
         let promised = ballots.promised;
         if ballot < promised {
             cx.send(from, Message::Preempted { tx, ballot, promised });
@@ -176,7 +187,8 @@ impl<W: Payload> Acceptor<W> {
         }
     }
 
-    /// Asks a leader to finish what was idle for a whole period: first the coordinator, then any other leader.
+    /// Asks a leader to finish each transaction about which we have heard nothing for a full timer period. We
+    /// alternate between the transaction's coordinator and a random other leader.
     pub(super) fn on_idle_timeout(&mut self, cx: &mut impl Context<Self>) {
         for origin in &mut self.origins {
             let coordinator = origin.coordinator;
@@ -185,14 +197,15 @@ impl<W: Payload> Acceptor<W> {
                     continue;
                 }
                 let tx = TxId { coordinator, number: ballots.number };
-                // Immediate: only reports a duration.
+                // `Overdue` only says that we are still waiting, so it need not wait for an fsync.
                 cx.notify_immediate(Notice::Overdue { tx });
                 let other = core::mem::replace(&mut ballots.asked, true);
                 let other =
                     if other { another_leader(&self.config, tx, |upto| cx.choose(upto)) } else { None };
                 let managers = ballots.managers();
                 cx.send(other.unwrap_or(coordinator), Message::Inquire { tx, managers });
-                // Alternate, so that a recovered coordinator is asked again.
+                // After asking another leader, go back to the coordinator next time, in case it has
+                // recovered.
                 ballots.asked = other.is_none();
             }
         }

@@ -26,7 +26,8 @@ pub const FINISHED: CellId = CellId(1);
 pub enum Cell {
     /// The owner of the durable state.
     Identity(Identity),
-    /// The finished transactions, ascending by coordinator, without those that only the journal contains.
+    /// The finished transactions, sorted by coordinator. Those that finished after this cell was written are
+    /// only in the journal.
     Finished(Vec<FinishedTransactions>),
 }
 
@@ -85,8 +86,9 @@ impl<W: Payload> Acceptor<W> {
         self.journal.append(Owner::Transaction(tx), last, entry, cx);
     }
 
-    /// Appends that a transaction is finished. The first such entry that the cell does not cover belongs to the set of
-    /// finished transactions.
+    /// Journals that `tx` is finished. The first such entry since the `FINISHED` cell was last written gets
+    /// the owner `Owner::Finished`. When compaction reaches it, it rewrites the cell, which then covers the
+    /// later entries too.
     pub(super) fn record_finished(&mut self, tx: TxId, cx: &mut impl Context<Self>) {
         let entry = Entry::Finished { tx };
         if self.finished_index.is_some() {
@@ -96,7 +98,8 @@ impl<W: Payload> Acceptor<W> {
         }
     }
 
-    /// Compacts the journal if it is long. The state of the finished transactions is persisted in their cell.
+    /// Compacts the journal if it is long. Live transactions are appended again, and the set of finished
+    /// transactions is saved to the `FINISHED` cell.
     pub(super) fn compact(&mut self, cx: &mut impl Context<Self>) {
         let limits = self.config.commit.journal_limits(&self.journal);
         let copy = |node: &mut Self, owner, cx: &mut _| match owner {
@@ -141,13 +144,15 @@ impl<W: Payload> Acceptor<W> {
         match entry {
             Entry::Finished { tx } => {
                 self.mark_finished(tx);
-                // The cell may cover it. If so, it is only written once more.
+                // We cannot tell whether the `FINISHED` cell already includes this entry, so assume that it
+                // does not. At worst, compaction rewrites the cell once more than needed.
                 if self.finished_index.is_none() {
                     self.finished_index = Some(index);
                     self.journal.set_owner(Owner::Finished, None);
                 }
             }
-            // The cell may already contain a transaction that only a later entry marks as finished.
+            // The `FINISHED` cell can be newer than this entry. If it says that the transaction is finished,
+            // the old entry must not make it live again.
             Entry::Ballots { .. } if matches!(self.lookup(tx), Lookup::Finished) => {}
             Entry::Ballots { tx, promised, accepted } => {
                 if !accepted.is_sorted_by(|a, b| a.0 < b.0) || accepted.is_empty() {
@@ -201,7 +206,8 @@ impl<W: Payload> Recover for Acceptor<W> {
         if durable.identified != self.identified {
             return Err("the durable identity differs");
         }
-        // The owners are compared below. Recovery does not know from which entry on the cell lacks finished ones.
+        // Compare only the index ranges of the two journals, and the contents separately below. The journals
+        // may differ in which entry `Owner::Finished` owns, because recovery cannot reconstruct that exactly.
         let indices = |node: &Self| (node.journal.first_index(), node.journal.next_index());
         if indices(&durable) != indices(self) {
             return Err("the durable journal differs");

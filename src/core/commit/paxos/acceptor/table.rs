@@ -20,7 +20,8 @@ pub(super) struct Origin {
     pub(super) live: VecDeque<Ballots>,
 }
 
-/// All instances of one live transaction.
+/// The acceptor's state for one unfinished transaction: its promise, and the accepted vote in each resource
+/// manager's Paxos instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Ballots {
@@ -28,11 +29,13 @@ pub(super) struct Ballots {
     /// This node ignores lower ballots, in all instances.
     pub(super) promised: Ballot,
     pub(super) instances: Instances,
-    /// The index of the transaction's latest journal entry; `None` until something is reported.
+    /// The index of the transaction's latest journal entry. `None` until we first report votes or make a
+    /// promise.
     pub(super) journal_index: Option<u64>,
-    /// Whether `Timer::Idle` has expired since the last message about it.
+    /// Whether `Timer::Idle` has fired since the last message about this transaction.
     pub(super) idle: bool,
-    /// Whether its coordinator was the last leader asked to finish it.
+    /// Whether our last inquiry about this transaction went to its coordinator. If so, the next one goes to
+    /// another leader.
     pub(super) asked: bool,
 }
 
@@ -49,11 +52,12 @@ impl Ballots {
 
 pub(super) enum Lookup<'a> {
     Live(&'a Ballots),
-    /// The acceptor was told to forget it.
+    /// A leader has told us to forget the transaction.
     Finished,
-    /// Below the low watermark, and not live.
+    /// The transaction is not live and is at or below the low watermark, so we cannot tell whether it has
+    /// finished.
     BelowWatermark,
-    /// No message about it was received.
+    /// We have no record of the transaction.
     Unknown,
 }
 
@@ -95,7 +99,7 @@ impl<W: Payload> Acceptor<W> {
     ) -> Option<&mut Ballots> {
         if matches!(self.lookup(tx), Lookup::Unknown) {
             if self.live >= most {
-                // Immediate: nothing was changed.
+                // We drop the message and change nothing, so the notice need not wait for an fsync.
                 cx.notify_immediate(Notice::Overloaded { tx });
                 return None;
             }

@@ -35,8 +35,9 @@ pub enum Request<W> {
         /// The resource managers, each with its part of the work, in any order.
         branches: Vec<(NodeId, W)>,
     },
-    /// Stop waiting for votes: a ballot aborts the transaction, unless all have voted for it. Then it may still commit.
-    /// Answered by [`Notice::Accepted`] or [`Notice::Refused`].
+    /// Stop waiting for votes, and begin a ballot. It aborts the transaction, unless all resource managers
+    /// have already voted to commit, in which case the transaction may still commit. Answered by
+    /// [`Notice::Accepted`] or [`Notice::Refused`].
     Cancel {
         /// Correlates the reply.
         id: RequestId,
@@ -80,8 +81,8 @@ pub enum Notice {
         /// Its outcome.
         outcome: Outcome,
     },
-    /// Another leader finished a transaction that was begun here, and its outcome is already forgotten. Those that
-    /// voted for it know the outcome.
+    /// Another leader finished a transaction that was begun here, and the acceptors have already forgotten
+    /// its outcome. Only the resource managers can tell what it was.
     OutcomeUnknown {
         /// The transaction.
         tx: TxId,

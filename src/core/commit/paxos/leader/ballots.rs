@@ -1,5 +1,6 @@
-//! Ballots above 0 (Gray and Lamport 2006, section 4.2). Phase 1 finds the votes that may have been chosen. Phase 2
-//! proposes exactly those, and a no where none can have been chosen.
+//! The ballots that a leader runs when ballot 0 has stalled (Gray and Lamport 2006, section 4.2). Phase 1
+//! finds the votes that may already have been chosen. Phase 2 proposes exactly those, and proposes "no" for
+//! each resource manager whose vote cannot have been chosen.
 
 use smallvec::SmallVec;
 
@@ -15,8 +16,8 @@ use crate::machine::Context;
 use crate::quorum::SlotSet;
 
 impl<W: Payload> Leader<W> {
-    /// A resource manager or an acceptor waits for the end of a transaction. If it is unknown here, this leader takes
-    /// it over.
+    /// Handles an inquiry from a resource manager or an acceptor that is waiting for `tx` to finish. If we do
+    /// not know the transaction, we take it over by beginning a ballot.
     pub(super) fn on_inquire(
         &mut self,
         from: NodeId,
@@ -30,16 +31,17 @@ impl<W: Payload> Leader<W> {
             {
                 cx.send(from, Message::Decision { tx, outcome });
             }
-            // In any other phase the transaction is in progress, and its outcome will be sent.
+            // Otherwise there is nothing to send yet. We are already working on the transaction, and will
+            // send the outcome, or `Forget` to an acceptor, when the time comes.
             return;
         }
         if !self.has_room(false) {
-            // Immediate: nothing was changed.
+            // We drop the inquiry and change nothing, so the notice need not wait for an fsync.
             return cx.notify_immediate(Notice::Overloaded { tx });
         }
         if self.next > MAX_ROUND {
-            // Without a number for a ballot, this leader could never finish the transaction nor remove it from the
-            // table.
+            // We have run out of round numbers, so we cannot begin a ballot. Don't add the transaction,
+            // because it would stay in the table for ever.
             return cx.notify(Notice::Exhausted { tx });
         }
         let branch = |node: &NodeId| Branch { node: *node, work: None, vote: None, by: SlotSet::EMPTY };
@@ -57,7 +59,8 @@ impl<W: Payload> Leader<W> {
         self.begin_ballot(tx, cx);
     }
 
-    /// Begins a ballot of this leader, above the one that preempted it.
+    /// Begins phase 1 of a new ballot, higher than any that has preempted us. Does nothing unless the
+    /// transaction is in `Voting` or `Preempted`.
     pub(super) fn begin_ballot(&mut self, tx: TxId, cx: &mut impl Context<Self>) {
         let above = match self.phase(tx) {
             Some(Phase::Preempted { by }) => by,
@@ -82,8 +85,9 @@ impl<W: Payload> Leader<W> {
         self.set_timers(cx);
     }
 
-    /// Phase 1b: a promise. Once a majority has promised, the highest reported votes are safe to propose: no lower
-    /// ballot can choose others.
+    /// Handles an acceptor's promise (phase 1b). Once a majority has promised, we begin phase 2 and propose,
+    /// in each instance, the reported vote with the highest ballot. If a lower ballot has chosen a vote, it
+    /// is that one.
     pub(super) fn on_phase1b(
         &mut self,
         from: NodeId,
@@ -97,7 +101,7 @@ impl<W: Payload> Leader<W> {
         let Some(transaction) = self.transaction_mut(tx) else { return };
         let mut by = match transaction.phase {
             Phase::Promising { ballot: mine, by } if mine == ballot => by,
-            // A reply in an old ballot, or after a majority has already promised.
+            // The reply is for an older ballot, or we have already left phase 1.
             _ => return,
         };
         if !transaction.branches.iter().map(|branch| branch.node).eq(accepted.iter().map(|(node, _)| *node)) {
@@ -115,6 +119,9 @@ impl<W: Payload> Leader<W> {
             return;
         }
         for branch in &mut transaction.branches {
+            // If no acceptor of this majority has accepted a vote, none was chosen, and their promises stop
+            // lower ballots from choosing one. Only then may we propose "no" on the resource manager's
+            // behalf.
             let vote = branch.vote.map_or(Vote::No, |reported| reported.vote);
             branch.vote = Some(Accepted { ballot, vote });
         }
@@ -125,7 +132,8 @@ impl<W: Payload> Leader<W> {
         }
     }
 
-    /// Phase 2b: an acceptance, in ballot 0 or in a ballot of this leader.
+    /// Handles an acceptor's report of the votes that it has accepted (phase 2b), in ballot 0 or in our own
+    /// ballot.
     pub(super) fn on_phase2b(
         &mut self,
         from: NodeId,
@@ -154,12 +162,13 @@ impl<W: Payload> Leader<W> {
                     self.decide(tx, outcome, cx);
                 }
             }
-            // A reply in an old ballot.
+            // The reply is for a ballot that we are no longer running.
             _ => {}
         }
     }
 
-    /// An acceptor has promised a higher ballot. Its leader continues, and this one waits.
+    /// Handles the news that an acceptor has promised a higher ballot than ours. We back off until the ballot
+    /// timer fires, so that the other leader can finish.
     pub(super) fn on_preempted(
         &mut self,
         tx: TxId,
@@ -179,8 +188,8 @@ impl<W: Payload> Leader<W> {
         }
     }
 
-    /// Begins a ballot where votes were missing for a whole period. It aborts, unless all have voted for the
-    /// transaction.
+    /// Begins a ballot for each transaction whose votes have been incomplete for a full timer period. The
+    /// ballot aborts the transaction, unless phase 1 finds that every resource manager has voted to commit.
     pub(super) fn on_votes_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.armed.votes = false;
         let mut last = None;
@@ -196,8 +205,8 @@ impl<W: Payload> Leader<W> {
         self.set_timers(cx);
     }
 
-    /// After a whole period, begins a higher ballot where this leader was preempted, and gives up takeovers without a
-    /// majority.
+    /// Handles the ballots that have been in the same phase for a full timer period. If we were preempted, we
+    /// retry with a higher ballot. If a takeover has not reached a majority, we give it up.
     pub(super) fn on_ballot_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.armed.ballot = false;
         let mut last = None;
@@ -211,7 +220,8 @@ impl<W: Payload> Leader<W> {
             }
             match transaction.phase {
                 Phase::Preempted { .. } => self.begin_ballot(tx, cx),
-                // No majority answers. Forgetting is safe, since this leader never begins the same ballot again.
+                // No majority has answered our takeover. Dropping it is safe, because a later takeover uses a
+                // new ballot, so we cannot propose different votes in this one.
                 _ if !transaction.begun_here => {
                     self.remove(tx);
                     cx.notify(Notice::GaveUp { tx });
@@ -228,8 +238,9 @@ impl<W: Payload> Leader<W> {
         self.transactions.iter().skip(at).find(|it| wanted(&it.phase)).map(|it| it.tx)
     }
 
-    /// A number of at least `least` that this node never gave out before. Its reservation is durable before a message
-    /// contains it.
+    /// Allocates a transaction number or round that is at least `least` and that we have never used, or
+    /// returns `None` if the numbers are exhausted. The reservation is persisted first, so a message with the
+    /// number is held back until a crash can no longer make us reuse it.
     pub(super) fn allocate_number(&mut self, least: u64, cx: &mut impl Context<Self>) -> Option<u64> {
         let number = self.next.max(least);
         if number > MAX_ROUND {
@@ -244,7 +255,8 @@ impl<W: Payload> Leader<W> {
     }
 }
 
-/// Counts the votes that one acceptor has accepted in ballot 0. False, and no change, if they contradict other reports.
+/// Counts the votes that the acceptor at index `slot` has accepted in ballot 0. Returns `false` and changes
+/// nothing if they contradict earlier reports or name an unknown resource manager.
 fn count_votes<W>(transaction: &mut Transaction<W>, slot: usize, votes: &Votes) -> bool {
     let fits = votes.iter().all(|(manager, vote)| {
         let branch = transaction.branches.iter().find(|branch| branch.node == *manager);
@@ -261,7 +273,8 @@ fn count_votes<W>(transaction: &mut Transaction<W>, slot: usize, votes: &Votes) 
     fits
 }
 
-/// The outcome of ballot 0, if it is decided: a majority for each vote, or for one no.
+/// The outcome that ballot 0 has chosen, if any. It is an abort as soon as a majority of acceptors has
+/// accepted one "no", and a commit once a majority has accepted each resource manager's vote.
 fn chosen_outcome<W>(transaction: &Transaction<W>, quorum: usize) -> Option<Outcome> {
     let mut chosen = transaction.branches.iter().map(|branch| branch.by.len() >= quorum);
     let refused =

@@ -25,7 +25,7 @@ impl<W: Payload> Leader<W> {
         });
         let (bytes, number) = match admitted {
             Ok(admitted) => admitted,
-            // Immediate: nothing was changed.
+            // A refusal only says that nothing changed, so it need not wait for an fsync.
             Err(reason) => return cx.notify_immediate(Notice::Refused { id, reason }),
         };
         let tx = TxId { coordinator: self.me, number };
@@ -45,7 +45,8 @@ impl<W: Payload> Leader<W> {
         self.set_timers(cx);
     }
 
-    /// Checks whether the transaction may begin, and returns the bytes of its work.
+    /// Checks whether a new transaction with these branches may begin, and returns the total size of its
+    /// work.
     fn validate_branches(&self, branches: &[(NodeId, W)], cx: &impl Context<Self>) -> Result<usize, Refusal> {
         let is_manager = |node| self.config.is_manager(node);
         let tx = TxId { coordinator: self.me, number: 0 };
@@ -59,6 +60,7 @@ impl<W: Payload> Leader<W> {
 
     pub(super) fn cancel(&mut self, id: RequestId, tx: TxId, cx: &mut impl Context<Self>) {
         if self.phase(tx) != Some(Phase::Voting) {
+            // A refusal changes nothing and reveals no outcome, so it need not wait for an fsync.
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::NotPending });
         }
         cx.notify(Notice::Accepted { id });
@@ -86,7 +88,7 @@ impl<W: Payload> Leader<W> {
         }
     }
 
-    /// Sends again what has not been answered for a whole period.
+    /// Retransmits the messages that have been unanswered for at least a full timer period.
     pub(super) fn on_resend_timeout(&mut self, cx: &mut impl Context<Self>) {
         self.armed.resend = false;
         for transaction in &mut self.transactions {
@@ -114,7 +116,7 @@ impl<W: Payload> Leader<W> {
                 }
                 Phase::Preempted { .. } => {}
                 Phase::Decided(_) => {
-                    // Immediate: only reports a duration.
+                    // `Overdue` only says that we are still waiting, so it need not wait for an fsync.
                     cx.notify_immediate(Notice::Overdue { tx, awaited: transaction.branches.len() });
                     send_decision(transaction, cx);
                 }
@@ -124,8 +126,8 @@ impl<W: Payload> Leader<W> {
     }
 }
 
-/// Requests the vote of every resource manager. The leader cannot skip those that have voted: only the acceptors know
-/// them.
+/// Sends a `Prepare` to every resource manager, even when retransmitting. Votes go to the acceptors, which
+/// report them only in a batch, so we cannot tell whose vote is missing.
 fn send_prepare<W: Payload>(transaction: &Transaction<W>, cx: &mut impl Context<Leader<W>>) {
     let managers = transaction.managers();
     for branch in &transaction.branches {

@@ -11,20 +11,22 @@ use crate::id::NodeId;
 use crate::machine::Context;
 
 impl<W: Payload> Leader<W> {
-    /// Finishes what a majority of the acceptors has decided. Nothing is persisted here: any leader can learn it from
-    /// them.
+    /// Announces the outcome that a majority of the acceptors has chosen. We need not persist it, because any
+    /// leader can learn it from the acceptors.
     pub(super) fn decide(&mut self, tx: TxId, outcome: Outcome, cx: &mut impl Context<Self>) {
         let Some(mut transaction) = self.remove(tx) else { return };
         transaction.set_phase(Phase::Decided(outcome));
-        // A resource manager that voted read-only has nothing to do, and one that voted no has aborted. A no in a
-        // higher ballot was proposed by a leader, and is not the resource manager's own.
+        // Drop the resource managers that need no decision: one that voted read-only has nothing to do, and
+        // one that voted no has already aborted. Only a "no" from ballot 0 counts here. In a higher ballot it
+        // may have been proposed by a leader, on behalf of a resource manager that is actually prepared.
         let own_no = |vote: Vote, ballot| vote == Vote::No && ballot == Ballot::ZERO;
         transaction.branches.retain(|branch| {
             branch.vote.is_none_or(|it| it.vote != Vote::ReadOnly && !own_no(it.vote, it.ballot))
         });
         send_decision(&transaction, cx);
         if tx.coordinator != self.me {
-            // The coordinator may be alive after all, and waiting for the outcome.
+            // We took this transaction over, but the leader that began it may still be alive and waiting for
+            // the outcome.
             cx.send(tx.coordinator, Message::Decision { tx, outcome });
         }
         cx.notify(Notice::Decided { tx, outcome });
@@ -32,7 +34,9 @@ impl<W: Payload> Leader<W> {
             self.insert(transaction);
             self.set_timers(cx);
         } else {
-            // Presumed abort: a node that asks later learns that the transaction is finished, and so did not commit.
+            // There are no acknowledgements to wait for. An abort needs none (presumed abort): a resource
+            // manager that asks later is told that the transaction is finished, and concludes that it
+            // aborted.
             self.forget(tx, cx);
         }
     }
@@ -58,7 +62,8 @@ impl<W: Payload> Leader<W> {
         }
     }
 
-    /// Another leader took over and decided the transaction. It also collects the acknowledgements.
+    /// Handles the news that another leader has taken over `tx` and decided it. That leader collects the
+    /// acknowledgements, so we only tell our application and drop the transaction.
     pub(super) fn on_decision(
         &mut self,
         from: NodeId,
@@ -98,7 +103,8 @@ impl<W: Payload> Leader<W> {
         Some(self.transactions.remove(at))
     }
 
-    /// Tells the acceptors to forget a transaction. An acceptor that misses the message will ask.
+    /// Tells the acceptors to forget a transaction. We do not retransmit this, because an acceptor that
+    /// misses it inquires after its idle timeout.
     fn forget(&self, tx: TxId, cx: &mut impl Context<Self>) {
         for acceptor in &self.config.acceptors {
             cx.send(*acceptor, Message::Forget { tx });

@@ -165,7 +165,8 @@ pub enum Notice<W> {
 }
 
 impl<W> Notice<W> {
-    /// Translates a notice of the inner machine. `None` for the notices of doubt, since a service sends no inquiries.
+    /// Translates a notice of the inner participant. Returns `None` for `InDoubt` and `WrittenOff`, which
+    /// result from inquiries, and a service sends none.
     pub(super) fn from_inner(notice: inner::Notice<W>) -> Option<Self> {
         Some(match notice {
             inner::Notice::Prepare { tx, work } => Self::Try { tx, work },

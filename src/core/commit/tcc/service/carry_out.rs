@@ -9,7 +9,8 @@ use crate::commit::participant as inner;
 use crate::commit::tcc::message::Message;
 use crate::machine::{Context, Input};
 
-/// An instruction that the application failed to carry out. A crash forgets it, and recovery repeats the instruction.
+/// The retry state of a confirm or cancel that the application has failed to carry out. It is not persisted:
+/// after a crash, recovery delivers the instruction again and the count of attempts starts over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -25,11 +26,12 @@ pub(super) struct FailingTransaction {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 enum Wait {
-    /// The application's answer.
+    /// We have told the application to try again, and wait for its answer.
     Application,
-    /// The retry timer. It must expire twice, so that a whole period passes.
+    /// We wait for the retry timer. Transactions share that timer, so it must fire twice for a full period to
+    /// pass.
     Timer { expired: bool },
-    /// An operator.
+    /// The transaction is stuck: it has failed `max_attempts` times, and an operator must step in.
     Operator,
 }
 
@@ -38,7 +40,7 @@ impl FailingTransaction {
         matches!(self.wait, Wait::Operator)
     }
 
-    /// Checks that the number of failures, of at most `most`, matches what the transaction waits for.
+    /// Checks that `attempts` is consistent with `wait`. `most` is `Config::max_attempts`.
     pub(super) const fn check(&self, most: u16) -> Result<(), &'static str> {
         let stands = match self.wait {
             Wait::Application => self.attempts < most,
@@ -54,8 +56,8 @@ impl FailingTransaction {
 }
 
 impl<W: Payload> Service<W> {
-    /// Reports the state of a known outcome to the coordinator: done or stuck. Otherwise sends nothing, and the
-    /// coordinator resends the decision.
+    /// Tells the coordinator that the confirm or cancel is done, or that it is stuck. While it is still in
+    /// progress we send nothing, and the coordinator keeps retransmitting its decision.
     pub(super) fn send_status(&self, tx: TxId, cx: &mut impl Context<Self>) {
         if !self.inner.has_unapplied_outcome(tx) {
             cx.send(
@@ -67,11 +69,13 @@ impl<W: Payload> Service<W> {
         }
     }
 
-    /// The application, or an operator by hand, has carried out the instruction for good.
+    /// Handles `Request::Done`: the application, or an operator by hand, has durably carried out the confirm
+    /// or cancel.
     pub(super) fn done(&mut self, tx: TxId, cx: &mut impl Context<Self>) {
         let was_owed = self.inner.has_unapplied_outcome(tx);
         self.step_inner(Input::Request(inner::Request::Done { tx }), cx);
-        // A reservation released before the outcome is known is reported only when the outcome arrives.
+        // Report only if the transaction has now finished. If the application released an expired
+        // reservation, the decision is still unknown, and we report when it arrives.
         if was_owed && matches!(self.inner.phase(tx), Some(Phase::Finished(_) | Phase::Forgotten)) {
             self.send_status(tx, cx);
         }
@@ -111,7 +115,7 @@ impl<W: Payload> Service<W> {
         }
     }
 
-    /// Repeats the instructions that have waited for a whole period.
+    /// Tells the application to retry each failed confirm or cancel that has waited for a full timer period.
     pub(super) fn on_retry(&mut self, cx: &mut impl Context<Self>) {
         let mut due = Vec::new();
         for failing in &mut self.failing {
@@ -162,6 +166,6 @@ impl<W: Payload> Service<W> {
 }
 
 fn refuse<W: Payload>(tx: TxId, cx: &mut impl Context<Service<W>>) {
-    // Not immediate: the refusal may depend on a record that is not durable yet.
+    // Wait for the fsync, because the refusal may reveal a state change that is not durable yet.
     cx.notify(Notice::Refused { tx, reason: Refusal::NotDecided });
 }

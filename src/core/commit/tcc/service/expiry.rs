@@ -1,5 +1,6 @@
-//! Expiry of reservations, if a timeout is configured. For the inner participant an expired reservation is an
-//! operator's decision to abort. So a later confirmation is answered with the damage, and never ignored silently.
+//! Expiry of reservations, if a timeout is configured. We present an expiry to the inner participant as an
+//! operator's heuristic decision to abort. If the transaction is confirmed later, the participant therefore
+//! reports heuristic damage instead of ignoring the conflict.
 
 use alloc::vec::Vec;
 
@@ -21,7 +22,8 @@ impl<W: Payload> Service<W> {
         }
     }
 
-    /// Cancels reservations that were held for a whole period. A crash restarts the period.
+    /// Cancels the reservations that have been held for a full timer period. This is tracked in memory only,
+    /// so the period starts over after a crash.
     pub(super) fn on_expiry_timeout(&mut self, cx: &mut impl Context<Self>) {
         if self.config.reservation_timeout.is_none() {
             return;
@@ -30,7 +32,8 @@ impl<W: Payload> Service<W> {
         let (lapsed, fresh): (Vec<TxId>, Vec<TxId>) =
             reserved.partition(|tx| self.expiring.binary_search(tx).is_ok());
         for tx in lapsed {
-            // Refused if too many heuristic outcomes are stored. It is tried again after one or two more periods.
+            // `resolve` fails if `max_tombstones` heuristic decisions are stored already. The reservation
+            // then stays, and a later expiry tries again.
             let _ = self.inner.resolve(tx, Outcome::Abort, &mut inner_context(cx, &mut Vec::new()));
             self.inner.compact(&mut inner_context(cx, &mut Vec::new()));
         }
