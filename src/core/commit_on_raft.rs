@@ -6,10 +6,11 @@
 //! [`MessageOnRaft`] is the type that your transport carries.
 //!
 //! # How it works
-//! Two-phase commit blocks while its coordinator is down: participants that voted yes must wait. Here the leader of a
-//! Raft group runs the coordinator. Its successor finds every decision in the committed log. Undecided transactions it
-//! aborts (presumed abort), or finds recorded (presumed commit). Participants see the group as one node: they are
-//! [`GroupClient`]s.
+//! Two-phase commit blocks while its coordinator is down, because participants that voted yes must wait. Here
+//! the leader of a Raft group runs the coordinator, and a successor finds every decision in the committed
+//! log. Undecided transactions abort, as after any crash of a coordinator: with presumed abort the successor
+//! simply does not know them, and in the other modes it finds them in the log and aborts them. Participants
+//! see the group as one node: they are [`GroupClient`]s.
 //!
 //! Spanner and CockroachDB keep coordinators available in this way, rather than with Paxos Commit. The coordinator has
 //! one group, and each participant that is replicated itself has another.
@@ -58,7 +59,7 @@ pub type ParticipantGroupClient<W> = GroupClient<Participant<W>, Change<Cell, En
 /// The messages between replicas and participants.
 pub type MessageOnRaft<W> = crate::on_raft::Message<Change<Cell, Entry>, Message<W>>;
 
-/// The size of a record without the nodes that it names.
+/// The estimated size of a record, not counting the node ids that it lists.
 const RECORD_BYTES: usize = size_of::<TxId>() + 16;
 
 impl<W: Payload> Replicated for Coordinator<W> {

@@ -14,29 +14,34 @@
 //! 3. Send the machine's requests to the leader. Its notices arrive inside a [`Notice`].
 //! 4. Wrap each peer outside the group in a [`GroupClient`].
 //!
-//! [`Change`], [`Message`] and [`Timer`] are internal: an event loop passes and stores them unread.
+//! [`Change`], [`Message`] and [`Timer`] are internal: an event loop passes them on and stores them without
+//! looking inside.
 //!
 //! # Which effects wait for a commit
-//! All messages and notices of the machine wait, even immediate ones. A deposed leader must not answer: see [`docs/learn/decisions.md`]. So
-//! the outputs of a step wait until its records are committed; only the current leader can commit them. A step without
-//! records appends nothing, and waits for a [linearizable read](crate::raft::Request::Read) instead. Raft's own effects
-//! are not delayed.
+//! All messages and notices of the machine wait, even those that it marks as immediate. A leader may have
+//! been deposed without knowing it, and must not answer from its stale state (see
+//! [`docs/learn/decisions.md`]). So the outputs of a step wait until its records are committed, which only
+//! the current leader can achieve. A step without records appends nothing, and waits for a [linearizable
+//! read](crate::raft::Request::Read) instead. Raft's own effects are not delayed.
 //!
 //! [`docs/learn/decisions.md`]: ../../quorate/manual/decisions/index.html
 //!
 //! # What is durable
-//! The records of one step form one command, or several if they exceed Raft's `max_command_bytes`. As on a disk, a crash
-//! may keep only the first of them. No single record may exceed that limit: see [`Replicated::fit_to_records`].
-//! Every replica applies committed commands to
-//! an [`Image`] in memory. A new leader recovers the machine from it once an entry of its own term is committed and
-//! everything before that entry is applied. Snapshots of the image replace the log. For a large image, set
-//! [`Replicated::PARTS_LEVEL`].
+//! The records of one step form one Raft command, or several if they exceed `max_command_bytes`. As on a
+//! disk, a crash may keep only a prefix of them. No single record may exceed that limit: see
+//! [`Replicated::fit_to_records`].
+//!
+//! Every replica applies the committed commands to an [`Image`] in memory. A new leader recovers the machine
+//! from that image once an entry of its own term is committed and everything before that entry is applied.
+//! The log is compacted with snapshots of the image. For a large image, set [`Replicated::PARTS_LEVEL`].
 //!
 //! # Backpressure
-//! A step cannot be undone, so its records must not be refused. A replica therefore decides before the step. At
-//! [`Member::max_pending_steps`] or at Raft's `max_uncommitted_bytes`, it refuses requests with [`Notice::Full`]. It drops messages only
-//! at twice the steps or the bytes, so that new requests do not displace the votes that finish earlier ones. The records of all steps count,
-//! those of compaction too. Timers, and requests that [add no work](Replicated::adds_work), may exceed the limit of bytes.
+//! A step cannot be undone, so Raft must not refuse its records afterwards. A replica therefore checks its
+//! limits before the step. At [`Member::max_pending_steps`] or at Raft's `max_uncommitted_bytes`, it refuses
+//! requests with [`Notice::Full`]. It drops messages only at twice those limits, so that new requests cannot
+//! crowd out the votes that finish earlier ones. All records count towards the limits, including those that
+//! the machine's own compaction writes. Timers, and requests that [add no work](Replicated::adds_work), may
+//! exceed the byte limit.
 //!
 //! # The id of the machine
 //! The machine on the group has an id of its own, which is no replica's ([`Member::machine_id`]). Nodes outside of the
@@ -194,23 +199,24 @@ type DiskApplier<V, E> = Applier<Disk<V, E>, Change<V, E>, Encoder<disk::DiskPar
 pub struct Replica<M, F, V, E, X, N> {
     applier: DiskApplier<V, E>,
     config: Shared<ReplicaConfig<F>>,
-    /// Whether the machine cannot recover from the committed records.
+    /// Whether the machine has failed to recover from the committed records. It then never runs on this
+    /// replica again until a restart.
     corrupt: bool,
-    /// The attempts to give up leading since then.
+    /// Which of the other voters a `corrupt` leader offers the leadership to next (see `hand_over`).
     handovers: usize,
-    /// Whether a read is in progress. It may be that of an earlier leadership.
+    /// Whether a Raft read is in flight. It may have been started by an earlier leadership.
     is_reading: bool,
     leadership: Option<Leadership<M, X, N>>,
     order: Option<managed::Order>,
     levels: level::Levels,
     retirement: retirement::Retirement,
-    /// The earliest time for the next snapshot that repairs the disk.
+    /// The earliest time at which we may take another snapshot to repair a corrupt disk (see `repair.rs`).
     next_repair: crate::time::Time,
 }
 
 /// Read-only views of a replica, for checks, metrics and tests.
 ///
-/// The state runs ahead of the disk. Never answer a client from these methods, only from effects.
+/// The in-memory state may not be durable yet. Never answer a client from these methods, only from effects.
 impl<M: Replicated> OnRaft<M> {
     /// The Raft node of this replica.
     #[must_use]
@@ -230,7 +236,8 @@ impl<M: Replicated> OnRaft<M> {
         self.leadership.as_ref().map(|life| &life.machine)
     }
 
-    /// Whether this replica has applied an entry of the current term, and so all that earlier leaders have committed.
+    /// Whether this replica has applied an entry of the current term, which implies that it has applied
+    /// everything that earlier leaders committed.
     #[cfg(feature = "saga")]
     pub(crate) fn is_current(&self) -> bool {
         self.applier.applied.term == self.raft().term()
@@ -326,7 +333,7 @@ mod tests {
 
     type Node = OnRaft<Counter>;
 
-    /// The leader of a group of one. One step of its machine waits for its commit.
+    /// Returns the leader of a single-replica group, with one step of its machine waiting to be committed.
     fn leading() -> Node {
         let (me, name) = (NodeId(1), NodeId(100));
         let mut config = raft::Config::new(ClusterId(1), [me]);

@@ -1,22 +1,29 @@
-//! A replicated coordinator with resources that its leader calls: every decision of `driver::transactions` on several nodes.
+//! The pure logic behind a replicated `driver::transactions` coordinator, whose Raft leader calls the
+//! resources.
 //!
-//! The host of a single node runs unchanged on Raft: the coordinator, the participant of each shared resource, and the prefix of the
-//! branches are all in the log. To them, a change of the leader is a crash and a restart. Each leadership has its own dispatcher.
+//! The single-node `Host` (see `commit/hosted.rs`, which also defines the terms) runs unchanged on Raft. The
+//! coordinator, the participant of each *shared* resource (one that all replicas can reach), and the prefix
+//! of the branch ids are all stored in the log. To them, a leader change looks like a crash and a restart.
+//! Each leadership has its own dispatcher.
 //!
 //! # Why a deposed leader does no harm
-//! A leader may be deposed without knowing it, and it still reaches the resources. But each of its calls follows a committed entry:
+//! A leader may be deposed without knowing it, and can still reach the resources. But it makes a call only
+//! after a log entry that justifies the call is committed.
 //!
-//! | call | the committed entry | if the call is late |
-//! |---|---|---|
-//! | prepare | the branch is preparing | the successor has aborted the transaction, and its scan removes the branch |
-//! | commit, abort | the outcome | it repeats what the successor does |
-//! | abort by the scan | one that was proposed after the listing, and bars the transaction | no leader can commit that transaction |
+//! - A **prepare** follows the entry that records the branch as preparing. If the call arrives late, the
+//!   successor has already aborted the transaction, and its scan removes the branch.
+//! - A **commit or abort** follows the entry with the outcome. If the call arrives late, it duplicates what
+//!   the successor does.
+//! - An **abort by the scan** follows an entry that was proposed after the listing and that rules out a yes
+//!   vote for the branch. So no leader can commit that transaction.
 //!
-//! The last rule matters because a deposed leader lists its successor's branches, and knows none of them. Its entry never commits.
+//! The last rule matters because a deposed leader also lists its successor's branches, and takes them all for
+//! orphans. It cannot abort them, because its entry never commits.
 //!
-//! One call needs no entry. If a prepare returns after its leadership has ended, the replica aborts that branch. Only this call
-//! could have given the branch a vote, and no leader prepares it again, so the transaction cannot commit. Otherwise each prepare that
-//! waits for the same lock would hold that lock until the next scan.
+//! One call needs no entry: if a prepare returns after the leadership that made it has ended, the replica
+//! aborts that branch. This is safe because only that prepare could have produced a yes vote, and no leader
+//! prepares a branch twice, so the transaction cannot commit. Without this abort, the late branch would hold
+//! its locks until the next scan, and so would each late prepare queued behind it.
 
 // | file | concern |
 // |---|---|
@@ -61,7 +68,7 @@ pub use verdict::Verdict;
 use asking::Asking;
 use leading::Leading;
 
-/// The pause between two looks at the deadlines, while there are any.
+/// How often we check the deadlines of requests and of a shutdown, while there are any.
 const TICK: Duration = Duration::from_millis(100);
 
 type Group = Managed<OnRaft<SharedHost>>;
@@ -74,10 +81,11 @@ pub struct Replica<W> {
     hosted_config: Arc<HostedConfig>,
     /// The notices of `group` that are not handled yet. Empty between steps.
     notices: VecDeque<GroupNotice>,
-    /// The number of leaderships since the start.
+    /// Identifies the current or latest leadership, by counting the leaderships since this process started.
     leader_epoch: LeaderEpoch,
     leading: Option<Leading>,
-    /// The names and owners of the resources that any leadership since the start may have called.
+    /// The names and owners of all resources that any leadership of this process may have called. They
+    /// outlive `leading`, so that we can still abort a prepare that returns late.
     called: BTreeMap<Slot, (String, Owner)>,
     /// The limits of prepared branches, by the name of the resource.
     max_prepared: BTreeMap<String, usize>,
@@ -91,11 +99,12 @@ pub struct Replica<W> {
     work: PhantomData<fn() -> W>,
 }
 
-/// How far a clean stop is.
+/// The progress of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stop {
     NotRequested,
-    /// The leader finishes its transactions until this time. Its successor gets the rest.
+    /// If we lead, we try to finish our transactions until this deadline. The next leader takes over the
+    /// rest.
     Draining(Time),
     Retiring,
 }
@@ -136,7 +145,7 @@ impl<W: Work> Replica<W> {
         self.max_prepared.insert(resource, limit);
     }
 
-    /// States how many prepares a shared resource serves at once. Call it before the start.
+    /// Sets how many prepares a shared resource can serve concurrently. Call it before `Input::Start`.
     pub fn limit_concurrent_prepares(&mut self, resource: String, limit: usize) {
         self.max_concurrent_prepares.insert(resource, limit);
     }
@@ -167,7 +176,8 @@ impl<W: Work> Replica<W> {
 
     fn on_message(&mut self, from: NodeId, message: Message<W>, cx: &mut impl Context<Self>) {
         let message = match message {
-            // The coordinator rejects each message that has work, and never reads it.
+            // Convert the message to the coordinator's work type. Dropping the work is harmless, because a
+            // coordinator rejects any message that carries work without reading it.
             Stored::Main(message) => message.convert_work(|_| Some(Vec::new())).map(on_raft::Message::Inner),
             Stored::Adapter(PeerMessage::Group(message)) => Some(message),
             Stored::Adapter(PeerMessage::Ask(attempt, question)) => {
@@ -184,15 +194,18 @@ impl<W: Work> Replica<W> {
         }
     }
 
-    /// Steps Raft and the host. Their notices are committed, so the dispatcher may take them at once. Its calls still wait for
-    /// this node's disk, as the notices would.
+    /// Steps Raft and the host, and queues their notices for `settle`.
+    ///
+    /// The host's notices come from committed steps, so the dispatcher may handle them without waiting for
+    /// our own fsync. The resource calls that result are emitted with `cx.notify`, so they still wait for it.
     fn step_group<C: Context<Self>>(&mut self, input: InputOf<Group>, cx: &mut C) {
         self.group.set_yielded(self.yielding.has_yielded(cx.now()));
         let notices = &mut self.notices;
         let emit = |effect: EffectOf<Group>, cx: &mut C| match effect {
             Effect::Persist(record) => cx.persist(record),
             Effect::Send { to, message: on_raft::Message::Inner(message), release } => {
-                // The leader has decoded all work before it began the transaction.
+                // Decoding should not fail, because `is_deliverable` checked the work before the transaction
+                // began.
                 if let Some(message) = message.convert_work(|work| Encoding::decode(&work).ok()) {
                     cx.emit(Effect::Send { to, message: Stored::Main(message), release });
                 }
@@ -208,9 +221,11 @@ impl<W: Work> Replica<W> {
         self.group.step(input, &mut InnerContext::<Self, _, _, <Group as Machine>::Message>::new(cx, emit));
     }
 
-    /// Passes notices and requests between the group and the dispatcher, until neither can continue.
+    /// Passes notices from the group to the dispatcher, and requests back, until neither has anything left to
+    /// do.
     fn settle(&mut self, cx: &mut impl Context<Self>) {
-        // The log gets room only through a later input.
+        // Once the log has refused a request as full, don't try the backlog again in this step. Only a later
+        // input can free up capacity.
         let mut has_room = true;
         loop {
             while let Some(notice) = self.notices.pop_front() {
@@ -219,7 +234,8 @@ impl<W: Work> Replica<W> {
                     on_raft::Notice::LeadershipGained { .. } => self.begin_leading(),
                     on_raft::Notice::LeadershipLost { .. } => self.end_leading(cx),
                     on_raft::Notice::Full { request } => has_room &= self.on_full(request, cx),
-                    // The end of the leadership follows, and answers its callers.
+                    // Drop the refused request. The leadership is ending, and `end_leading` answers all its
+                    // callers.
                     on_raft::Notice::NotLeader { .. } => {}
                     notice => cx.notify(Notice::Group(notice)),
                 }
@@ -272,10 +288,12 @@ impl<W: Work> Machine for Replica<W> {
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message<W>) -> bool {
         match message {
-            // A remote resource is no member of the group.
+            // Remote resources are not members of the group, so the group's identity check does not apply to
+            // them.
             Stored::Main(_) => true,
             Stored::Adapter(PeerMessage::Group(message)) => self.group.admit_message(from, origin, message),
-            // Another cluster with the same ids must not run its transactions here.
+            // Check the sender's cluster identity, so that another cluster with the same node ids cannot run
+            // its transactions here.
             Stored::Adapter(_) => self.group.admit_replica(from, origin),
         }
     }

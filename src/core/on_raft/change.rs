@@ -18,7 +18,7 @@ pub struct Change<V, E> {
 }
 
 impl<V, E> Change<V, E> {
-    /// `records`, `bytes` long in all.
+    /// Wraps `records`, whose total size is `bytes`.
     pub(super) fn new(records: Vec<Record<V, E>>, bytes: usize) -> Self {
         Self { records: records.into(), bytes }
     }

@@ -8,7 +8,8 @@ use crate::config::require;
 use crate::id::NodeId;
 use crate::raft;
 
-/// The number of proposals that Raft must accept beyond [`Member::max_pending_steps`], since timers are never refused.
+/// How many uncommitted entries Raft must allow beyond [`Member::max_pending_steps`]. Timer steps use them,
+/// since a timer cannot be refused.
 pub(super) const SPARE: usize = 16;
 
 /// One replica: its Raft node, and the configuration of the machine.
@@ -46,8 +47,9 @@ impl<F> Member<F> {
         }
     }
 
-    /// The Raft node without its limit of bytes. The replica enforces that limit before a step: Raft would refuse the records of a
-    /// step that has run.
+    /// The Raft configuration with `max_uncommitted_bytes` turned off. The replica enforces that limit
+    /// itself, before each step. If Raft enforced it, it would refuse the records of a step that has already
+    /// run.
     pub(super) fn unlimited_raft(&self) -> raft::Member {
         let mut raft = self.raft.clone();
         Arc::make_mut(&mut raft.config).max_uncommitted_bytes = usize::MAX;

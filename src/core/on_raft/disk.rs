@@ -1,9 +1,12 @@
-//! The machine's disk as a replicated state: commands are records, and a snapshot holds the image.
+//! The replicated state that serves as the machine's disk. Each Raft command is a list of records, and a
+//! snapshot holds the resulting image.
 //!
-//! This state has no sessions: the steps of the machine must stay in order, and are never forwarded or repeated.
+//! Unlike `replicated`, this needs no client sessions for deduplication. Only the leader's own machine
+//! proposes commands, in order, and they are never forwarded or retried.
 //!
-//! The first part of a snapshot is a [`Disk`]. From [`PARTS_LEVEL`](super::Replicated::PARTS_LEVEL) on, its logs are empty, and each
-//! further part appends a few entries. So no step encodes or decodes much more than a chunk.
+//! A snapshot consists of *parts* that are encoded one at a time. The first part is a [`Disk`]. From
+//! [`PARTS_LEVEL`](super::Replicated::PARTS_LEVEL) on, the logs in that part are empty, and each further part
+//! appends a few entries. So no single step has to encode or decode much more than one snapshot chunk.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,10 +20,12 @@ use crate::replicated::applier::Replicated;
 use crate::replicated::codec::PartSource;
 use crate::wire::{EncodeError, Encoding};
 
-/// The most entries in one part. Each of them may be as large as a command.
+/// The most log entries in one snapshot part. It is small because each entry may be as large as a Raft
+/// command.
 const PART_ENTRIES: usize = 8;
-/// Begins each part but the first. To a release without parts, it is an empty image and then an invalid `bool`. So that release
-/// refuses the snapshot, and does not take one part for the whole state.
+/// The prefix of every snapshot part but the first. An older release decodes each part as a whole `Disk`, and
+/// reads these bytes as an empty image followed by an invalid `bool`. So it rejects the snapshot, instead of
+/// mistaking one part for the whole state.
 const CONTINUATION: [u8; 3] = [0, 0, 2];
 
 /// The committed records of the machine.
@@ -28,9 +33,11 @@ const CONTINUATION: [u8; 3] = [0, 0, 2];
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Disk<V, E> {
     pub(super) image: Image<V, E>,
-    /// False once a record did not fit those before it.
+    /// Becomes `false` if a committed record cannot be applied to the image, such as an append that leaves a
+    /// gap.
     pub(super) is_consistent: bool,
-    /// Whether the level in the image allows snapshots in parts.
+    /// Whether the group's level is at least `PARTS_LEVEL`, so that all replicas can read a snapshot in
+    /// several parts.
     #[serde(skip)]
     pub(super) has_parts: bool,
 }
@@ -78,7 +85,7 @@ impl<V: Data + Clone, E: Data + Clone> Replicated for Disk<V, E> {
 #[derive(Clone)]
 pub(super) struct DiskParts<V, E> {
     first: Option<Disk<V, E>>,
-    /// The remaining entries of each log, and the index of the first one.
+    /// For each log: its id, the index of the first entry that is not encoded yet, and the remaining entries.
     logs: Vec<(LogId, u64, VecDeque<E>)>,
 }
 

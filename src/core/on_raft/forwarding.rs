@@ -1,11 +1,14 @@
 //! Request forwarding with at-most-once execution: a replica passes the requests of its application to the leader.
 //!
-//! The origin has a [`Forwarder`], and the leader a [`Deduplicator`]. Neither stores anything on disk. Two rules make a write run at most
-//! once, although messages are lost, duplicated and reordered:
+//! The replica that receives a request (the *origin*) has a [`Forwarder`], and the leader has a
+//! [`Deduplicator`]. Neither stores anything on disk. Each transmission of a request is an *attempt*, and a
+//! *run* is the lifetime of one process of the origin. Two rules make a write execute at most once, although
+//! messages are lost, duplicated and reordered:
 //!
-//! 1. **A leader admits each attempt at most once.** It either runs the request, or declines it. If it cannot know whether it has
-//!    seen an attempt, for example after a restart, it does not reply.
-//! 2. **The origin repeats a write only after its attempt was declined.** Without a reply, the outcome is unknown.
+//! 1. **A leader admits each attempt at most once.** It either executes the request or declines it. If it
+//!    cannot tell whether it has seen an attempt before, for example after a restart, it does not reply.
+//! 2. **The origin retries a write only after the leader has declined it.** Without a reply, the outcome is
+//!    unknown.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,21 +18,24 @@ use crate::id::NodeId;
 use crate::raft::Term;
 use crate::time::Time;
 
-/// The most attempts, and about the most bytes, on the way to another node. A transport drops messages that overflow its queue.
+/// Limits on the attempts in flight to another node, in number and (roughly) in bytes. Without them a burst
+/// would overflow the transport's queue, which drops messages.
 const WINDOW: usize = 256;
 const WINDOW_BYTES: usize = 4 << 20;
-/// How long a write waits for its reply once a later leader is known. A leader that has retired still replies.
+/// How much longer a write waits for the old leader's reply once we know of a newer leader. A leader that has
+/// stepped down gracefully still replies.
 const GRACE: Duration = Duration::from_millis(500);
-/// The most runs of one origin that a leader serves in one term. Forgetting a run would admit its duplicates.
+/// The most restarts (runs) of one origin that a leader tracks in one term. Attempts from further runs are
+/// ignored, because evicting an old run would let its duplicates be admitted again.
 const RUNS: usize = 1 << 16;
 
 /// Identifies one attempt of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// Differs between the starts of the origin.
+    /// Identifies the origin's process. It differs after each restart.
     pub run: u64,
-    /// Counts the attempts of the run from 1.
+    /// Numbers the attempts of this process, starting at 1.
     pub number: u64,
     /// The term of the leader that it is meant for.
     pub term: Term,
@@ -43,7 +49,7 @@ pub struct Target {
     pub term: Term,
 }
 
-/// A request without a reply.
+/// A request that has not been answered yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, missing_docs, reason = "no part of the interface")]
 pub struct PendingRequest<R> {
@@ -53,44 +59,46 @@ pub struct PendingRequest<R> {
     pub deadline: Time,
 }
 
-/// The state of a request whose time is over.
+/// What is known about a request that has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "no part of the interface")]
 pub enum Expiry {
-    /// It has changed nothing, and never will.
+    /// No leader has executed the request, and none will.
     Unsent,
-    /// It may have run, or may still run.
+    /// The request was sent, so it may have been executed or may still be.
     Unanswered,
 }
 
-/// The requests of one origin. Its owner bounds their number.
+/// Tracks the requests that this node forwards to the leader. The code that owns it must limit their number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Forwarder<R> {
     me: NodeId,
     run: u64,
     submissions: u64,
     attempts: u64,
-    /// The requests without a current attempt, in the order of their submission.
+    /// The requests that wait to be sent, keyed by submission order.
     queue: BTreeMap<u64, PendingRequest<R>>,
-    /// The others, by the number of that attempt.
+    /// The requests in flight, keyed by attempt number.
     flights: BTreeMap<u64, Flight<R>>,
     flying_bytes: usize,
-    /// The leader that has declined an attempt. It gets no further one until the next tick.
+    /// The leader that has just declined an attempt. We send it nothing more until the next tick, to avoid a
+    /// busy retry loop.
     declining: Option<Target>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Flight<R> {
     pending: PendingRequest<R>,
-    /// Its key in the queue.
+    /// The request's key in `Forwarder::queue`, so that it gets its old position back if it is declined.
     place: u64,
     target: Target,
-    /// At first that of the request.
+    /// When we stop waiting for a reply. Initially this is the request's own deadline.
     deadline: Time,
 }
 
 impl<R> Forwarder<R> {
-    /// An empty table for node `me`. `run` must differ from that of each earlier start.
+    /// Creates an empty forwarder for node `me`. `run` must differ from the value used by every earlier
+    /// process of this node.
     #[must_use]
     pub const fn new(me: NodeId, run: u64) -> Self {
         Self {
@@ -111,7 +119,8 @@ impl<R> Forwarder<R> {
         self.queue.insert(self.submissions, pending);
     }
 
-    /// Begins the next attempt. If this node leads, there is no window and no deadline: the owner replies to each attempt.
+    /// Takes the oldest queued request and starts an attempt to `target`. If this node is the leader, neither
+    /// the window nor the deadline applies, because the caller answers each attempt locally.
     pub fn next_attempt(&mut self, target: Target) -> Option<(Attempt, &PendingRequest<R>)> {
         if self.declining == Some(target) || (target.leader != self.me && self.is_window_full()) {
             return None;
@@ -129,17 +138,20 @@ impl<R> Forwarder<R> {
         Some((attempt, &flight.pending))
     }
 
-    /// Gives an attempt a deadline of its own. Otherwise one that has waited long in the queue has no time for its reply.
+    /// Gives an attempt its own deadline. Otherwise a request that has waited long in the queue would have no
+    /// time left for its reply.
     pub fn set_deadline(&mut self, attempt: Attempt, deadline: Time) {
         self.flights.entry(attempt.number).and_modify(|flight| flight.deadline = deadline);
     }
 
-    /// The leader has replied. Returns the request, unless the attempt is outdated.
+    /// Handles the leader's reply to `attempt`. Returns the request, or `None` if that attempt is no longer
+    /// in flight.
     pub fn answered(&mut self, attempt: Attempt) -> Option<R> {
         self.land(attempt).map(|flight| flight.pending.request)
     }
 
-    /// The leader has not run the attempt, and never will. The request waits for another one.
+    /// Handles the leader's promise that it has not executed `attempt` and never will. The request is queued
+    /// again.
     pub fn declined(&mut self, attempt: Attempt) {
         if let Some(flight) = self.land(attempt) {
             self.declining = Some(flight.target);
@@ -147,7 +159,8 @@ impl<R> Forwarder<R> {
         }
     }
 
-    /// The leadership has ended during the attempt. Repeats a read, and returns a write: its outcome is unknown.
+    /// Handles the news that the leader lost its leadership during `attempt`. A read is queued again. A write
+    /// may have been executed, so it is returned for the caller to report an unknown outcome.
     pub fn interrupted(&mut self, attempt: Attempt) -> Option<R> {
         if self.flights.get(&attempt.number)?.pending.is_write {
             return self.answered(attempt);
@@ -156,7 +169,8 @@ impl<R> Forwarder<R> {
         None
     }
 
-    /// Removes and returns the requests whose time is over. Call it several times a second, with the current leader.
+    /// Removes and returns the requests that have timed out, and requeues reads that were sent to an earlier
+    /// leader. Call it several times a second, with the current leader as `target`.
     pub fn tick(&mut self, target: Option<Target>, now: Time) -> Vec<(R, Expiry)> {
         let mut outdated = Vec::new();
         let mut overdue = Vec::new();
@@ -186,12 +200,12 @@ impl<R> Forwarder<R> {
         expired
     }
 
-    /// Removes the oldest request without a current attempt. It has changed nothing.
+    /// Removes and returns the oldest queued request. No leader has executed it.
     pub fn withdraw(&mut self) -> Option<R> {
         self.queue.pop_first().map(|(_, pending)| pending.request)
     }
 
-    /// Whether further requests to another node wait for replies.
+    /// Whether so many requests are in flight that further ones must wait for replies.
     #[must_use]
     pub fn is_window_full(&self) -> bool {
         self.flights.len() >= WINDOW || self.flying_bytes >= WINDOW_BYTES
@@ -203,7 +217,8 @@ impl<R> Forwarder<R> {
         self.queue.len().saturating_add(self.flights.len())
     }
 
-    /// Whether `attempt` is of this run. An earlier run has used the same numbers.
+    /// Whether this process made `attempt`. Attempt numbers start over after a restart, so the number alone
+    /// does not tell.
     #[must_use]
     pub fn is_own(&self, attempt: Attempt) -> bool {
         attempt.run == self.run
@@ -219,24 +234,29 @@ impl<R> Forwarder<R> {
     }
 }
 
-/// Admits each attempt at most once. Its owner passes only the attempts of members, which bounds the table.
+/// The leader's side of forwarding, which admits each attempt at most once. Callers must pass only attempts
+/// from members of the group, which keeps the table bounded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Deduplicator {
-    /// The last term that this node has led since its start. No other run of any node leads that term.
+    /// The last term that this process has led. No other process, on this or any node, leads the same term,
+    /// so `latest` covers every attempt that was ever admitted for it.
     term: Option<Term>,
-    /// For each origin, the number of the latest admitted attempt of each run.
+    /// For each origin and each of its runs, the highest attempt number that we have admitted.
     latest: BTreeMap<NodeId, BTreeMap<u64, u64>>,
 }
 
 impl Deduplicator {
-    /// This node leads `term`. The table outlasts the leadership, so that late attempts can still be declined.
+    /// Notes that this node leads `term`. The table is kept after the leadership ends, until we lead a new
+    /// term, so that late attempts can still be declined.
     pub fn lead(&mut self, term: Term) {
         if self.term.replace(term) != Some(term) {
             self.latest.clear();
         }
     }
 
-    /// Whether `attempt` is certainly new. Otherwise it must get no reply. An attempt that was overtaken counts as lost.
+    /// Returns whether `attempt` is certainly new. If not, the caller must not reply, not even to decline,
+    /// because the attempt may have been executed. An attempt that arrives after a later one from the same
+    /// run is treated as lost.
     pub fn admit(&mut self, from: NodeId, attempt: Attempt) -> bool {
         if self.term != Some(attempt.term) {
             return false;

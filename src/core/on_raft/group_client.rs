@@ -18,7 +18,7 @@ use crate::shared::Shared;
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct GroupClient<M, C> {
     machine: M,
-    // A renaming must map replicas to replicas.
+    // Skipping `group` is correct only for a permutation that maps replicas to replicas.
     #[cfg_attr(feature = "check", permute(skip))]
     group: Shared<Group>,
     #[cfg_attr(feature = "check", permute(skip))]

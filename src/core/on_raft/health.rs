@@ -12,7 +12,8 @@ use crate::replicated::health::{Condition, Vitals};
 use crate::replicated::watch::{Loads, Watch};
 use crate::time::Time;
 
-/// Even an idle replica takes a step in each such interval, so that a stall shows.
+/// The driver steps even an idle replica this often, so that a stalled event loop can be told from an idle
+/// one.
 pub const PULSE: Duration = Duration::from_secs(1);
 
 impl Vitals {

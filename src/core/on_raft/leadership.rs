@@ -13,39 +13,45 @@ use crate::raft::{Commands, Index, Term};
 use crate::time::Time;
 use crate::wire;
 
-/// An upper bound for an append with one record, without that record.
+/// An upper bound on the overhead of an `AppendEntries` message that carries one record.
 const APPEND_BYTES: usize = 128;
-/// A machine may store the payload of a message. This covers the rest of such a record, and its append.
+/// Subtracted from the message size limit that the machine sees. A machine may persist the payload of a
+/// message, and that record must still fit in an `AppendEntries`, with the overhead of both.
 const STORED_PAYLOAD_MARGIN_BYTES: usize = 512;
 
-/// One leadership: from when a new leader has applied everything committed until it no longer leads.
+/// The running machine. It exists from the moment a new leader has applied its whole log until it stops
+/// leading, or until the machine has to be restarted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leadership<M, X, N> {
     pub(super) term: Term,
     pub(super) machine: M,
-    /// The level of the machine. It may be uncommitted.
+    /// The rolling-upgrade level at which the machine runs (see `level.rs`). The entry that activates it may
+    /// not be committed yet.
     pub(super) level: u8,
-    /// The steps whose outputs have not left, oldest first.
+    /// The steps whose outputs are still held back, oldest first.
     pub(super) pending: VecDeque<PendingStep<X, N>>,
-    /// How many of them have no records. Mostly none: then no search for reads is needed.
+    /// How many steps in `pending` wrote no records, and so depend on a read instead of a commit. It is
+    /// usually 0, which lets `change_waits` skip its search.
     without_records: usize,
 }
 
-/// The outputs of one step. They leave after those of earlier steps, once the wait is over.
+/// The held-back outputs of one step. They are released once `wait` is satisfied and all earlier steps are
+/// released.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingStep<X, N> {
     pub(super) wait: Wait,
     pub(super) outputs: Vec<Output<X, N>>,
 }
 
-/// The proof that this replica still led after a step.
+/// What a step's outputs wait for: proof that this replica was still the leader after the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Wait {
-    /// The commit of the step's last entry.
+    /// The commit of the step's last log entry.
     Commit(Index),
-    /// A read that has not begun. One that began before the step proves nothing.
+    /// A linearizable read that we have not started yet. A read that started before the step does not prove
+    /// that we led after it.
     NextRead,
-    /// The read in progress.
+    /// The linearizable read that is in flight.
     Read,
     Nothing,
 }
@@ -60,7 +66,8 @@ impl<M, X, N> Leadership<M, X, N> {
         self.pending.push_back(PendingStep { wait, outputs });
     }
 
-    /// Lets the steps without records that wait for `from` wait for `to`. Returns whether there are any.
+    /// Changes the wait of every step that waits for `from` to `to`, and returns whether there was any. Only
+    /// for steps without records.
     pub(super) fn change_waits(&mut self, from: Wait, to: Wait) -> bool {
         let mut is_changed = false;
         for step in self.pending.iter_mut().filter(|step| step.wait == from).take(self.without_records) {
@@ -69,7 +76,8 @@ impl<M, X, N> Leadership<M, X, N> {
         is_changed
     }
 
-    /// Raft has appended members at `index`, ahead of the proposals that it had gathered. Each of them moves by one.
+    /// Called when Raft has appended a membership entry at `index`, ahead of proposals that it was still
+    /// batching. Those proposals end up one index later, so we adjust the indices that their steps wait for.
     pub(super) fn shift_commits(&mut self, index: Index) {
         for step in &mut self.pending {
             if let Wait::Commit(last) = &mut step.wait
@@ -80,7 +88,7 @@ impl<M, X, N> Leadership<M, X, N> {
         }
     }
 
-    /// Takes the outputs of the oldest step, if they may leave.
+    /// Takes the outputs of the oldest step, if its wait is over.
     pub(super) fn pop_released(&mut self, applied: Index) -> Option<Vec<Output<X, N>>> {
         match self.pending.front()?.wait {
             Wait::Commit(index) if index <= applied => {}
@@ -128,8 +136,8 @@ impl<'a, M: Machine, C: ?Sized> MachineContext<'a, M, C> {
 }
 
 impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> MachineContext<'_, M, C> {
-    /// The size of `record` for the limits of Raft. If messages have a limit, its encoding counts too, since the
-    /// declared size is an estimate.
+    /// The size of `record` as counted against Raft's limits. `M::size_bytes` is only an estimate, so if the
+    /// transport limits messages, we also take the encoded size into account.
     fn counted_bytes(&self, record: &RecordOf<M>) -> usize {
         let declared = M::size_bytes(record);
         let max_bytes = self.cx.max_message_bytes();
@@ -138,7 +146,8 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> MachineContext<'_, M,
         }
         let encoded = wire::encoded_bytes(record);
         if encoded > max_bytes.saturating_sub(APPEND_BYTES) {
-            // Raft must refuse it: in the log, it would block all later entries.
+            // The record can never be sent to a follower, so in the log it would block all later entries.
+            // Report a size that makes Raft refuse it.
             return usize::MAX;
         }
         let larger = declared.max(encoded);
@@ -180,7 +189,8 @@ impl<M: Replicated, C: Context<super::OnRaft<M>> + ?Sized> Context<M> for Machin
             }
             Effect::SetTimer { timer, after } => self.cx.set_timer(Timer::Inner(timer), after),
             Effect::CancelTimer(timer) => self.cx.cancel_timer(Timer::Inner(timer)),
-            // Immediate effects wait as well: a deposed leader must not send anything.
+            // Hold back all outputs, even those marked immediate. We may have been deposed without knowing
+            // it, and must then not send anything.
             Effect::Send { to, message, .. } if to == self.machine_id => {
                 self.outputs.push(Output::Loopback(message));
             }

@@ -1,7 +1,9 @@
-//! Levels: a rolling upgrade of the machine's records. See [`Replicated::LEVEL`].
+//! Rolling upgrades of the machine's records. A *level* is a version of the record format, which the machine
+//! uses only once all replicas support it. See [`Replicated::LEVEL`].
 //!
-//! A replica reports its level to the leader, and to every replica that registers or campaigns. So the first leader of a new
-//! group knows all levels at once. The leader commits the lowest level of all members to a cell of the machine.
+//! A replica reports its highest level to the leader, and to every replica that registers or campaigns, so
+//! that even the first leader of a new group knows all levels from the start. The leader takes the lowest
+//! level of all members, and commits it to a cell of the machine.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -20,15 +22,15 @@ const LEVEL_CELL: CellId = CellId(u8::MAX);
 /// What a replica knows about levels.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Levels {
-    /// The level of each other member, and the time at which its report expires.
+    /// The highest level that each other member has reported, and when that report expires.
     pub(super) reports: BTreeMap<NodeId, (u8, Time)>,
     /// The highest level of which the application was notified.
     notified: u8,
 }
 
 impl<C, X> Message<C, X> {
-    /// Reports the highest level of the sender. This enum is exhaustive, so the report has the form of a message that Raft sends only
-    /// to itself.
+    /// Builds the message that reports the sender's highest level. `Message` is a public exhaustive enum, so
+    /// we cannot add a variant. Instead we reuse `Persisted`, which Raft otherwise sends only to itself.
     const fn supports_level(level: u8) -> Self {
         Self::Raft(raft::Message::Persisted { cell: CellId(level) })
     }
@@ -42,8 +44,9 @@ pub(super) const fn reported_level<M: Replicated>(message: &raft::Message<Change
     }
 }
 
-/// Whether only a replica with [`LEVELS`](crate::versions::LEVELS) can decode `message`. Every record of a higher level follows the level in the log, so
-/// an older replica gets none of them.
+/// Whether only a replica with the [`LEVELS`](crate::versions::LEVELS) capability can decode `message`: a
+/// level report, or entries that set the level. Records of a higher level come after that entry in the log,
+/// so withholding it keeps them from an older replica too.
 pub(super) fn needs_levels<M: Replicated>(message: &raft::Message<ChangeOf<M>>) -> bool {
     match message {
         raft::Message::AppendEntries { entries, .. } if M::LEVEL > 0 => {
@@ -72,7 +75,8 @@ impl<M: Replicated> OnRaft<M> {
 
         let is_member = self.raft().membership().get(from).is_some();
         if let Some(level) = reported_level::<M>(&message).filter(|_| from != self.raft().id()) {
-            // An old report must not raise the level: its sender may have been downgraded since.
+            // Let the report expire, because its sender could be downgraded later, and a stale report must
+            // not raise the level.
             let lifetime = self.raft().config().election_timeout.at(u32::MAX).saturating_mul(2);
             if is_member {
                 self.levels.reports.insert(from, (level, cx.now().after(lifetime)));
@@ -84,21 +88,24 @@ impl<M: Replicated> OnRaft<M> {
             Register { .. } | RegisterReply { .. } | PreVote { .. } | RequestVote { .. } | Heartbeat { .. }
         );
         if asks && is_member && self.level() < self.config.max_level {
-            // Immediate: the report describes the program, not its disk.
+            // The report only describes which release we run, not our durable state, so it need not wait for
+            // an fsync.
             cx.send_immediate(from, Message::supports_level(self.config.max_level));
         }
         self.applier.step(crate::machine::Input::Message { from, message }, cx);
     }
 
-    /// Proposes the highest level that all members support, if that is a new one. The later records of the machine follow it in
-    /// the log, so the machine may use it at once.
+    /// Proposes the highest level that all members support, if it is above the active one. The machine may
+    /// use the new level immediately, because its later records come after this entry in the log and cannot
+    /// commit without it.
     pub(super) fn raise_level(&mut self, cx: &mut impl Context<Self>) {
         let Some(active) = self.leadership.as_ref().map(|leadership| leadership.level) else { return };
         if active >= self.config.max_level {
             return;
         }
-        // The reports of a new group's registration count however late its first election is. Otherwise its first records would
-        // have level 0 whenever a member is slow.
+        // In a group that has committed no records yet, reports do not expire. They were sent during
+        // registration, possibly long before the first election. Without them, a slow member would make the
+        // group write its first records at level 0.
         let is_new = *self.committed() == Image::default();
         let raft = &self.applier.raft;
         self.levels.reports.retain(|node, (_, expiry)| {

@@ -9,7 +9,8 @@ use crate::id::{LogId, NodeId, RequestId};
 use crate::machine::{Capabilities, Context, EffectOf, InnerContext, Input, InputOf, Machine, Origin};
 use crate::raft::{self, ChangeError, MemberChange, Position, Refusal};
 
-/// The id of an operator's request to Raft.
+/// The request id under which we pass an operator's request (an `Order`) to Raft. Only one is pending at a
+/// time, so a constant will do.
 pub(super) const ORDER: RequestId = RequestId(3);
 
 /// An [`OnRaft`] replica or a [`GroupClient`] that also accepts requests of operators: [`Request`] or [`ClientRequest`].
@@ -80,11 +81,11 @@ pub enum ClientRequest<R> {
     SetReplicas(Vec<NodeId>),
 }
 
-/// The pending request of an operator.
+/// An operator's membership change or leadership transfer that we have passed to Raft and not answered yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Order {
     pub(super) id: RequestId,
-    /// The first entry of a change of the members.
+    /// For a membership change, the position of its first log entry, once Raft has accepted it.
     pub(super) entry: Option<Position>,
 }
 
@@ -101,26 +102,30 @@ impl<N> Managed<N> {
 }
 
 impl<M: Replicated> Managed<OnRaft<M>> {
-    /// As [`Machine::admit_message`], for a message of an outer layer that only the replicas of this group may send.
+    /// Like [`Machine::admit_message`], for a message of an outer layer that only replicas of this group may
+    /// send.
     #[allow(dead_code, reason = "each outer layer is a feature")]
     pub(crate) fn admit_replica(&mut self, from: NodeId, origin: Option<Origin>) -> bool {
         self.0.applier.raft.admit_sender(from, origin, None)
     }
 
-    /// The machine, while this replica leads. Change only what is not durable.
+    /// The machine, while this replica leads. Changes made through this are not replicated, so touch only
+    /// volatile state.
     #[cfg(feature = "saga")]
     pub(crate) fn machine_mut(&mut self) -> Option<&mut M> {
         self.0.leadership.as_mut().map(|life| &mut life.machine)
     }
 
-    /// Sets whether this replica has yielded, and so reports no priority.
+    /// Sets whether this replica has recently given up the leadership because its calls kept failing (see
+    /// `yielding.rs`). If so, it hides its election priority, so that the leadership is not handed straight
+    /// back.
     #[cfg(any(feature = "commit", feature = "saga"))]
     pub(crate) fn set_yielded(&mut self, has_yielded: bool) {
         self.0.applier.hides_priority = has_yielded || self.0.corrupt || self.0.is_retiring();
     }
 }
 
-/// The items of [`Machine`] that a wrapper shares with `$node`.
+/// Implements the items of [`Machine`] that `Managed` simply forwards to the wrapped `$node`.
 macro_rules! like {
     ($node:ty) => {
         type Config = <$node as Machine>::Config;
@@ -198,7 +203,8 @@ impl<M: Machine<Message: Clone>, C: PartialEq> Machine for Managed<GroupClient<M
     }
 }
 
-/// The input for the wrapped node, or else the request.
+/// Returns a request as `Err`, for the wrapper to handle, and any other input as `Ok`, converted for the
+/// wrapped node.
 fn split<N: Machine, R>(input: Input<N::Message, N::Timer, R, N::Entry>) -> Result<InputOf<N>, R> {
     match input {
         Input::Start => Ok(Input::Start),
@@ -249,10 +255,12 @@ impl<M: Replicated> OnRaft<M> {
             self.applier.request(request, cx);
             return self.process_events(cx);
         };
+        // A refusal only says that nothing changed, so it need not wait for an fsync.
         cx.notify_immediate(Notice::Refused { id, reason: Refusal::MemberChange(reason) });
     }
 
-    /// Answers a change of the members whose entry is committed, or whose leader has stepped down.
+    /// Answers a pending membership change once its entry is committed, or once we no longer lead the term
+    /// that proposed it.
     pub(super) fn continue_order(&mut self, cx: &mut impl Context<Self>) {
         let Some(Order { id, entry: Some(Position { term, index }) }) = self.order else { return };
         let (raft, is_leader) = (self.raft(), self.is_leader_in(term));
@@ -261,6 +269,7 @@ impl<M: Replicated> OnRaft<M> {
             cx.notify(Notice::Done { id });
         } else if !is_leader {
             self.order = None;
+            // `Interrupted` only says that the result is unknown, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Interrupted { id });
         }
     }

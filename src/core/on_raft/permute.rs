@@ -4,7 +4,7 @@ use super::{OnRaft, Replicated};
 use crate::id::{Permutation, Permute};
 use crate::ledger::Output;
 
-/// The renaming must map replicas to replicas, and keep the id of the machine.
+/// The permutation must map replicas to replicas, and must leave the machine's id unchanged.
 impl<M> Permute for OnRaft<M>
 where
     M: Replicated<Cell: Permute, Entry: Permute, Message: Permute + Clone, Notice: Permute + Clone> + Permute,

@@ -1,4 +1,5 @@
-//! A damaged disk: a new snapshot from memory replaces the chunks and entries that cannot be read.
+//! Repairs a corrupt disk. If log entries or snapshot chunks cannot be read, we write a new snapshot from the
+//! image in memory, which makes them unnecessary.
 
 use core::time::Duration;
 
@@ -9,7 +10,8 @@ use crate::machine::Context;
 use crate::raft::Index;
 use crate::raft::lagging::SnapshotReason;
 
-/// The time between two snapshots for a repair. One that fails would otherwise be repeated at once.
+/// The minimum time between two repair snapshots. Without it, a snapshot that fails would be retried in a
+/// tight loop.
 const REPAIR_PAUSE: Duration = Duration::from_secs(4);
 
 impl<M: Replicated> OnRaft<M> {
@@ -21,10 +23,12 @@ impl<M: Replicated> OnRaft<M> {
         self.process_events(cx);
     }
 
-    /// Begins a snapshot, once the image has all that is damaged.
+    /// Starts a repair snapshot once we have applied everything that is unreadable on disk, so that the
+    /// snapshot covers it.
     pub(super) fn continue_repair(&mut self, cx: &mut impl Context<Self>) {
         let is_due = self.raft().is_repaired_by(self.applier.applied.index) && cx.now() >= self.next_repair;
-        // An image that may be wrong must not replace the log that could rebuild it.
+        // If `corrupt` is set, the image may be wrong. Don't snapshot it, because that would discard the log
+        // from which it could be rebuilt.
         if is_due && !self.corrupt && self.applier.compact(SnapshotReason::Disk, cx.now()) {
             self.next_repair = cx.now().after(REPAIR_PAUSE);
             self.take_events(cx);

@@ -61,9 +61,11 @@ impl<M: Replicated> Machine for OnRaft<M> {
     }
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Self::Message) -> bool {
-        // The machine's own peers are no members of the group.
+        // Only Raft messages get the group's identity check. The machine's own peers, such as participants,
+        // are not members of the group.
         let Message::Raft(message) = message else { return true };
-        // The report of a level may precede the registration of either replica.
+        // Let level reports through unchecked, because they can arrive before the two replicas have
+        // registered with each other.
         reported_level::<M>(message).is_some() || self.applier.raft.admit_message(from, origin, message)
     }
 
@@ -79,7 +81,8 @@ impl<M: Replicated> Machine for OnRaft<M> {
         match input {
             Input::Start => self.applier.step(Input::Start, cx),
             Input::Message { from, message } => match message {
-                // Otherwise two such replicas would pass the leadership back and forth.
+                // Decline a leadership transfer if we could not run the machine. We would only transfer it
+                // again, and two such replicas would pass it back and forth.
                 Message::Raft(raft::Message::TimeoutNow { .. }) if self.corrupt || self.is_retiring() => {}
                 Message::Raft(message) => self.on_raft_message(from, message, cx),
                 Message::Inner(_) if self.is_retiring() => {}
@@ -96,7 +99,8 @@ impl<M: Replicated> Machine for OnRaft<M> {
                 }
             }
             Input::Timer(Timer::Inner(_)) if self.is_retiring() => {}
-            // Never refuse a timer, even when busy: it would not expire again.
+            // Always deliver a timer, even when we are over the limits. A dropped timer would never fire
+            // again.
             Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
             Input::Loaded { log, from, entries } => {
                 self.applier.step(Input::Loaded { log, from, entries }, cx);
@@ -146,15 +150,17 @@ impl<M: Replicated> OnRaft<M> {
         self.pending_steps() >= self.config.max_pending_steps
     }
 
-    /// Whether the uncommitted records leave no room for new work. A step may have several entries, so those count too.
+    /// Whether Raft's uncommitted entries have reached `max_bytes`, or nearly the limit on their number. The
+    /// number needs its own check, because one step can produce several entries.
     fn is_log_full(&self, max_bytes: usize) -> bool {
         let (entries, bytes) = self.raft().unfinished();
         let max_entries = self.raft().config().max_uncommitted_entries.saturating_sub(SPARE);
         bytes >= max_bytes || entries >= max_entries.max(1) as u64
     }
 
-    /// Messages mostly finish work that was accepted. They have room beyond both limits, or a long burst of requests would let that
-    /// work time out.
+    /// Whether the machine may handle another message. Messages mostly finish work that was already accepted,
+    /// so they get about twice the limits of requests. Otherwise a long burst of requests would crowd them
+    /// out, and that work would time out.
     fn has_room_for_messages(&self) -> bool {
         let spare_bytes = self.config.max_uncommitted_bytes.max(self.raft().config().max_command_bytes);
         let max_bytes = self.config.max_uncommitted_bytes.saturating_add(spare_bytes);
@@ -163,6 +169,7 @@ impl<M: Replicated> OnRaft<M> {
     }
 
     fn on_request(&mut self, request: M::Request, cx: &mut impl Context<Self>) {
+        // Both refusals only say that nothing changed, so they need not wait for an fsync.
         if self.leadership.is_none() || self.is_retiring() {
             let leader = self.raft().leader().filter(|leader| *leader != self.raft().id());
             cx.notify_immediate(Notice::NotLeader { request, leader });
@@ -183,7 +190,8 @@ impl<M: Replicated> OnRaft<M> {
         leadership.machine.step(input, &mut gather);
         let (commands, outputs) = gather.finish();
         if commands.is_empty() {
-            // Timers may expire for ever without a majority. Beyond three times the limit, the machine restarts.
+            // Timers keep firing even if we cannot reach a majority, so held-back outputs could pile up
+            // without limit. At about three times `max_pending_steps`, drop them by restarting the machine.
             if leadership.pending.len() / 3 > self.config.max_pending_steps {
                 self.end_leadership(cx);
             } else if !outputs.is_empty() {
@@ -192,11 +200,13 @@ impl<M: Replicated> OnRaft<M> {
             return;
         }
         if commands.iter().any(|change| Encoding::Postcard.encode(change).is_err()) {
+            // The step is dropped, so the notice claims nothing durable and need not wait for an fsync.
             cx.notify_immediate(Notice::UnreadableRecord);
             return self.end_leadership(cx);
         }
         if !self.propose(commands, outputs, cx) {
-            // The machine has stepped, but its records are lost: the leadership ends as if by a crash.
+            // The machine has already changed its state, but Raft refused the records. Discard the machine,
+            // as a crash would. It is recovered from the committed log later.
             self.end_leadership(cx);
         }
     }
@@ -219,15 +229,18 @@ impl<M: Replicated> OnRaft<M> {
     /// Processes all events of Raft, and the inputs of the machine that follow from them.
     pub(super) fn process_events(&mut self, cx: &mut impl Context<Self>) {
         let mut inputs = VecDeque::new();
-        // Begin at most one leadership in a step. Otherwise one whose first proposal is refused would begin again for
-        // ever.
+        // Start the machine at most once per call. Otherwise, if Raft refuses its first proposal, we would
+        // stop and restart it in an endless loop.
         let mut may_begin = self.leadership.is_none();
         loop {
-            // Before outputs are released: under another leader, committed entries are not this leadership's proposals.
+            // Check this before releasing outputs. Once another node leads, the entries committed at the
+            // indices that we wait for may be that leader's and not ours.
             if self.leadership.as_ref().is_some_and(|leadership| !self.is_leader_in(leadership.term)) {
                 self.end_leadership(cx);
             }
-            // A notice of new members shifts the proposals that they have overtaken. A level that these members allow is not one of them.
+            // Drain Raft's events before proposing a level. A `MembersChanged` event shifts the indices that
+            // pending steps wait for (see `shift_commits`), and must not shift a proposal made after that
+            // change.
             self.take_events(cx);
             self.raise_level(cx);
             self.take_events(cx);
@@ -263,6 +276,7 @@ impl<M: Replicated> OnRaft<M> {
             Event::Notice(notice, release) => return self.on_raft_notice(notice, release, cx),
             Event::Applied(_) | Event::Restored if self.applier.state.is_consistent => return,
             Event::Applied(_) | Event::Restored => "a committed record does not fit those before it",
+            // The notice only reports a failure, so it need not wait for an fsync.
             Event::SaveFailed => return cx.notify_immediate(Notice::SnapshotFailed),
             Event::RestoreFailed(_) => "a snapshot of the records cannot be decoded",
         };
@@ -303,7 +317,8 @@ impl<M: Replicated> OnRaft<M> {
                 let Some(Order { id, .. }) = self.order.take() else { return };
                 Notice::Refused { id, reason }
             }
-            // `step_machine` knows the answers to proposals.
+            // Ignore the rest, including the answers to our proposals: `propose` has already seen whether
+            // Raft accepted them.
             _ => return,
         };
         cx.emit(Effect::Notify { notice, release });
@@ -314,12 +329,14 @@ impl<M: Replicated> OnRaft<M> {
         self.change_waits(Wait::Read, next);
     }
 
-    /// Lets the steps that wait for `from` wait for `to`. Returns whether there are any.
+    /// Changes the wait of every pending step that waits for `from` to `to`, and returns whether there was
+    /// any.
     fn change_waits(&mut self, from: Wait, to: Wait) -> bool {
         self.leadership.as_mut().is_some_and(|leadership| leadership.change_waits(from, to))
     }
 
-    /// Releases the outputs of the oldest steps, as far as they are committed or confirmed.
+    /// Releases the outputs of the pending steps, oldest first, up to the first one that still waits for a
+    /// commit or a read.
     fn release_outputs(&mut self, inputs: &mut VecDeque<InputOf<M>>, cx: &mut impl Context<Self>) {
         let Some(leadership) = &mut self.leadership else { return };
         while let Some(outputs) = leadership.pop_released(self.applier.applied.index) {
@@ -343,10 +360,11 @@ impl<M: Replicated> OnRaft<M> {
         self.raft().is_leader() && self.raft().term() == term
     }
 
-    /// Whether this replica leads and has applied all that was proposed. Then an entry of its own term is committed, and no
-    /// earlier proposal can still be committed later.
+    /// Whether we may recover and start the machine: we lead, and have applied the whole log, which ends with
+    /// an entry of our own term. The image is then complete, because no earlier proposal can still be
+    /// committed later.
     fn can_begin_leadership(&self) -> bool {
-        // During a transfer, Raft would refuse the first records.
+        // During a leadership transfer Raft refuses proposals, so the machine would lose its first records.
         if self.is_retiring() || self.raft().transfer_target().is_some() {
             return false;
         }
@@ -372,8 +390,8 @@ impl<M: Replicated> OnRaft<M> {
         }
     }
 
-    /// The machine cannot recover from what is committed, so it never runs here again. The application is notified
-    /// once.
+    /// Gives up on running the machine, because it cannot be recovered from the committed records. The
+    /// replica keeps voting and storing entries. The application is notified only the first time.
     pub(super) fn mark_corrupt(&mut self, corrupt: RecoverError, cx: &mut impl Context<Self>) {
         if !self.corrupt {
             (self.corrupt, self.applier.hides_priority) = (true, true);
@@ -382,8 +400,9 @@ impl<M: Replicated> OnRaft<M> {
         self.end_leadership(cx);
     }
 
-    /// Offers the leadership to the other voters in turn. Stepping down is not enough: this replica may have the longest log,
-    /// and then no other one can be elected until it has received that log.
+    /// Transfers the leadership away from a replica that cannot run the machine, trying the other voters in
+    /// turn. Just stepping down is not enough: we may have the longest log, and then nobody else can be
+    /// elected until we have replicated it.
     fn hand_over(&mut self, cx: &mut impl Context<Self>) {
         let raft = self.raft();
         if !raft.is_leader() || raft.transfer_target().is_some() {
@@ -400,6 +419,7 @@ impl<M: Replicated> OnRaft<M> {
 
     pub(super) fn end_leadership(&mut self, cx: &mut impl Context<Self>) {
         if let Some(leadership) = self.leadership.take() {
+            // The notice only says that the machine has stopped, so it need not wait for an fsync.
             cx.notify_immediate(Notice::LeadershipLost { term: leadership.term });
         }
     }
@@ -417,8 +437,8 @@ impl<M: Replicated> Host<ChangeOf<M>> for OnRaft<M> {
     }
 }
 
-/// This layer ignores the applied index: the latest snapshot and the log are replayed, and each new leader's machine emits
-/// the notices that it emits after a crash.
+/// `_applied` is ignored. A replica replays its latest snapshot and its log, and each new leader's machine
+/// repeats the notices that it would repeat after a crash.
 impl<M: Replicated> Recover for OnRaft<M> {
     fn recover(
         member: Member<M::Config>,

@@ -1,4 +1,4 @@
-//! The records of the machine on the disk of a stopped replica.
+//! Reads the machine's records from the disk of a stopped replica.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,8 @@ use crate::replicated::codec::take_parts;
 
 const BAD_SNAPSHOT: RecoverError = RecoverError::Inconsistent("a snapshot of the records cannot be decoded");
 
-/// The snapshot with the whole log applied. A disk does not show which of its entries are committed.
+/// Rebuilds the machine's image by applying the whole stored log to the stored snapshot. The result may
+/// include uncommitted entries, because the disk does not record the commit index.
 ///
 /// # Errors
 /// The store is damaged, or belongs to another kind of node.
@@ -20,7 +21,8 @@ pub fn stored_image<M: Replicated>(
     let Some(Cell::Identity { owner, voters }) = stored.cell(IDENTITY)? else {
         return Err(RecoverError::Missing(IDENTITY));
     };
-    // Only Raft knows which entries count: a crash may have left obsolete ones behind a received snapshot.
+    // Let Raft's recovery find the last valid index. A crash just after installing a snapshot can leave
+    // obsolete entries in the log, which we must not apply.
     let member = raft::Member { me: owner.node, config: raft::Config::new(owner.cluster, voters).into() };
     let last = Raft::<ChangeOf<M>>::recover(member, stored, 0)?.last().index;
 

@@ -1,7 +1,10 @@
-//! Leadership transfer away from a leader whose calls keep failing, for adapters. Raft sees no fault in such a leader.
+//! Lets a leader whose calls to an outside system keep failing *yield*: transfer the leadership, in case
+//! another replica can reach that system. Raft would not do this by itself, because the leader still reaches
+//! its followers. Used by the adapters for transactions and sagas.
 //!
-//! **The leadership moves along the ring of node ids**, so it reaches every responsive voter before it returns to one. The target of
-//! the calls may be down for all replicas, so each replica yields only seldom.
+//! **The leadership moves to the next higher node id, wrapping around**, so it reaches every responsive voter
+//! before it returns to one. The outside system may be down for all replicas, so each replica yields at most
+//! once per `PAUSE`.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -10,21 +13,23 @@ use crate::id::{NodeId, RequestId};
 use crate::raft::Term;
 use crate::time::Time;
 
-/// The id of the transfer. The requests of operators count from 1.
+/// The request id of our leadership transfer. It cannot collide with operators' requests, whose ids start at
+/// 1.
 pub(crate) const YIELD: RequestId = RequestId(0);
-/// The least time between two leaderships that one replica gives up.
+/// The minimum time before a replica that has yielded the leadership does so again.
 pub(crate) const PAUSE: Duration = Duration::from_secs(600);
 
-/// Decides when a replica yields, and to whom. `K` names what it calls. The adapter finishes its running work, and requests the transfer.
+/// Decides when a leader yields, and to whom. `K` identifies an outside system that it calls. The adapter is
+/// responsible for finishing its running work and requesting the transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Yielding<K> {
     me: NodeId,
-    /// How long the calls of one key must only fail.
+    /// How long the calls to one system must fail, without any success, before we yield.
     patience: Duration,
-    /// The keys whose last call has failed, and the time of the first such call in a row.
+    /// The systems whose last call failed, each with the time of the first failure in the current streak.
     failing_since: BTreeMap<K, Time>,
     paused_until: Time,
-    /// The last transfer. It has failed if this replica still leads in that term.
+    /// The term and the target of our last transfer. If we still lead in that term, the transfer has failed.
     last_transfer: Option<(Term, NodeId)>,
 }
 
@@ -33,7 +38,8 @@ impl<K: Ord> Yielding<K> {
         Self { me, patience, failing_since: BTreeMap::new(), paused_until: Time::ZERO, last_transfer: None }
     }
 
-    /// Notes the result of a call. Returns whether its key has only failed for too long.
+    /// Records the result of a call to `key`. Returns whether its calls have now failed continuously for at
+    /// least `patience`.
     pub(crate) fn note(&mut self, key: K, has_failed: bool, now: Time) -> bool {
         if !has_failed {
             self.failing_since.remove(&key);
@@ -42,29 +48,33 @@ impl<K: Ord> Yielding<K> {
         now >= self.failing_since.entry(key).or_insert(now).after(self.patience)
     }
 
-    /// Call it when a leadership begins.
+    /// Clears the failure streaks. Call it when a leadership begins, so that old failures do not count.
     pub(crate) fn forget_failures(&mut self) {
         self.failing_since.clear();
     }
 
-    /// The next leader among Raft's `successors`, if the leader of `term` may yield now.
+    /// Picks the next leader among Raft's `successors`. Returns `None` if we, as the leader of `term`, may
+    /// not yield now or have nobody left to try.
     pub(crate) fn target(&self, term: Term, successors: &[NodeId], now: Time) -> Option<NodeId> {
         let distance = |node: &NodeId| node.0.wrapping_sub(self.me.0);
         let successors = successors.iter().copied();
         if now >= self.paused_until {
             return successors.min_by_key(distance);
         }
-        // After a failed transfer, the rest of the ring is tried without a pause.
+        // We have yielded recently, so we may go on only if that transfer failed, and we still lead the same
+        // term. In that case try the successors after the failed one, without waiting for the pause.
         let (_, failed) = self.last_transfer.filter(|(at, _)| *at == term)?;
         successors.filter(|node| distance(node) > distance(&failed)).min_by_key(distance)
     }
 
-    /// Whether this replica has yielded lately. Its priority must not bring the leadership back meanwhile.
+    /// Whether this replica has yielded within the last `PAUSE`. During that time it must hide its election
+    /// priority, or the leadership would come straight back.
     pub(crate) fn has_yielded(&self, now: Time) -> bool {
         now < self.paused_until
     }
 
-    /// The transfer to a [target](Self::target) is requested.
+    /// Records that the adapter has requested a transfer to the [target](Self::target) `to`, and starts the
+    /// pause.
     pub(crate) fn transferring(&mut self, term: Term, to: NodeId, now: Time) {
         self.last_transfer = Some((term, to));
         self.paused_until = now.after(PAUSE);

@@ -16,7 +16,9 @@ use crate::id::{LogId, NodeId, RequestId};
 use crate::on_raft::{self, forwarding::Attempt};
 use crate::raft::MemberChange;
 
-/// Work in any [`Encoding`](crate::wire::Encoding). The log retains finished work, so a replica must read it whatever its type was.
+/// Work that is already encoded, in any [`Encoding`](crate::wire::Encoding). The log holds it as bytes
+/// because it keeps the work of finished transactions, and a replica must be able to read the log even after
+/// the work's type has changed.
 pub type Packed = Vec<u8>;
 
 /// The configuration of a replica, apart from Raft's.
@@ -24,24 +26,28 @@ pub type Packed = Vec<u8>;
 pub struct HostedConfig {
     /// The id of the coordinator on the group.
     pub coordinator: NodeId,
-    /// Its members lack the shared resources, whose ids follow from the log.
+    /// The two-phase commit configuration. Its `members` omit the shared resources, whose ids are assigned
+    /// from the catalog in the log at recovery.
     pub config: commit::Config,
     /// The names of the shared resources.
     pub shared: Vec<String>,
     /// The remote resources, and how transactions run.
     pub roster: Roster,
     pub limits: CallLimits,
-    /// Differs between all starts. That of the first leader becomes the prefix of the branches.
+    /// A random number that differs on every process start. It identifies this process when forwarding
+    /// requests, and the first leader's number becomes the store number in all branch ids.
     pub random: u64,
     /// How long a request waits until a leader has accepted it.
     pub leader_timeout: Duration,
-    /// How long a stopping leader finishes its transactions, before it hands over.
+    /// How long a leader that is shutting down tries to finish its transactions before it transfers the
+    /// leadership.
     pub drain_timeout: Duration,
     /// The most bytes of a request that fit into a message.
     pub max_question_bytes: usize,
 }
 
-/// Counts the leaderships of a replica since its start. One term can have several.
+/// Identifies one leadership of a replica, counted since the process started. The Raft term would not do,
+/// because the machine can be restarted within a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaderEpoch(pub(super) u64);
 
@@ -57,7 +63,7 @@ pub enum Question {
 pub enum Request {
     /// Answered by [`Notice::Answer`].
     Ask(RequestId, Question),
-    /// The end of something that a notice of this leadership has asked for.
+    /// The result of a call, listing or report that a notice of the given leadership asked for.
     Progress(LeaderEpoch, Progress),
     LimitPrepared {
         resource: String,
@@ -76,11 +82,12 @@ pub enum Request {
         log: LogId,
         index: u64,
     },
-    /// A clean stop has begun. Answered by [`on_raft::Notice::Retired`].
+    /// Starts a graceful shutdown. Answered by [`on_raft::Notice::Retired`].
     Drain,
 }
 
-/// The arguments of the dispatcher's methods with these names.
+/// The result of something that the driver did for us. Each variant holds the arguments for the `Dispatcher`
+/// method of the same name.
 #[derive(Debug)]
 pub enum Progress {
     Returned { slot: Slot, tx: TxId, call: Call<Packed>, result: Result<CallSuccess, CallFailure> },
@@ -88,7 +95,8 @@ pub enum Progress {
     Reported(AfterReport),
 }
 
-/// What the driver must do, in this order: see [`hosted::Action`].
+/// Something that the driver must do. It handles the notices in order. See [`hosted::Action`] for their
+/// meaning.
 #[derive(Debug)]
 pub enum Notice {
     Call {
@@ -118,7 +126,8 @@ pub enum Timer {
     Tick,
 }
 
-/// A message of two-phase commit is encoded as if the coordinator ran alone. So one resource can serve both kinds.
+/// A two-phase commit message, or a message between replicas. The former is encoded exactly as for an
+/// unreplicated coordinator, so one remote resource can serve both kinds.
 pub type Message<W> = Stored<commit::Message<W>, PeerMessage>;
 
 /// A message between replicas.
@@ -126,7 +135,7 @@ pub type Message<W> = Stored<commit::Message<W>, PeerMessage>;
 pub enum PeerMessage {
     Group(on_raft::MessageOf<SharedHost>),
     Ask(Attempt, Question),
-    /// The leader runs the attempt. Its answer follows.
+    /// The leader has accepted the forwarded request, and will send `Answered` later.
     Accepted(Attempt),
     /// The leader has not run the attempt, and never will.
     Declined(Attempt),
@@ -142,7 +151,8 @@ mod tests {
     use crate::raft::Term;
     use crate::wire;
 
-    /// These types are not exported, so `tests/golden` cannot pin them. Never change the bytes.
+    /// These types are not exported, so `tests/golden` cannot check their encoding. Replicas on different
+    /// releases exchange these bytes, so they must never change.
     #[test]
     fn the_bytes_between_replicas_are_pinned() {
         let attempt = Attempt { run: 7, number: 8, term: Term(9) };

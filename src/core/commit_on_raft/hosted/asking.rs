@@ -1,10 +1,12 @@
 //! Request forwarding: any replica accepts a request, and the leader runs it at most once.
 //!
-//! A transaction may wait long for a resource. So the leader confirms a request before it answers. The request then leaves the window of
-//! the [`Forwarder`], and transactions with a slow resource do not hold up the others.
+//! A transaction may wait a long time for a resource. So the leader first replies `Accepted`, and sends the
+//! answer later. An accepted request no longer counts against the [`Forwarder`]'s limit on requests in
+//! flight, so transactions on a slow resource do not hold up the others.
 //!
-//! **All answers are immediate**, so a hung disk delays none. An outcome rests on committed entries, which a majority has stored. Any
-//! other answer states that nothing has changed, or that nothing is known.
+//! **No answer waits for an fsync**, so a hung disk cannot delay one. This is why each `send_immediate` and
+//! `notify_immediate` of an answer here is safe: an outcome is based on committed entries, which a majority
+//! has already stored, and any other answer only says that nothing has changed or that nothing is known.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -17,23 +19,26 @@ use crate::machine::Context;
 use crate::on_raft::forwarding::{Attempt, Expiry, Forwarder, PendingRequest, Target};
 use crate::time::Time;
 
-/// How long a request waits for its answer once its leader is replaced or gone. A leader that has stepped down still answers.
+/// How much longer an accepted request waits for its answer once its leader is replaced or unknown. A leader
+/// that has stepped down still answers.
 const GRACE: Duration = Duration::from_secs(1);
-/// An upper bound for the encoded lengths of a name and of its work.
+/// An upper bound on the two length prefixes that encode a branch's name and work.
 const LENGTHS_BYTES: usize = 20;
 
-/// The replica that waits for an answer.
+/// Who waits for an answer: our own application, or another replica that forwarded the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Caller {
     Own(RequestId),
     Other(NodeId, Attempt),
 }
 
-/// The requests of this replica's application, except those that it runs itself. The driver bounds their number.
+/// The requests of this replica's application that wait for a leader or were forwarded to one. The driver
+/// limits their number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Asking {
     forwarder: Forwarder<(RequestId, Question)>,
-    /// The requests that another replica runs, and when their callers stop waiting.
+    /// The requests that a remote leader has accepted, each with the time at which we give up waiting for the
+    /// answer.
     accepted: BTreeMap<Attempt, (RequestId, Time)>,
 }
 
@@ -58,19 +63,22 @@ impl Question {
         }
     }
 
-    /// The most vote timeouts until the leader answers: two for a place, three for each vote, and one for the outcome.
+    /// The longest that the leader can take to answer, in vote timeouts: two waiting for admission, three for
+    /// each vote, and one for carrying out the outcome.
     fn periods(&self) -> u32 {
         let Self::Run(branches) = self else { return 0 };
         u32::try_from(branches.len()).unwrap_or(u32::MAX).saturating_add(1).saturating_mul(3)
     }
 }
 
-/// At the replica that is asked.
+/// The side of the replica that receives a request from its application.
 impl<W: Work> Replica<W> {
     pub(super) fn ask(&mut self, id: RequestId, question: Question, cx: &mut impl Context<Self>) {
         let bytes = question.size_bytes();
         let limit = self.hosted_config.max_question_bytes;
-        // Also at the leader, so that a result does not depend on the node.
+        // Enforce the message size limit even if we are the leader and need not forward the request, so that
+        // the result does not depend on which replica is asked. The refusal changes nothing, so it need not
+        // wait for an fsync.
         if bytes > limit {
             return cx.notify_immediate(Notice::Answer(id, Err(Error::Refused(Refusal::TooLarge { limit }))));
         }
@@ -93,7 +101,7 @@ impl<W: Work> Replica<W> {
         }
         while let Some((attempt, pending)) = self.asking.forwarder.next_attempt(target) {
             let (_, question) = &pending.request;
-            // Immediate: the request depends on nothing that this replica has stored.
+            // The request says nothing about our durable state, so it need not wait for an fsync.
             cx.send_immediate(target.leader, Stored::Adapter(PeerMessage::Ask(attempt, question.clone())));
         }
     }
@@ -116,9 +124,10 @@ impl<W: Work> Replica<W> {
         result: Result<Answer, Error>,
         cx: &mut impl Context<Self>,
     ) {
-        // The confirmation may be lost.
+        // The `Accepted` message may have been lost or overtaken, so treat the answer as implying it.
         self.on_accepted(attempt, cx.now());
         if let Some((id, _)) = self.asking.accepted.remove(&attempt) {
+            // Answers need not wait for an fsync (see the module header).
             cx.notify_immediate(Notice::Answer(id, result));
         }
     }
@@ -131,6 +140,8 @@ impl<W: Work> Replica<W> {
                 Expiry::Unsent => Error::NoLeader,
                 Expiry::Unanswered => Error::Unknown { tx: None },
             };
+            // Timeouts, here and below, claim nothing about our durable state, so they need not wait for an
+            // fsync.
             cx.notify_immediate(Notice::Answer(id, Err(error)));
         }
         self.asking.accepted.retain(|attempt, (id, deadline)| {
@@ -150,7 +161,7 @@ impl<W: Work> Replica<W> {
     }
 }
 
-/// At the leader.
+/// The side of the leader, which executes the requests.
 impl<W: Work> Replica<W> {
     pub(super) fn on_ask(
         &mut self,
@@ -163,7 +174,8 @@ impl<W: Work> Replica<W> {
         if !is_member || !self.deduplicator.admit(from, attempt) {
             return;
         }
-        // Immediate: after a crash this replica never leads the attempt's term again, so both replies remain true.
+        // Neither reply needs an fsync. If we crash, we never lead the attempt's term again, so we cannot
+        // execute a declined attempt later, or an accepted one twice.
         if self.is_accepting() {
             cx.send_immediate(from, Stored::Adapter(PeerMessage::Accepted(attempt)));
             self.accept(Caller::Other(from, attempt), question, cx);
@@ -187,6 +199,8 @@ impl<W: Work> Replica<W> {
     }
 
     pub(super) fn answer(caller: Caller, result: Result<Answer, Error>, cx: &mut impl Context<Self>) {
+        // Answers need not wait for an fsync: an outcome is already committed on a majority, and other
+        // answers promise nothing durable.
         match caller {
             Caller::Own(id) => cx.notify_immediate(Notice::Answer(id, result)),
             Caller::Other(node, attempt) => {

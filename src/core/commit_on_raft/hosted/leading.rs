@@ -21,12 +21,15 @@ use crate::wire::{self, Encoding};
 pub(super) struct Leading {
     dispatcher: Dispatcher<Packed>,
     roster: Arc<Roster>,
-    /// The requests for the host, in order. They remain here while the log has no room. Each belongs to a caller or a branch.
+    /// The requests that wait to be passed to the host, in order. They stay here while the Raft log is full.
+    /// The queue is bounded, because each entry belongs to a waiting caller or to a branch.
     pub(super) backlog: VecDeque<Request<Packed>>,
-    /// Each replica bounds the number of its own.
+    /// Who waits for the answer to each accepted request. This is bounded, because each replica limits its
+    /// own callers.
     pub(super) callers: BTreeMap<RequestId, Caller>,
     last_id: RequestId,
-    /// The leader accepts no request, and transfers its leadership at this time at the latest.
+    /// Set once we have decided to give up the leadership (see `yielding.rs`). We then accept no new
+    /// requests, and start the transfer at this time at the latest.
     pub(super) yields_at: Option<Time>,
 }
 
@@ -37,7 +40,8 @@ impl Leading {
         }
     }
 
-    /// Begins to answer a question. After an error, nothing has changed.
+    /// Accepts a request from `caller`, and queues it for the host or for admission. If this returns an
+    /// error, nothing has changed.
     pub(super) fn accept<W: Work>(
         &mut self,
         caller: Caller,
@@ -67,14 +71,15 @@ impl Leading {
     }
 }
 
-/// Whether `work` can be sent to a remote resource. The work of a shared one is decoded by its call, which reports the error.
+/// Whether `work` can be decoded and sent to `node`, if that is a remote resource. Work for a shared resource
+/// always passes, because it is decoded when the resource is called, and that call reports any error.
 fn is_deliverable<W: Work>(node: NodeId, work: &[u8]) -> bool {
     Slot::of(node).is_some() || Encoding::decode::<W>(work).is_ok_and(|work| wire::check(&work).is_ok())
 }
 
 impl<W: Work> Replica<W> {
     pub(super) fn begin_leading(&mut self) {
-        // The leadership may have ended in the step that began it.
+        // The leadership may already have ended again, within the step that produced `LeadershipGained`.
         let Some(host) = self.group.node().machine() else { return };
         let catalog = host.0.catalog();
         let mut roster = self.hosted_config.roster.clone();
@@ -106,7 +111,8 @@ impl<W: Work> Replica<W> {
         self.leading = Some(leading);
     }
 
-    /// Each caller gets what is known of its request.
+    /// Shuts down the dispatcher when the leadership ends. Each caller gets the outcome of its request if
+    /// that is known, and an error otherwise.
     pub(super) fn end_leading(&mut self, cx: &mut impl Context<Self>) {
         self.dispatch(Dispatcher::stop, cx);
         let Some(ended) = self.leading.take() else { return };
@@ -120,7 +126,9 @@ impl<W: Work> Replica<W> {
         self.dispatch(|dispatcher, out| dispatcher.on_notice(notice, now, out), cx);
     }
 
-    /// The log has no room. A new transaction is refused; any other request waits. Returns whether later requests may be tried.
+    /// Handles a request that the group refused because too much is uncommitted. A new transaction fails as
+    /// busy, and any other request goes back to the front of the backlog. Returns whether we may go on with
+    /// the backlog.
     pub(super) fn on_full(&mut self, request: Request<Packed>, cx: &mut impl Context<Self>) -> bool {
         use coordinator::Request::{Begin, BeginInOrder};
 
@@ -141,7 +149,8 @@ impl<W: Work> Replica<W> {
         progress: Progress,
         cx: &mut impl Context<Self>,
     ) {
-        // This dispatcher would take an earlier leadership's result for that of its own call.
+        // The result belongs to a leadership that has ended. Keep it away from the current dispatcher, which
+        // could mistake it for the result of its own call for the same branch.
         if leader_epoch != self.leader_epoch || self.leading.is_none() {
             return self.abort_late_prepare(leader_epoch, &progress, cx);
         }
@@ -157,7 +166,9 @@ impl<W: Work> Replica<W> {
         self.dispatch(step, cx);
     }
 
-    /// The result of this abort is late too, and so is ignored. After a failure, the scan removes the branch.
+    /// Aborts a branch whose prepare returned after its leadership had ended, so that it releases its locks.
+    /// The header of `hosted.rs` explains why that is safe. The abort carries the old `leader_epoch`, so its
+    /// own result is ignored. If it fails, the scan removes the branch later.
     fn abort_late_prepare(
         &self,
         leader_epoch: LeaderEpoch,
@@ -200,12 +211,14 @@ impl<W: Work> Replica<W> {
                 let is_survey = leading.dispatcher.is_surveying(owner.slot);
                 cx.notify(Notice::List { leader_epoch, resource, owner, is_survey });
             }
-            // The successor finishes these transactions.
+            // Don't report unfinished transactions when a leadership ends, because the next leader finishes
+            // them.
             Action::Report(Event::Unfinished { .. }) => {}
             Action::Report(event) => cx.notify(Notice::Report(event)),
             Action::Reported(step) => cx.notify(Notice::Reported(leader_epoch, step)),
             Action::Answer(id, result) => {
-                // A transaction that still waited for a place has not begun. But only the dispatcher has stopped, not the node.
+                // The dispatcher fails a transaction that still waited for admission with `Stopped`. Here
+                // only the leadership has ended and the node keeps running, so report `Busy` instead.
                 let result =
                     result.map_err(|error| if matches!(error, Error::Stopped) { Error::Busy } else { error });
                 if let Some(caller) = leading.callers.remove(&id) {

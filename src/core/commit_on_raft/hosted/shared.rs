@@ -14,7 +14,7 @@ use crate::versions::RECEIPTS_LEVEL;
 
 type Inner = Host<Packed, Coordinator<Packed>>;
 
-/// See the module.
+/// The `Host` of a coordinator and its shared resources, wrapped so that it can implement `Replicated`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SharedHost(pub(super) Inner);
 
@@ -35,8 +35,10 @@ impl Machine for SharedHost {
         });
         if matches!(input, Input::Request(Request::Participant(_, participant::Request::QueryOutcome { .. })))
         {
-            // The participant writes no second tombstone. With this record the scan's answer waits for a commit in every case,
-            // and never for a read, which may rest on a lease.
+            // The scan may abort a branch based on this answer, so a deposed leader must never produce it. If
+            // the participant already has a tombstone, it writes nothing, and the answer would only wait for
+            // a read, which may rely on a lease and thus on clocks. Rewriting the catalog forces it to wait
+            // for a commit.
             self.0.persist_catalog(cx);
         }
         self.0.step(input, cx);
@@ -51,7 +53,8 @@ impl Recover for SharedHost {
     ) -> Result<Self, RecoverError> {
         let stored = &ByReference(stored);
         let mut catalog = Catalog::load(stored, hosted_config.random)?;
-        // A name that does not fit remains unknown to callers. An error here would stop one leader after the other.
+        // If the catalog has no slot left for a resource, skip it, so that callers get `NoSuchResource`.
+        // Failing recovery instead would take down every leader in turn.
         let slots: Vec<_> =
             hosted_config.shared.iter().filter_map(|name| catalog.assign(name).ok()).collect();
         let mut config = hosted_config.config.clone();
@@ -61,7 +64,8 @@ impl Recover for SharedHost {
             .map(Self)
     }
 
-    /// The worlds of the coordinator and the participant compare the rest.
+    /// Checks only the catalog. The model checks of the plain coordinator and participant cover the rest of
+    /// the durable state.
     fn check_durable_state(&self, image: &Image<Self::Cell, Self::Entry>) -> Result<(), &'static str> {
         let is_equal = Catalog::load(image, 0).is_ok_and(|durable| durable == *self.0.catalog());
         if is_equal { Ok(()) } else { Err("the durable catalog differs") }
@@ -85,7 +89,7 @@ impl Replicated for SharedHost {
     }
 
     fn size_bytes(record: &RecordOf<Self>) -> usize {
-        // Work is bytes, so every record can be encoded.
+        // Work is already plain bytes here, so encoding cannot fail.
         crate::wire::encoded_bytes(record)
     }
 
@@ -99,7 +103,7 @@ impl Replicated for SharedHost {
     }
 }
 
-/// Gives a state without a size one, so that it can become a trait object.
+/// A sized wrapper for a possibly unsized `DurableState`, so that it can be passed as `&dyn DurableState`.
 struct ByReference<'a, S: ?Sized>(&'a S);
 
 impl<V, E, S: DurableState<V, E> + ?Sized> DurableState<V, E> for ByReference<'_, S> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::commit::hosted::{Answer, CallFailure, Error, Status};
 use crate::commit::{Outcome, TxId, coordinator};
 
-/// An [`Answer`] or an [`Error`]. The error of a resource becomes its text.
+/// The serializable form of an [`Answer`] or an [`Error`]. A resource's error is reduced to its text.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
     Committed(TxId),
@@ -43,7 +43,7 @@ impl Verdict {
             Err(Error::WrittenOff(name)) => Self::WrittenOff(name),
             Err(Error::Refused(reason)) => Self::Refused(reason),
             Err(Error::Busy | Error::Stopped | Error::NoLeader) => Self::Busy,
-            // Only a served resource has these.
+            // These cannot occur here, because only the node of a served resource produces them.
             Ok(Answer::Handled) | Err(Error::NotResolved(_)) => Self::Unknown(None),
         }
     }

@@ -6,19 +6,22 @@ use crate::id::NodeId;
 use crate::time::Time;
 
 impl<W: Work> Replica<W> {
-    /// Begins to yield once all scans of a resource have failed for as long as a request waits for a leader.
+    /// Records the result of a scan. Once the scans of one resource have kept failing for `leader_timeout`,
+    /// and another replica can take over, we schedule a leadership transfer.
     pub(super) fn note_scan(&mut self, slot: Slot, has_failed: bool, now: Time) {
         if self.yielding.note(slot, has_failed, now)
             && self.successor(now).is_some()
             && let Some(leading) = &mut self.leading
         {
-            // New requests wait meanwhile, and must still reach the successor in time.
+            // Give running transactions time to finish. New requests are queued meanwhile, so wait at most
+            // half of their timeout, which leaves them time to reach the next leader.
             let wait = self.hosted_config.drain_timeout.min(self.hosted_config.leader_timeout / 2);
             leading.yields_at.get_or_insert(now.after(wait));
         }
     }
 
-    /// The next leader, if the transfer is due. Heartbeats step a leader often enough, so this needs no timer.
+    /// Returns the replica to transfer the leadership to, once a scheduled transfer is due or nothing is left
+    /// in flight. This needs no timer of its own, because heartbeats step a leader often enough.
     pub(super) fn take_due_transfer(&mut self, now: Time) -> Option<NodeId> {
         let leading = self.leading.as_mut()?;
         let is_idle = leading.callers.is_empty() && self.group.node().pending_steps() == 0;
