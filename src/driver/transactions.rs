@@ -14,15 +14,18 @@
 //!
 //! # Where the parts run
 //! A *local* resource is called by the coordinator's process, and needs no socket. A *remote* one is
-//! [served](Setup::serve) by another node. One transaction can have both. The machines of [`commit`](crate::commit)
-//! make every decision: each resource has a participant, and this module only calls what that instructs.
+//! [served](Setup::serve) by another node. One transaction can have both. The machines of
+//! [`commit`](crate::commit) make every decision: each resource has a participant, and this module only makes
+//! the calls that the participant asks for.
 //!
 //! With the feature `raft`, `Setup::replicated` runs the coordinator on several nodes, so that the loss of one blocks nothing.
 //!
 //! # Recovery
-//! After a crash, a prepare without a durable vote is aborted. A branch with a yes vote gets the coordinator's outcome,
-//! or the presumption of its mode. A prepared branch that its participant does not know never had such a vote: a scan
-//! finds it, [reports](Event::OrphanAborted) it, and it is aborted. The scan touches only [ids](BranchId) of this store.
+//! After a crash, a prepare without a durable vote is aborted. A branch (one resource's part of a
+//! transaction) with a yes vote gets the coordinator's outcome, or the presumed outcome of its mode. If a
+//! branch is prepared at a resource but unknown to its participant, no yes vote was ever recorded for it. A
+//! periodic scan finds such a branch, [reports](Event::OrphanAborted) it, and aborts it. The scan touches
+//! only [ids](BranchId) of this store.
 //!
 #![cfg_attr(feature = "manual", doc = "[`docs/guides/transactions.md`]: crate::manual::transactions")]
 
@@ -127,7 +130,8 @@ macro_rules! with_coordinator {
     };
 }
 
-/// The same for a served resource, which has one kind.
+/// The counterpart of `with_coordinator!` for a `ResourceServer`, so that `lifecycle!` can treat both handles
+/// alike.
 macro_rules! with_server {
     ($handle:expr, |$node:ident| $body:expr) => {{
         let $node = &$handle.node;
@@ -199,7 +203,8 @@ impl<W: Work> Transactions<W> {
     }
 }
 
-/// Passes the caller of a transaction to `submit`, unless the node is stopping.
+/// Creates the reply for a new transaction, and passes its `Waiter` to `submit`. If the node is shutting
+/// down, the reply fails with `Error::Stopped` instead.
 fn accept(drain: &Arc<Drain>, submit: impl FnOnce(Waiter)) -> Reply<TxId> {
     let Some(ticket) = drain.accept() else { return Reply::failed(Error::Stopped) };
     let (promise, reply) = Reply::reported(ticket, |error| matches!(error, Error::Unknown { .. }));

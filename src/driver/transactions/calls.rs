@@ -18,13 +18,14 @@ use crate::internal::commit::{
 /// The most bytes of the receipts of one branch.
 const RECEIPT_BYTES_MAX: usize = 4 << 10;
 
-/// The resources of a node. The event loop and the running calls own them.
+/// A node's resources, and what is needed to call them. Shared by the event loop and the calls in flight.
 pub(super) struct Calls<W> {
     pub(super) resources: BTreeMap<Slot, Box<dyn DynResource<W>>>,
     pub(super) on_event: OnEvent,
     pub(super) runtime: Runtime,
     pub(super) waiters: Arc<Waiters<Dispatcher<W>>>,
-    /// Set by the first notice, which precedes all calls.
+    /// Access to the running node. It is set when the first notice arrives, which is before any resource is
+    /// called.
     pub(super) node: OnceLock<Running<W>>,
 }
 
@@ -32,11 +33,12 @@ pub(super) struct Running<W> {
     tasks: CallTasks,
     /// Passes a request to the host. It is lost only if the node stops.
     submit: Box<dyn Fn(Request<W>) + Send + Sync>,
-    /// Delays the stop, so that the last messages can leave.
+    /// Briefly delays a shutdown, so that our last messages can still be sent.
     linger: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Starts the calls of a node. On threads they share a pool, because a new thread can cost more than a short call.
+/// Spawns the tasks that call resources. Without tokio they share a thread pool, because starting a thread
+/// can cost more than a short call.
 pub(super) struct CallTasks {
     tasks: Arc<Tasks>,
     name: String,
@@ -46,7 +48,7 @@ pub(super) struct CallTasks {
 impl CallTasks {
     pub(super) fn new(tasks: &Arc<Tasks>, me: NodeId) -> Self {
         let name = format!("{me}-call");
-        // The dispatcher limits the calls.
+        // The pool needs no size limit, because the dispatcher already limits the concurrent calls.
         let pool = Pool::new(&tasks.runtime, &name, usize::MAX);
         Self { tasks: Arc::clone(tasks), name, pool }
     }
@@ -66,7 +68,8 @@ impl<W: Work> Calls<W> {
     /// Steps the dispatcher, and carries out its actions.
     fn step(self: &Arc<Self>, step: impl FnOnce(&mut Dispatcher<W>, &mut Vec<Action<W>>)) {
         let mut actions = self.decide(step).into_iter();
-        // A task that cannot start fails at once, and causes further actions. A recursion could be as deep as the queue is long.
+        // An action can produce further actions, for example if a task cannot be spawned and the next queued
+        // call is tried. Handle them in a loop, because recursion could get as deep as the queue is long.
         let mut further = Vec::new();
         while let Some(action) = actions.next() {
             further.extend(self.carry_out(action));
@@ -76,7 +79,8 @@ impl<W: Work> Calls<W> {
         }
     }
 
-    /// Submits requests under the lock, so they reach the machine in the order of the steps. Returns the other actions.
+    /// Steps the dispatcher, and submits the resulting requests while still holding the lock, so that they
+    /// reach the host in the order of the steps. Returns the remaining actions.
     fn decide(&self, step: impl FnOnce(&mut Dispatcher<W>, &mut Vec<Action<W>>)) -> Vec<Action<W>> {
         let mut actions = Vec::new();
         let mut state = lock(&self.waiters.state);
@@ -95,7 +99,8 @@ impl<W: Work> Calls<W> {
         actions
     }
 
-    /// Runs without the lock, because events and wakers are code of the user. Returns the actions that follow.
+    /// Performs one action, and returns any that follow from it. The lock must not be held, because event
+    /// handlers and wakers run user code.
     fn carry_out(self: &Arc<Self>, action: Action<W>) -> Vec<Action<W>> {
         match action {
             Action::Submit(..) | Action::Request(_) => unreachable!("`decide` has taken it"),
@@ -169,7 +174,8 @@ pub(super) async fn call_resource<W: Work>(
     Ok(CallSuccess { vote, receipt: (bytes > 0).then_some(added) })
 }
 
-/// The receipts of one call. They travel in its id, and so pass through any resource that wraps another one.
+/// The receipts that one call can read (`stored`) and add (`added`). This travels inside the `BranchId`, so
+/// it also reaches a resource that is wrapped by another one.
 struct Carrier {
     stored: String,
     added: Mutex<String>,
@@ -185,7 +191,8 @@ impl ReceiptCarrier for Carrier {
     }
 }
 
-/// The ids of the prepared branches, and their current limit.
+/// Lists the ids of the resource's prepared branches, and reads its current `max_prepared`. With `is_survey`,
+/// the branches of other stores are included.
 pub(super) async fn list_branches<W>(
     resource: &dyn DynResource<W>,
     owner: Owner,
@@ -194,7 +201,8 @@ pub(super) async fn list_branches<W>(
     let prefix = owner.to_string();
     let (mut ids, limit) =
         guarded(async { Ok((resource.call_prepared(&prefix).await?, resource.limit())) }).await?;
-    // A resource may know only the prefixes of single stores. So this call never fails a scan, and adds none of its own branches.
+    // A resource may support only a single store's prefix. So a failure of this wider listing must not fail
+    // the scan, and we take only other stores' branches from it.
     if is_survey && let Ok(all) = guarded(async { resource.call_prepared("quorate-").await }).await {
         ids.extend(all.into_iter().filter(|id| !id.starts_with(&prefix)));
         ids.sort_unstable();
@@ -212,7 +220,8 @@ pub(super) fn failure(error: ResourceError) -> CallFailure {
     CallFailure(error.into())
 }
 
-/// Runs inside the event loop, and is dropped when the node stops.
+/// Passes the host's notices to the dispatcher. It runs inside the event loop, and is dropped when the node
+/// stops.
 pub(super) struct Router<W: Work> {
     pub(super) calls: Arc<Calls<W>>,
     pub(super) has_peers: bool,
@@ -222,7 +231,9 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
     fn on_notice(&mut self, notice: Notice<W>, node: &Shared<Host<W, M>>) {
         self.calls.node.get_or_init(|| {
             let inbox = Arc::clone(&node.inbox);
-            // No reply confirms an acknowledgement or a presumed outcome. Without them, a peer waits for the next start.
+            // Acknowledgements and presumed outcomes get no reply, so a shutdown cannot tell whether they
+            // have been sent. If we have peers, linger briefly. Otherwise a peer could be left waiting until
+            // we restart.
             let drain = self.has_peers.then(|| Arc::clone(&node.drain));
             Running {
                 tasks: CallTasks::new(&node.tasks, node.peers.me()),

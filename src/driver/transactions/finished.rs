@@ -22,8 +22,8 @@ pub fn discard_finished_work(directory: impl AsRef<Path>, identity: Identity) ->
     discard_in_slots(directory.as_ref(), identity, &[Slot::MAIN])
 }
 
-/// Discards the finished work of a store. Returns false, and discards nothing, if one of the `running` slots has unfinished
-/// work.
+/// Removes the work of finished transactions from the store in `directory`. Returns `false` and removes
+/// nothing if one of the `running` participants has unfinished work.
 pub(super) fn discard_in_slots(
     directory: &Path,
     identity: Identity,

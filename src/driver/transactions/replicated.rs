@@ -1,4 +1,5 @@
-//! A replica of a coordinator: passes requests to the machine, and carries out its notices.
+//! Runs one replica of a replicated coordinator: passes requests to the `Replica` machine, and makes the
+//! resource calls that its notices ask for.
 
 mod setup;
 
@@ -35,7 +36,8 @@ type Driver<W> = Shared<Watched<Replica<W>>>;
 /// What the handles of a replica share.
 pub(super) struct ReplicaNode<W: Work> {
     pub(super) handle: Handle<Watched<Replica<W>>>,
-    /// It changes only under its own locks, so a panic leaves it intact.
+    /// `AssertUnwindSafe` is justified because `Cluster` changes only under its own locks, so a caller's
+    /// panic cannot leave it half updated.
     pub(super) cluster: core::panic::AssertUnwindSafe<Cluster>,
     waiters: Arc<Waiters<()>>,
 }
@@ -78,13 +80,13 @@ impl<W: Work> Drop for ReplicaNode<W> {
     }
 }
 
-/// Runs inside the event loop, and is dropped when the node stops.
+/// Carries out the replica's notices. It runs inside the event loop, and is dropped when the node stops.
 struct Router<W> {
     resources: BTreeMap<String, Arc<dyn DynResource<W>>>,
     on_event: OnEvent,
     waiters: Arc<Waiters<()>>,
     monitor: ClusterMonitor,
-    /// Set by the first call.
+    /// Created when the first resource call is spawned.
     tasks: OnceLock<CallTasks>,
 }
 
@@ -110,7 +112,7 @@ impl<W: Work> Application<Watched<Replica<W>>> for Router<W> {
             }
             Notice::Answer(id, result) => self.waiters.answer(id, result),
             Notice::Group(on_raft::Notice::Retired) => {
-                // The last answers to other replicas must still leave.
+                // Delay the stop briefly, so that our last answers to other replicas can still be sent.
                 node.drain.linger(0);
                 self.waiters.delay_stop(None);
             }
@@ -133,7 +135,8 @@ impl<W: Work> Router<W> {
         self.spawn(node, leader_epoch, ids, move |ids| Progress::Listed(owner.slot, ids));
     }
 
-    /// Runs `call` as a task, and passes its result to the machine. That fails only if the node has stopped.
+    /// Runs `call` as a task, and passes its result to the machine. If the node has stopped by then, the
+    /// result is dropped.
     fn spawn<T>(
         &self,
         node: &Driver<W>,

@@ -63,8 +63,8 @@ pub trait Resource<W>: Send + Sync + 'static {
     /// one slow resource leaves room for the others. A served resource is limited by its `config.max_transactions` instead,
     /// beyond which it votes no.
     ///
-    /// Each set of resources may use half of the places that the other sets leave free. With a limit of 100, the transactions that
-    /// wait for one slow resource stop at 50, and another set can then have 25.
+    /// Each set of resources may use half of the capacity that the other sets leave free. With a limit of
+    /// 100, the transactions that wait for one slow resource stop at 50, and another set can then have 25.
     ///
     /// If 1,024 transactions wait for the same resources, and the oldest has waited for a tenth of its time, further ones fail with
     /// `Busy` at once. Otherwise they would use up `config.max_transactions`.

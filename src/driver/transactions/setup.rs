@@ -30,10 +30,11 @@ use crate::internal::commit::{
 };
 use crate::internal::require;
 
-/// An upper bound for the encoding of a prepare without its work and its participants, and for one participant.
+/// Upper bounds on the encoded size of a prepare: the fixed overhead without work and participants, and
+/// (`NODE_BYTES`) each listed participant.
 pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 const NODE_BYTES: usize = 10;
-/// The least time between two events that are printed by default.
+/// The default event handler prints at most one ordinary event in this interval.
 const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Everything that a coordinator or a served resource needs to start. See the [module](super).
@@ -43,7 +44,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// | field of `Setup` | default | meaning |
 /// |---|---|---|
-/// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare has one to two of these; the wait for a place has two vote timeouts |
+/// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare may take one to two of these; a transaction waits up to two vote timeouts for a resource that is at its `max_prepared` |
 /// | `config.resend_interval` | 1 to 1.5 s | the pause before a failed call is repeated |
 /// | `config.max_transactions` | 4,096 | open transactions; then `Busy` |
 /// | `config.max_participants` | 64 | resources in one transaction; a store has 60 names for those that are not remote |
@@ -96,10 +97,11 @@ pub struct Setup<W> {
     pub(super) replication: Option<super::replicated::Replication>,
     pub(super) own: OwnAddress,
     pub(super) locals: Vec<(String, Box<dyn DynResource<W>>)>,
-    /// The first of them that other nodes may not reach.
+    /// The name of the first resource that was added with `resource` instead of `shared`. A replicated
+    /// coordinator rejects it, because other replicas may not reach the same data.
     pub(super) unshared: Option<String>,
     pub(super) remotes: Vec<(String, NodeId)>,
-    /// The replicas of other coordinators, each with the id of its coordinator.
+    /// Maps each replica of a replicated coordinator to the id that the replicas share.
     replicas: BTreeMap<NodeId, NodeId>,
     pub(super) on_event: OnEvent,
 }
@@ -260,7 +262,8 @@ impl<W: Work> Setup<W> {
     /// # Errors
     /// [`StartError`].
     pub fn open(self, directory: impl AsRef<Path>) -> Result<Transactions<W>, StartError> {
-        // A new store has a new prefix, so it leaves the branches of a lost one alone. The scan reports them.
+        // Creating a store is safe without peers, even if an old one was lost. The new store has a different
+        // branch id prefix, so it never aborts the old store's branches, and the scan only reports them.
         let if_missing = if self.has_network() { IfMissing::Refuse } else { IfMissing::Create };
         self.coordinate(directory.as_ref(), if_missing)
     }
@@ -308,7 +311,8 @@ impl<W: Work> Setup<W> {
             Host::<W, M>::recover(me, &config, catalog.clone(), slots.iter().copied(), store)
         };
         let mut host = match recover(&store) {
-            // The type of work may have changed, and only finished transactions may have the earlier one.
+            // The work's type may have changed in an upgrade. If only finished transactions still hold work
+            // of the old type, discard that work and try again.
             Err(RecoverError::Unreadable) => {
                 let needed = Host::<W, M>::running_slots(me, &config, &slots, &store)?;
                 drop(store);
@@ -352,7 +356,8 @@ impl<W: Work> Setup<W> {
             waiters: Arc::clone(&waiters),
             node: OnceLock::new(),
         });
-        // The results of calls must never be refused. The waiters and the workers limit what is submitted.
+        // Don't limit the event loop's request queue, because it also carries the results of resource calls,
+        // which must never be dropped. The limits on waiting callers and concurrent calls keep it bounded.
         options.limits.requests = usize::MAX;
         let has_peers = !options.peer_endpoints().is_empty();
         let handle = launch(options, host, store, Router { calls, has_peers })?;
@@ -376,7 +381,7 @@ impl<W: Work> Setup<W> {
         }
     }
 
-    /// An upper bound for a prepare, as a message or as a record.
+    /// An upper bound on the encoded size of a prepare, as a message or as a record.
     pub(super) const fn prepare_bytes(&self) -> usize {
         let participants = self.config.max_participants.saturating_mul(NODE_BYTES);
         self.config.max_work_bytes.saturating_add(participants).saturating_add(MESSAGE_OVERHEAD_BYTES)
@@ -469,7 +474,8 @@ fn create_store(directory: &Path, identity: Identity) -> Result<(), StoreError> 
     WalStore::<(), ()>::create(directory, identity, &[])
 }
 
-/// Prints all possible damage and the report of a stop to standard error, and one other event in each [`PRINT_INTERVAL`].
+/// The default event handler, which prints to standard error. It always prints events that may mean damaged
+/// data or abandoned locks, and at most one other event per [`PRINT_INTERVAL`].
 fn print_events() -> OnEvent {
     let throttle = Mutex::new(Throttle::new(PRINT_INTERVAL));
     Box::new(move |event| {

@@ -20,7 +20,7 @@ pub(super) enum Waiter {
 }
 
 impl Waiter {
-    /// Call it without a lock: it wakes code of the user.
+    /// Completes the caller's reply. Don't hold a lock when calling this, because it runs the user's waker.
     pub(super) fn complete(self, result: Result<Answer, Error>) {
         match (self, result) {
             (Self::Run(promise), Ok(Answer::Committed(tx))) => promise.complete(Ok(tx)),
@@ -31,13 +31,15 @@ impl Waiter {
             (Self::Status(promise), Err(error)) => promise.complete(Err(error)),
             (Self::WriteOff(promise), Err(error)) => promise.complete(Err(error)),
             (Self::Operator(promise), Err(error)) => promise.complete(Err(error)),
-            // No correct leader sends the answer to another kind of request.
+            // The answer is for a different kind of request, which no correct leader sends. Report the
+            // outcome as unknown.
             (waiter, Ok(_)) => waiter.complete(Err(Dispatcher::<()>::INTERRUPTED)),
         }
     }
 }
 
-/// What the handles share with the event loop and the calls. `D` is the dispatcher, unless the machine has it.
+/// The waiting callers, shared between the handles, the event loop and the resource calls. `D` is the
+/// `Dispatcher` for a single node, and `()` for a replica, whose machine contains the dispatcher.
 pub(super) struct Waiters<D> {
     max_transactions: usize,
     pub(super) state: Mutex<State<D>>,
@@ -52,7 +54,8 @@ pub(super) struct State<D> {
 
 impl<D> Waiters<D> {
     pub(super) const fn new(dispatcher: D, max_transactions: usize) -> Self {
-        // The requests of an operator must pass when transactions have filled the node.
+        // Allow more callers than transactions, so that status queries and operator requests still get
+        // through when `max_transactions` is reached.
         let callers = Callers::new(max_transactions.saturating_mul(3));
         Self { max_transactions, state: Mutex::new(State { dispatcher, callers, stop_delay: None }) }
     }
@@ -89,7 +92,9 @@ impl<D> Waiters<D> {
         unanswered.for_each(|waiter| waiter.complete(Err(Dispatcher::<()>::INTERRUPTED)));
     }
 
-    /// Begins a clean stop. A reply does not cover the end of its transaction, so the stop also waits until the machine has answered `drain`.
+    /// Begins a graceful shutdown. A caller can get its reply before the transaction has finished at every
+    /// resource, so waiting for the replies is not enough. We also send `drain` to the machine, and delay the
+    /// stop until it answers.
     pub(super) fn shutdown<M: Driven>(&self, handle: &Handle<M>, drain: M::Request) {
         if let Some(ticket) = handle.drain().accept() {
             self.delay_stop(Some(ticket));
@@ -101,7 +106,8 @@ impl<D> Waiters<D> {
         handle.shutdown();
     }
 
-    /// Sets the ticket that delays a clean stop. The last ticket stops the node, so it is dropped without the lock.
+    /// Replaces the ticket that delays a graceful shutdown. Dropping the last ticket stops the node, so the
+    /// old one is dropped after the lock is released.
     pub(super) fn delay_stop(&self, ticket: Option<Ticket>) {
         let earlier = core::mem::replace(&mut lock(&self.state).stop_delay, ticket);
         drop(earlier);

@@ -27,17 +27,19 @@ use crate::internal::require;
 use crate::time::Delay;
 use crate::{on_raft, raft};
 
-/// A request waits for a leader as long as this many elections may take.
+/// How long a request waits for a leader, as a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 10;
-/// About the most steps of one transaction that wait for their commits at a time.
+/// Roughly how many steps of one transaction can wait for a Raft commit at the same time. Used to size
+/// `max_pending_steps`.
 const STEPS_PER_TRANSACTION: usize = 4;
 
 /// The part of a [`Setup`] that only a replica has.
 pub(in crate::driver::transactions) struct Replication {
     coordinator: NodeId,
     nodes: BTreeMap<NodeId, Location>,
-    /// An [`Open`]. It is a pointer, so that only a program that calls [`Setup::replicated`] compiles the replica. Its type needs a
-    /// bound that `Setup` lacks.
+    /// The [`Open`] function that starts the replica. We call it through a pointer, so that only programs
+    /// that use [`Setup::replicated`] compile the replica code. It is boxed as `Any` because its type needs
+    /// `W: Work`, a bound that the `Setup` struct does not have.
     open: Box<dyn Any + Send + Sync>,
 }
 
@@ -70,7 +72,8 @@ impl<W: Work> Setup<W> {
         setup.own.listed = invalid.map_or(Ok(nodes.get(&me).map(|own| own.endpoint.clone())), Err);
         for (node, location) in &nodes {
             if *node == me {
-                // The others may have changed their members while this node was down.
+                // Tell peers our address when we connect. The members may have changed while we were down,
+                // and a new one may not know it.
                 setup.options.introduce_as(location.endpoint.clone());
             } else {
                 setup.options.add_peer(*node, location.endpoint.clone());
@@ -78,7 +81,8 @@ impl<W: Work> Setup<W> {
         }
 
         let mut raft = raft::Config::new(cluster, nodes.keys().copied());
-        // An election aborts all undecided transactions, so a short stall should not cause one.
+        // A leader change aborts all undecided transactions, so use a timeout that a short stall does not
+        // trigger.
         raft.election_timeout = Delay::between(Duration::from_millis(500), Duration::from_secs(1));
         raft.max_command_bytes = 2 * setup.config.max_work_bytes;
         setup.raft = Some(raft);
@@ -139,7 +143,8 @@ impl<W: Work> Setup<W> {
             resources.insert(name, resource.into());
         }
         self.own.listen(&mut self.options)?;
-        // The results of calls must never be refused. The waiters and the workers limit what is submitted.
+        // Don't limit the event loop's request queue, because it also carries the results of resource calls,
+        // which must never be dropped. The limits on waiting callers and concurrent calls keep it bounded.
         self.options.limits.requests = usize::MAX;
 
         let nodes = self.replication.map(|replication| replication.nodes).unwrap_or_default();
@@ -173,7 +178,8 @@ impl<W: Work> Setup<W> {
         let mut member = on_raft::Member::new(node, *coordinator, hosted_config);
         transport::fit_to_transport(&mut member.raft, &self.options)?;
         let steps = self.config.max_transactions.saturating_mul(STEPS_PER_TRANSACTION);
-        // Requests may fill a third of the entries, and messages another. Timers need the rest.
+        // Requests are admitted up to `max_pending_steps`, and messages up to twice that. Cap it at a third
+        // of Raft's uncommitted entries, so that the last third is left for timers, which cannot be refused.
         member.max_pending_steps = steps.max(member.max_pending_steps).min(raft.max_uncommitted_entries / 3);
         member.max_pending_steps = size("transactions.max_pending_steps", member.max_pending_steps, &[4]);
         member.compact_after_bytes =
@@ -186,7 +192,8 @@ impl<W: Work> Setup<W> {
     fn hosted_config(&self, raft: &raft::Config, coordinator: NodeId) -> HostedConfig {
         let mut config = self.complete_config(&[]);
         config.members = self.remotes.iter().map(|(_, node)| *node).chain([coordinator]).collect();
-        // Work that fits a single node also fits here.
+        // Replicas store work together with its field names. Allow for those, so that any work that a single
+        // coordinator accepts also fits here.
         config.max_work_bytes = config.max_work_bytes.saturating_add(NAME_BYTES);
         let nodes = self.remotes.iter().cloned().collect();
         let limits = &self.options.limits;
@@ -198,7 +205,7 @@ impl<W: Work> Setup<W> {
             limits: self.call_limits(),
             random: random(),
             leader_timeout: raft.election_timeout.max.saturating_mul(ELECTIONS),
-            // The other half is for the transfer of the leadership.
+            // Leave the other half of the stop timeout for the leadership transfer.
             drain_timeout: limits.stop_timeout / 2,
             max_question_bytes: (limits.message_bytes as usize).saturating_sub(MESSAGE_OVERHEAD_BYTES),
         }
