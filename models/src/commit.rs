@@ -4,10 +4,10 @@
 // |---|---|
 // | `spec.rs` | a world: its nodes, planned transactions, and bounds |
 // | `application.rs` | the next requests of applications and operators |
-// | `history.rs` | the ghost state of the properties |
-// | `properties.rs` | the properties of a world, and the premise of each |
+// | `history.rs` | the ghost state: past events that the properties need, and that no node stores |
+// | `properties.rs` | the properties of a world, and the situation in which each is put to the test |
 // | `observe.rs` | the properties that are checked at each event |
-// | `recovery.rs` | a recovered node has what it promised |
+// | `recovery.rs` | the property that a restart loses nothing that a node has promised |
 // | `ways_out.rs` | write-offs and recorded prepares: their requests and properties |
 // | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `turns.rs` | the properties of ordered prepares |
@@ -42,7 +42,7 @@ pub use history::{
 pub use spec::{CommitSpec, Expect, PlannedTransaction};
 pub use worlds::protocol;
 
-/// The participants' work. Empty: the transaction alone determines the behaviour.
+/// The participants' work. It is empty, because the protocol does not depend on its content.
 pub type Work = ();
 /// The coordinator under check: the shipped code, not a model of it.
 pub type Coordinator = quorate::commit::Coordinator<Work>;

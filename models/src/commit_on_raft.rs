@@ -12,7 +12,7 @@
 // | `properties.rs` | the properties |
 // | `refinement.rs` | the mapping to Transaction Commit, and the worlds that must refine it |
 // | `levels.rs` | a rolling upgrade of a machine on Raft, with properties of its own |
-// | `forwarding.rs`, `retirement.rs` | the same for requests at any replica, and for a graceful stop |
+// | `forwarding.rs`, `retirement.rs` | request forwarding to the leader, and graceful shutdown, each with properties of its own |
 // | `shared.rs` | the replica of `driver::transactions` with shared and served resources, with properties of its own |
 // | `simulation.rs` | long runs with injected faults, reproducible from a seed |
 // | `worlds.rs` | all worlds, and the bounds of each |
@@ -38,7 +38,7 @@ pub use history::{History, TransactionHistory};
 pub use spec::CommitOnRaftSpec;
 pub use worlds::protocol;
 
-/// Participants are known by their ids alone.
+/// The participants' work. It is empty, because the protocol does not depend on its content.
 type Work = ();
 /// A node: a replica of the coordinator, or a participant.
 pub type Node = Either<Managed<CoordinatorOnRaft<Work>>, ParticipantGroupClient<Work>>;

@@ -10,11 +10,13 @@
 //! - More states: a leader counts what it has received, where the specification looks at all messages ever sent. Nodes
 //!   write to disks, and a crash may lose the last records. Timers expire, resource managers inquire, and decisions are
 //!   sent and acknowledged.
-//! - Fewer states: worlds that differ only by the names of acceptors and of resource managers are one, up to twelve to
-//!   one (symmetry reduction). Messages without effect are removed. A node's step and its flush to disk are one action
+//! - Fewer states: states that differ only in the names of acceptors and of resource managers count as one,
+//!   which merges up to twelve (symmetry reduction). Messages that can have no effect are removed. A node's
+//!   step and its flush to disk are one action
 //!   ([`ReductionClaims::flushes_atomically`](quorate_check::spec::ReductionClaims::flushes_atomically)).
 //!
-//! The network is the specification's: a set that only grows, so that any message can be lost, late, or repeated.
+//! The network is modelled as in the specification: a set of messages that only grows, so that any message
+//! can be lost, delayed or duplicated.
 
 // | file | concern |
 // |---|---|

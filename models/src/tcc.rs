@@ -2,9 +2,10 @@
 //! explores the state space.
 //!
 //! # The cluster
-//! Node 0 is the coordinator, the others are services. Each service has an application, which is part of the history.
-//! Its reservations survive any crash, and it may crash after making a reservation and before reporting it.
-//! Applications may send every valid request, in any order. A notice counts once it has left the node.
+//! Node 0 is the coordinator, and the others are services. Each service has a model application, whose state
+//! is kept in the history (the ghost state) so that its reservations survive any crash. A crash may come
+//! after the application has made a reservation and before it has reported it. Applications may send every
+//! valid request, in any order. A notice counts as delivered once the node has released it.
 
 // | file | concern |
 // |---|---|

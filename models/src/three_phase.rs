@@ -5,10 +5,11 @@
 //!
 //! # What it promises
 //! A participant of two-phase commit that has voted yes is in doubt for as long as its coordinator is down.
-//! Three-phase commit has one more round: once all have voted yes, the coordinator tells all sites so (*pre-commit*)
-//! before any site commits. So no site has committed while another one is still uncertain, and the remaining sites
-//! can decide. If none of them is committable, none has committed, and they abort. If one is, all have voted yes, and
-//! they commit.
+//! Three-phase commit adds a round: once all sites (nodes) have voted yes, the coordinator tells them so
+//! (*pre-commit*) before any site commits. A site that has voted yes is *uncertain* until the pre-commit
+//! arrives, and *committable* afterwards. No site commits while a working site is still uncertain, so the
+//! surviving sites can decide by themselves. If none of them is committable, nobody has committed, and they
+//! abort. If one is, all have voted yes, and they commit.
 //!
 //! # What it assumes
 //! The sites must know which sites remain. The world `synchronous` grants this: timeouts are a perfect failure

@@ -1,8 +1,9 @@
-//! The next requests of applications and operators in a world.
+//! Generates the requests that applications and operators may make next in a world.
 //!
-//! A participant's application prepares, votes, carries out its instructions, and confirms them. What it has prepared
-//! survives a crash; then it may ask for the outcome. It recognises repeated instructions by transaction id, or, in
-//! some worlds, by position: then it carries out at once every instruction with a later position than the last one.
+//! A participant's application prepares, votes, carries out its commit or abort instructions, and confirms
+//! them. What it has prepared survives a crash, after which it may ask for the outcome. It detects duplicate
+//! instructions by transaction id or, in some worlds, by position (sequence number). In those worlds it
+//! immediately carries out every instruction whose position is higher than the last one.
 
 use quorate::commit::{Outcome, coordinator, participant};
 use quorate::either::Either;

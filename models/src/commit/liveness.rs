@@ -1,7 +1,8 @@
 //! Liveness of two-phase commit: once crashes have ended, every transaction finishes, so that locks and memory are
 //! released.
 //!
-//! Applications need not vote: a missing vote times out. They must carry out their instructions.
+//! This does not assume that applications vote, because a missing vote times out. It does assume that they
+//! carry out their commit and abort instructions.
 
 use quorate::commit::participant;
 use quorate::either::Either;
@@ -34,8 +35,9 @@ impl Liveness<Self> for CommitSpec {
         ]
     }
 
-    /// Applications carry out their instructions (weak fairness). A timer that stays set expires, even if the bound on
-    /// messages in flight withholds the expiry again and again (strong fairness).
+    /// Applications eventually carry out their instructions (weak fairness). A timer that stays set
+    /// eventually fires, even if the limit on messages in flight keeps disabling it in between (strong
+    /// fairness).
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Request(_, Either::Right(participant::Request::Done { .. }), _) => Fairness::Weak,

@@ -1,5 +1,8 @@
-//! The safety properties of two-phase commit, and the premise of each (Bernstein, Hadzilacos and Goodman,
-//! *Concurrency Control and Recovery in Database Systems*, 1987, 7.3, AC1 to AC4; R\* for what is written when).
+//! The safety properties of two-phase commit (Bernstein, Hadzilacos and Goodman, *Concurrency Control and
+//! Recovery in Database Systems*, 1987, 7.3, AC1 to AC4; R\* for what is written when).
+//!
+//! Each property has a *premise*: the kind of event that puts it to the test. The check fails if no world
+//! ever meets a premise, because the property would then hold vacuously.
 
 use quorate::commit::{Outcome, Vote, coordinator, participant};
 use quorate::either::{Either, Notice};
@@ -16,35 +19,42 @@ pub use crate::refinement::REFINES;
 pub const AGREEMENT: &str = "agreement";
 /// A transaction commits only if all participants voted yes or read-only.
 pub const VALIDITY: &str = "validity";
-/// A participant never changes its vote. After a yes, a no only means that it has learned of the abort.
+/// A participant never changes its vote. The one exception is a no after a yes, which it may send once it has
+/// learned that the transaction aborted.
 pub const ONE_VOTE: &str = "at most one vote per participant, across crashes";
 /// A vote is on the participant's disk when it is sent.
 pub const VOTE_DURABLE: &str = "a vote is durable before it is sent";
-/// The participants of a presumed commit are on the coordinator's disk when the prepares are sent.
+/// With presumed commit, the list of participants is on the coordinator's disk before a prepare is sent.
+/// Otherwise a crash would make an undecided transaction look committed.
 pub const COLLECTING_DURABLE: &str = "a presumed commit is durable before its prepare is sent";
-/// An outcome that contradicts the presumption is on the coordinator's disk when it is announced.
+/// An outcome that differs from the presumed one is on the coordinator's disk when it is announced.
 pub const DECISION_DURABLE: &str = "a decision is durable before it is announced";
-/// An outcome is on the participant's disk when it is acknowledged, forwarded or carried out.
+/// An outcome is on the participant's disk when the participant acknowledges it, tells it to a peer, or tells
+/// its application to carry it out.
 pub const LEARNED_DURABLE: &str = "an outcome is durable before it is acknowledged";
-/// A participant that has voted yes learns the outcome only from a message.
+/// A participant that has voted yes learns the outcome only from a message, never from a timeout or a
+/// restart.
 pub const NO_UNILATERAL_DECISION: &str = "an in-doubt participant never decides alone";
-/// A coordinator forgets an outcome that contradicts the presumption only once no participant is in doubt, or would
-/// be after a crash. A participant that is written off is exempt, but still never gets a wrong answer.
+/// A coordinator keeps an outcome that differs from the presumed one as long as any participant is in doubt,
+/// or would be after a crash. Otherwise that participant would be told the presumed outcome. A written-off
+/// participant does not count here, but `ANSWERS_ARE_TRUE` still covers it.
 pub const REMEMBERED: &str = "no needed outcome is forgotten while a participant is in doubt";
 /// No message in flight to a participant in doubt contradicts the outcome.
 pub const ANSWERS_ARE_TRUE: &str = "no wrong outcome is sent to an in-doubt participant";
-/// For each transaction, an application receives the same instruction, at the same position, however often it is
-/// repeated. Later transactions have later positions. An instruction that is carried out is not repeated.
+/// However often a commit or abort instruction is redelivered, it has the same outcome and the same position
+/// (sequence number). Later instructions have higher positions. An instruction that the application has
+/// confirmed is not delivered again.
 pub const ONE_INSTRUCTION: &str = "an application receives one outcome per transaction, at one position";
 /// No application is asked to prepare a transaction that it has voted on, or that was reported as finished.
 pub const PREPARED_ONCE: &str = "a voted or finished transaction is never prepared again";
-/// Damage is reported if and only if an operator's decision contradicts the outcome, and before the transaction is
-/// forgotten.
+/// Heuristic damage is reported if and only if an operator's decision contradicts the outcome, and it is
+/// reported before the transaction is forgotten.
 pub const DAMAGE: &str = "heuristic damage is reported exactly where it occurred";
 /// Between crashes, a coordinator reports each outcome once, and before it reports that it has forgotten the
 /// transaction.
 pub const OUTCOME_ONCE: &str = "a coordinator reports each outcome once between crashes";
-/// A message of a correct peer is not rejected, unless it arrives below the low watermark.
+/// No node rejects a message from a correct peer, except a prepare that is so late that it falls below the
+/// low watermark.
 pub const VALID_MESSAGES_ACCEPTED: &str = "valid messages are never rejected";
 /// The invariants of each single node hold.
 pub const INVARIANTS: &str = "a node's own invariants";
@@ -140,8 +150,8 @@ fn ends(world: &World<CommitSpec>, outcome: Outcome) -> bool {
         .any(|transaction| transaction.outcome == Some(outcome) && forgotten(transaction))
 }
 
-/// Whether every participant in doubt would get the right answer: the coordinator remembers the outcome, or the
-/// presumption equals it.
+/// Whether every participant in doubt would get the right answer if it asked now: either the coordinator
+/// still has the outcome, or the outcome is the presumed one.
 fn nothing_is_forgotten(world: &World<CommitSpec>) -> bool {
     world.history().transactions.iter().filter(|transaction| !transaction.is_one_phase()).all(|transaction| {
         let contradicts =
@@ -183,7 +193,8 @@ fn answers_are_true(world: &World<CommitSpec>) -> bool {
     })
 }
 
-/// Whether damage was reported to the application before the transaction finished at a participant.
+/// Whether each participant with heuristic damage has told its application before recording the transaction
+/// as finished.
 fn damage_is_told(world: &World<CommitSpec>) -> bool {
     world.history().transactions.iter().all(|transaction| {
         transaction
@@ -219,7 +230,7 @@ fn sends_outcome(seen: &CommitObservation<'_>, _: &History) -> bool {
     sent_outcome(seen).is_some()
 }
 
-/// An outcome is reported again.
+/// The premise of `AGREEMENT`: this event reports an outcome for a transaction that already has one.
 fn repeats_outcome(seen: &CommitObservation<'_>, history: &History) -> bool {
     sent_outcome(seen).is_some_and(|(tx, _)| {
         history.transaction(tx).is_some_and(|transaction| transaction.outcome.is_some())
@@ -252,7 +263,7 @@ fn sends_prepare(seen: &CommitObservation<'_>, _: &History) -> bool {
     })
 }
 
-/// The coordinator's application is notified of an outcome.
+/// Whether this event tells the coordinator's application an outcome.
 fn notifies_outcome(seen: &CommitObservation<'_>, _: &History) -> bool {
     let told =
         |output: &_| matches!(output, Output::Notify(Notice::Left(coordinator::Notice::Decided { .. })));
@@ -271,7 +282,8 @@ fn acknowledges_or_executes(seen: &CommitObservation<'_>, _: &History) -> bool {
     })
 }
 
-/// A participant in doubt handles an event other than a message, such as a timeout or a restart.
+/// The premise of `NO_UNILATERAL_DECISION`: a participant in doubt handles something other than a message,
+/// such as a timeout or a restart.
 fn expires_in_doubt(seen: &CommitObservation<'_>, _: &History) -> bool {
     let Either::Right(participant) = seen.before else { return false };
     let in_doubt = |phase| matches!(phase, participant::Phase::InDoubt { .. });
@@ -285,7 +297,7 @@ fn forgets(seen: &CommitObservation<'_>, _: &History) -> bool {
     seen.outputs.iter().any(forgotten)
 }
 
-/// A participant in doubt receives the outcome.
+/// The premise of `ANSWERS_ARE_TRUE`: a participant in doubt receives an answer with an outcome.
 fn is_answered(seen: &CommitObservation<'_>, _: &History) -> bool {
     let (
         Event::Received { message: Message::Answer { tx, outcome: Some(_) }, .. },
@@ -297,7 +309,8 @@ fn is_answered(seen: &CommitObservation<'_>, _: &History) -> bool {
     matches!(participant.phase(*tx), Some(participant::Phase::InDoubt { .. }))
 }
 
-/// An application receives an instruction again.
+/// The premise of `ONE_INSTRUCTION`: an application is told to commit or abort a transaction for a second
+/// time.
 fn repeats_instruction(seen: &CommitObservation<'_>, history: &History) -> bool {
     seen.outputs.iter().any(|output| match output {
         Output::Notify(Notice::Right(
@@ -310,7 +323,8 @@ fn repeats_instruction(seen: &CommitObservation<'_>, history: &History) -> bool 
     })
 }
 
-/// A prepare arrives after the vote was sent or the transaction finished.
+/// The premise of `PREPARED_ONCE`: a prepare arrives after the participant has voted or finished the
+/// transaction.
 fn receives_repeated_prepare(seen: &CommitObservation<'_>, history: &History) -> bool {
     let Event::Received { message: Message::Prepare { tx, .. } | Message::OnePhase { tx, .. }, .. } =
         seen.event
@@ -321,7 +335,7 @@ fn receives_repeated_prepare(seen: &CommitObservation<'_>, history: &History) ->
     part.is_some_and(|part| part.vote.is_some() || part.cannot_vote_yes)
 }
 
-/// An application is notified that the outcome contradicts an operator's decision.
+/// The premise of `DAMAGE`: an application is told that the outcome contradicts an operator's decision.
 fn notifies_damage(seen: &CommitObservation<'_>, _: &History) -> bool {
     seen.outputs.iter().any(|output| {
         matches!(output, Output::Notify(Notice::Right(participant::Notice::HeuristicDamage { .. })))

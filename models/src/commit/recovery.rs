@@ -1,4 +1,5 @@
-//! Crash recovery: a node is compared with what it has sent and reported, before any message can expose a loss.
+//! Checks a node right after recovery against what it sent and reported before the crash. This finds lost
+//! state directly, without waiting for a later message to expose it.
 
 use quorate::commit::participant::Phase;
 use quorate::commit::{Vote, coordinator};
@@ -7,8 +8,9 @@ use quorate::either::Either;
 use super::{CommitSpec, Coordinator, History, ParticipantHistory, TransactionHistory};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// A participant still has each vote that it sent and each instruction that it gave. A coordinator reuses no id, and reverses no
-/// outcome. [`REMEMBERED`](super::properties::REMEMBERED) judges the outcomes that a coordinator no longer has.
+/// After a crash, a participant still has each vote that it sent and each instruction that it gave. A
+/// coordinator reuses no transaction id, and reverses no outcome. Whether it may have dropped an outcome
+/// altogether is checked by [`REMEMBERED`](super::properties::REMEMBERED).
 const PROMISES_SURVIVE: &str = "a recovered node has what it promised";
 
 pub(super) fn property() -> Property<CommitSpec> {
@@ -48,7 +50,8 @@ fn participant_agrees(
     transaction: &TransactionHistory,
     part: &ParticipantHistory,
 ) -> bool {
-    // A sole participant sends no vote: the history has that of its application.
+    // In a one-phase commit no vote is sent. The history then holds only the application's vote, which a
+    // crash may lose.
     let sent_vote = part.vote.filter(|_| !transaction.is_one_phase());
     let instructed = part.instruction.map(|instruction| instruction.outcome);
     match phase {
@@ -60,7 +63,8 @@ fn participant_agrees(
             transaction.outcome.is_none_or(|known| known == outcome)
         }
         Some(Phase::Finished(None)) => sent_vote != Some(Vote::Yes),
-        // Below its low watermark, a participant refuses every transaction.
+        // A participant never votes on a transaction below its low watermark, so it cannot break an earlier
+        // promise.
         Some(Phase::Forgotten) => true,
     }
 }

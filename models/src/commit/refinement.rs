@@ -1,4 +1,5 @@
-//! Two-phase commit as a refinement of Transaction Commit.
+//! Maps two-phase commit to Gray and Lamport's abstract Transaction Commit specification, to check that it
+//! refines it.
 
 use quorate::commit::participant::{Cell, Entry};
 use quorate::commit::{Outcome, TxId, Vote};

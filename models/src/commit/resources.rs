@@ -1,8 +1,9 @@
-//! A coordinator with local resources, as `driver::transactions` runs it: the shipped host and dispatcher, and databases that
-//! outlive a crash of the node.
+//! Checks a coordinator with local resources, as `driver::transactions` runs it. It uses the real `Host` and
+//! `Dispatcher`, with model databases that survive a crash of the node.
 //!
-//! A call may fail. A prepare whose caller has given up or crashed may still take effect. A list of prepared branches is read
-//! at one moment, and returns at a later one.
+//! Any call to a database may fail. A prepare may still take effect after it has failed or its caller has
+//! crashed. A listing of prepared branches is read at one moment and returned at a later one, so it can be
+//! stale.
 
 pub(super) mod fuzz;
 
@@ -35,12 +36,19 @@ const ME: NodeId = NodeId(0);
 const STORE: u64 = 7;
 const RUN: RequestId = RequestId(1);
 
+/// No branch of the transaction is committed while another one is aborted.
 const ATOMIC: &str = "no resource aborts what another commits";
+/// The outcome that the caller is told matches what the databases do.
 const TRUE_ANSWER: &str = "a caller is told the true outcome";
+/// Read-your-writes: the caller is told of a commit only after each database has applied it or has failed to.
 const OWN_WRITES: &str = "a caller is answered after its resources have finished, or have failed to";
+/// Calls for one branch never overlap, and a branch is prepared at most once, even across crashes.
 const ONE_CALL: &str = "a branch has one call at a time, and one prepare";
+/// The participant is not told `Done` for a committed transaction while its branch is still prepared.
 const CONFIRMED: &str = "a commit is confirmed only after it is carried out";
+/// The scan for orphaned branches never mistakes a branch of a committed transaction for an orphan.
 const ORPHANS: &str = "the scan reports no branch that has committed";
+/// The commit call gets the receipt that the resource returned from its prepare, even across crashes.
 const RECEIPT: &str = "a commit gets the receipt of its prepare";
 
 #[cfg_attr(fuzzing, inline)]
@@ -66,15 +74,15 @@ pub(super) fn add_worlds(protocol: Protocol) -> Protocol {
         })
 }
 
-/// One transaction over all resources.
+/// A world with a single transaction that spans all resources.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ResourcesSpec {
     resources: u8,
     /// The most calls that fail.
     failures: u8,
-    /// The most ticks of the dispatcher, beside that of each start.
+    /// The most dispatcher ticks, not counting the one that follows each start.
     ticks: u8,
-    /// Whether lists of prepared branches ever return.
+    /// Whether scans make progress. If not, listings never return and late prepares never take effect.
     has_scans: bool,
 }
 
@@ -129,7 +137,7 @@ struct Database {
     branch: Branch,
     call: Option<Call<()>>,
     was_asked_to_prepare: bool,
-    /// Whether a prepare that nobody waits for is still on its way.
+    /// Whether a prepare that nobody waits for any more may still take effect.
     has_late_prepare: bool,
     has_failed_to_end: bool,
     listing: Option<Listing>,
@@ -141,7 +149,8 @@ struct History {
     dispatcher: Option<Dispatcher<()>>,
     submitted: VecDeque<Step>,
     databases: BTreeMap<Slot, Database>,
-    /// Whether the first tick has arrived. Ticks are notices, so none overtakes those of the start.
+    /// Whether the first tick after a start has arrived. Further ticks must wait for it, because in the real
+    /// node they cannot overtake the notices of the start.
     has_started: bool,
     has_run: bool,
     tx: Option<TxId>,
@@ -158,7 +167,7 @@ const fn owner(slot: Slot) -> Owner {
     Owner { store: STORE, slot, is_shared: false }
 }
 
-/// Only every second resource sets receipts.
+/// Only resources in odd slots return a receipt, so that both cases are covered.
 fn receipt_of(slot: Slot) -> Option<String> {
     (slot.0 % 2 == 1).then(|| slot.0.to_string())
 }
@@ -176,7 +185,8 @@ impl ResourcesSpec {
         let resources = self.slots().map(|slot| (slot.0.to_string(), owner(slot)));
         let roster =
             Roster { nodes: BTreeMap::new(), mode: Mode::PresumedAbort, has_parallel_prepares: true };
-        // Time stands still: each tick scans, and no caller stops waiting.
+        // Time does not advance in this model. With these limits, every tick starts a scan and no caller
+        // times out.
         let limits = CallLimits { max_calls: 1, scan_interval: Duration::ZERO, vote_timeout: Duration::MAX };
         Dispatcher::new(host, resources, Arc::new(roster), limits)
     }
@@ -323,7 +333,8 @@ impl Spec for ResourcesSpec {
         Host::recover(ME, &Arc::new(config), Catalog::load(disk, STORE)?, self.slots(), disk).map(Staged::new)
     }
 
-    /// The worlds of the coordinator and the participant compare what they recover.
+    /// Checks only that recovery succeeds. The worlds of the plain coordinator and participant check what is
+    /// recovered.
     fn check_durable_state(&self, _: &Self::Machine, disk: &ImageOf<Self>) -> Result<(), &'static str> {
         self.recover(ME, disk, 0).map(drop).map_err(|_| "what is durable does not recover")
     }
@@ -407,7 +418,8 @@ impl Spec for ResourcesSpec {
 }
 
 impl Environment<Self> for ResourcesSpec {
-    /// Local messages are never lost, so nothing needs to be sent again. Ticks are steps, because they have a limit.
+    /// Only the vote timeout may fire. Local messages are never lost, so nothing needs retransmitting, and
+    /// ticks are modelled as `Step::Tick` so that their number can be bounded.
     fn can_expire(&self, _: NodeId, timer: &TimerOf<Self>) -> bool {
         *timer == Timer::Main(coordinator::Timer::Votes)
     }

@@ -1,4 +1,5 @@
-//! The properties of ordered prepares. In these worlds, the participant with the highest id is the first.
+//! The properties of ordered prepares (`BeginInOrder`). In these worlds, participants are asked in descending
+//! order of id.
 
 use quorate::commit::Vote;
 use quorate::internal::commit_participant::has_announcement;
@@ -7,9 +8,11 @@ use quorate::ledger::Output;
 use super::{CommitSpec, History, Message};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 
-/// A transaction holds locks only at a prefix of its participants, which excludes a deadlock across them.
+/// A participant is sent its prepare only after all earlier ones have voted yes or read-only. So a
+/// transaction holds locks only at a prefix of its participants, which rules out a deadlock across them.
 pub const IN_ORDER: &str = "a participant is asked only after all earlier ones voted yes";
-/// Later transactions that finish first do not abort a transaction that waits for its turn.
+/// A participant that was sent an `Announce` still accepts the prepare, even if later transactions have
+/// finished there and raised its low watermark in the meantime.
 pub const NOT_OVERTAKEN: &str = "the low watermark does not pass an announced transaction";
 
 pub(super) fn properties(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
@@ -44,7 +47,8 @@ pub(super) fn observe(
     check_announced(seen, history)
 }
 
-/// A participant retains an announcement, and its transaction stays unknown, until a crash or a message of that transaction.
+/// Checks `NOT_OVERTAKEN`: an announced transaction keeps its exemption from the low watermark until the
+/// participant crashes or receives another message about that transaction.
 fn check_announced(seen: &Observation<'_, CommitSpec>, history: &History) -> Result<(), &'static str> {
     let (Some(before), Some(after)) = (seen.before.right(), seen.after.right()) else { return Ok(()) };
     let received = match seen.event {

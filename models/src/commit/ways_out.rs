@@ -1,4 +1,5 @@
-//! The properties of write-offs and of recorded prepares, and the operator who writes a participant off.
+//! The properties of write-offs (an operator declares a participant lost for good) and of
+//! `Config::record_prepares`. Also generates the operator's write-off requests.
 
 use quorate::commit::{TxId, coordinator, participant};
 use quorate::durable::IDENTITY;
@@ -12,14 +13,16 @@ use super::{ApplicationState, CommitSpec, Coordinator, History, Message};
 use quorate_check::spec::{Event, Observation, Property, RequestOf, ensure};
 use quorate_check::world::World;
 
-/// A write-off is on the coordinator's disk when it is reported or answered, and only that participant gets the answer.
+/// A write-off is on the coordinator's disk before it is reported to the operator or sent as an answer, and
+/// only the written-off participant gets that answer.
 pub const WRITE_OFF_DURABLE: &str = "a write-off is durable before it is announced";
-/// The report lists exactly the transactions that waited for the participant, also if it is repeated after a crash.
-/// Their outcomes are checked like all others.
+/// A write-off's report lists exactly the transactions that waited for the participant, even if the request
+/// is retried after a crash. The outcomes in it are checked like any other reported outcome.
 pub const REPORTED: &str = "a write-off reports each affected transaction";
-/// A lost participant no longer fills its coordinator.
+/// After a write-off, no transaction at the coordinator waits for that participant any more.
 pub const RELEASED: &str = "no transaction waits for a participant that is written off";
-/// If prepares are recorded, an application that may have prepared something gets an instruction without asking.
+/// With `record_prepares`, the participant never loses track of a transaction for which its application may
+/// hold prepared work, even across a crash. So the application is told the outcome without having to ask.
 pub const INSTRUCTED: &str = "a recorded prepare ends with a vote or an abort";
 
 /// The request id of the write-off. No transaction has it.
@@ -52,8 +55,8 @@ pub(super) fn properties(spec: &CommitSpec) -> Vec<Property<CommitSpec>> {
     all
 }
 
-/// The operator writes off one participant, and repeats the request after a crash. The participant goes on running,
-/// which covers its return at any time.
+/// Generates the operator's request to write off one participant, which is retried after a crash. The
+/// participant keeps running, which covers the case that it comes back at any time.
 pub(super) fn requests(
     spec: &CommitSpec,
     world: &World<CommitSpec>,
@@ -71,7 +74,8 @@ pub(super) fn requests(
     );
 }
 
-/// The application asks for each transaction that is forgotten. The id of the request is its number.
+/// The application's status query for `tx`. Its request id is the transaction's number, so that the answer
+/// can be matched to it.
 pub(super) const fn query(tx: TxId) -> RequestOf<CommitSpec> {
     Either::Left(coordinator::Request::Query { id: RequestId(tx.number), tx })
 }

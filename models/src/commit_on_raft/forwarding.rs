@@ -1,7 +1,8 @@
-//! The model of request forwarding under `on_raft`: an origin and a leader, either of which may crash.
+//! Checks request forwarding under `on_raft`, between an *origin* (the replica that receives a request) and a
+//! leader. Either may crash.
 //!
-//! Raft is abstracted to the one fact that forwarding needs: each start of the leader leads a new term. The origin may believe in
-//! any term. The tables of both nodes are the shipped ones.
+//! Raft is reduced to the one fact that forwarding relies on: after each restart, the leader leads a new
+//! term. The origin may believe in any term. Both nodes use the real `Forwarder` and `Deduplicator`.
 
 use quorate::durable::{Record, RecoverError};
 use quorate::id::{CellId, NodeId};
@@ -19,8 +20,12 @@ use quorate_check::world::{Limits, World};
 
 use crate::waivers;
 
+/// The leader never executes a write twice, despite duplicates, retries and restarts.
 const ONCE: &str = "a forwarded write runs at most once";
+/// A write that the origin reports as not executed (`Expiry::Unsent`) is never executed, before or
+/// afterwards.
 const REJECTED: &str = "a rejected write never runs";
+/// A write that the origin reports as successful has been executed.
 const ACKNOWLEDGED: &str = "an acknowledged write has run";
 
 const ORIGIN: NodeId = NodeId(0);
@@ -32,7 +37,7 @@ const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// The origin or the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Relay {
-    /// Counts the starts: the run of the origin, and the term of the leader.
+    /// How often this node has started. The origin uses it as its `run` id, and the leader as its term.
     start: u64,
     forwarder: Forwarder<usize>,
     target: Target,
@@ -45,7 +50,7 @@ pub(super) struct Relay {
 pub(super) enum Verdict {
     Done,
     Declined,
-    /// It runs the write, but cannot confirm that.
+    /// The leader executes the write, but loses its leadership before it can confirm that.
     Interrupted,
 }
 
@@ -62,7 +67,7 @@ pub(super) enum Request {
     Tick(Term),
     /// A tick after all deadlines.
     Expire,
-    /// The leader changes its verdict.
+    /// Changes what the leader does with the following attempts.
     Switch(Verdict),
 }
 
@@ -141,7 +146,7 @@ impl Relay {
 /// The bounds of the world.
 #[derive(Clone, Debug)]
 pub(super) struct ForwardingSpec {
-    /// The requests that the applications make, of all kinds.
+    /// The most requests, of all kinds, that the two applications make together.
     max_requests: u8,
 }
 

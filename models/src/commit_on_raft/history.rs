@@ -1,4 +1,4 @@
-//! Ghost state for the properties of the stack: the past events that they need.
+//! The ghost state of two-phase commit on Raft: the past events that the properties need.
 
 use quorate::commit::{Nodes, Outcome, TxId, Vote};
 use quorate::id::{NodeId, Permutation, Permute};

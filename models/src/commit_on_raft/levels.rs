@@ -1,6 +1,8 @@
-//! The model of a rolling upgrade under `on_raft`: two replicas of different releases, either of which may lead.
+//! Checks a rolling upgrade under `on_raft`: two replicas of different releases, either of which may lead. A
+//! *level* is a version of the machine's record format, which may be used only once all replicas support it.
 //!
-//! The coordinator has no levels, so the replicas run a small machine that records the level at which it runs.
+//! The plain coordinator has no levels, so the replicas run a small test machine that records the level at
+//! which it runs.
 
 use std::sync::Arc;
 
@@ -21,8 +23,11 @@ use quorate_check::world::{Limits, World};
 
 use crate::waivers;
 
+/// No leader runs its machine at a level that the older replica does not support.
 const SUPPORTED: &str = "a level starts only when all members support it";
+/// No leader runs its machine below the level that it knows to be committed.
 const CONTINUED: &str = "a leader runs its machine at the committed level";
+/// The application is told `LevelActivated` before it gets any notice from a step at that level.
 const NOTIFIED: &str = "the notice of a level precedes the notices of its steps";
 
 /// The highest level of each replica.
@@ -32,7 +37,7 @@ const COMMON_LEVEL: u8 = 1;
 const MAX_TERM: u64 = 2;
 const STAMP: CellId = CellId(0);
 
-/// Records and notifies its level for each request.
+/// A test machine that, for each request, persists its current level and reports it in a notice.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Stamper {
     level: u8,
@@ -98,13 +103,14 @@ pub(super) struct LevelsSpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Applications {
     has_requested: bool,
-    /// The level of which each one was notified since its start.
+    /// For each replica, the level that its application was last told about since the replica started.
     notified: [u8; 2],
 }
 
 waivers::without_symmetry!(Applications);
 
-/// The log has room for the entries of two leaders, and for the level or a request between them.
+/// The bound on the log allows for the first entries of two leaders, and for a level change or a request
+/// between them.
 pub(super) fn world(level: Level) -> (LevelsSpec, Limits) {
     (LevelsSpec { max_entries: by_level(level, 3, 4, 4) }, Limits::faults(2, by_level(level, 0, 0, 1), 0))
 }
@@ -225,7 +231,7 @@ impl ReductionClaims<Self> for LevelsSpec {
         true
     }
 
-    /// Each property is about one replica.
+    /// This reduction is sound here, because no property compares the state of two replicas.
     fn flushes_atomically(&self) -> bool {
         true
     }

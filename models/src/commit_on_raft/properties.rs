@@ -24,15 +24,19 @@ pub const REPLICAS_AGREE: &str = "replicas that applied the same entries have th
 pub const RECOVERS: &str = "the coordinator recovers from the committed log";
 /// The invariants that a node can check itself hold.
 pub const INVARIANTS: &str = "a node's own invariants";
-/// A full log never ends a leadership.
+/// Reaching the limit of uncommitted bytes never stops the coordinator. That would happen if Raft refused the
+/// records of a step that has already run.
 pub const KEEPS_LEADING: &str = "a burst does not end the leadership";
-/// Backpressure comes before the step.
+/// While the limit of uncommitted bytes is reached, a request is refused before the coordinator sees it.
 pub const REFUSES_BURST: &str = "no transaction begins while the limit of bytes is reached";
-/// To the coordinator, each change of the leader is a crash and a recovery.
+/// A leader change looks like a crash and a recovery to the coordinator, so the new leader must honour
+/// everything that earlier leaders announced: it reuses no transaction id, and loses or reverses no needed
+/// outcome.
 const LEADER_REMEMBERS: &str = "the latest leader has what earlier leaders promised";
 /// Some run commits a transaction.
 pub(super) const COMMITS: &str = "a transaction commits";
-/// A `max_uncommitted_bytes` that any record reaches. Only a world with this limit checks the two properties of bursts.
+/// A `max_uncommitted_bytes` so low that any uncommitted record reaches it. `KEEPS_LEADING` and
+/// `REFUSES_BURST` are checked only in worlds with this limit.
 pub(super) const BURST_BYTES: usize = 1;
 
 type StackObservation<'a> = Observation<'a, CommitOnRaftSpec>;
@@ -82,7 +86,8 @@ fn replicas_agree(world: &World<CommitOnRaftSpec>) -> bool {
     })
 }
 
-/// It reuses no id, reverses no outcome, and has each commit that a participant needs. A deposed leader may know less.
+/// Checks `LEADER_REMEMBERS` for the leader of the highest term: it reuses no id, reverses no outcome, and
+/// still has each commit that a participant needs. A deposed leader may know less, and is not checked.
 fn leader_remembers(world: &World<CommitOnRaftSpec>) -> bool {
     let term = replicas(world).map(|replica| replica.raft().term()).max();
     let mut latest = replicas(world).filter(|replica| Some(replica.raft().term()) == term);
@@ -96,7 +101,8 @@ fn leader_remembers(world: &World<CommitOnRaftSpec>) -> bool {
     })
 }
 
-/// Whether a participant is in doubt about `tx`, under a presumption of abort.
+/// Whether some participant is in doubt about `tx` in a mode that presumes abort, so that a coordinator
+/// without the transaction would tell it to abort.
 fn would_be_told_to_abort(world: &World<CommitOnRaftSpec>, tx: TxId) -> bool {
     world.nodes().iter().any(|node| {
         let phase = node.machine.right().and_then(|client| client.machine().phase(tx));
@@ -108,7 +114,9 @@ fn would_be_told_to_abort(world: &World<CommitOnRaftSpec>, tx: TxId) -> bool {
     })
 }
 
-/// A participant has each vote for a commit that it has sent. A sole participant sends none, but reports its commit.
+/// Checks a participant right after recovery: it must still have each yes or read-only vote that it sent. The
+/// only participant of a one-phase commit sends no vote, so it is bound only once the commit has been
+/// reported.
 fn has_promises(spec: &CommitOnRaftSpec, seen: &StackObservation<'_>, history: &History) -> bool {
     let Either::Right(client) = seen.after else { return true };
     history.transactions.iter().filter(|past| past.yes_votes.contains(&seen.node)).all(|past| {
@@ -171,7 +179,8 @@ pub(super) fn observe(
     ensure(holds.is_ok(), INVARIANTS)
 }
 
-/// Checks a step of a leader whose log is full with any uncommitted record.
+/// Checks `KEEPS_LEADING` and `REFUSES_BURST` for one step of a leader. With `BURST_BYTES`, any uncommitted
+/// entry counts as a full log.
 fn check_burst(seen: &StackObservation<'_>) -> Result<(), &'static str> {
     let (Either::Left(before), Either::Left(after)) = (seen.before, seen.after) else { return Ok(()) };
     let (before, after) = (before.node(), after.node());
@@ -197,7 +206,7 @@ fn notified_outcome(output: &OutputOf<Node>) -> Option<(TxId, Outcome)> {
     }
 }
 
-/// The transaction whose begin this output reports to an application.
+/// The transaction that this output reports as begun, if it is a `Begun` notice.
 const fn begun_transaction(output: &OutputOf<Node>) -> Option<TxId> {
     match output {
         Output::Notify(Notice::Left(on_raft::Notice::Inner(coordinator::Notice::Begun { tx, .. }))) => {
@@ -223,7 +232,8 @@ fn applies_entries(seen: &StackObservation<'_>, _: &History) -> bool {
     }
 }
 
-/// A replica runs the machine after an earlier leader did.
+/// Whether this event starts the coordinator on a replica in a term after the first, as after a leader
+/// change.
 fn starts_new_leadership(seen: &StackObservation<'_>, _: &History) -> bool {
     let crashed = matches!(seen.event, Event::Crashed | Event::Recovered);
     match (seen.before, seen.after) {

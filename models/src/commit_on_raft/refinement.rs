@@ -1,4 +1,5 @@
-//! Two-phase commit with a replicated coordinator as a refinement of Transaction Commit.
+//! Maps two-phase commit with a replicated coordinator to Gray and Lamport's abstract Transaction Commit
+//! specification, to check that it refines it.
 
 use quorate::commit::participant::{Cell, Entry};
 use quorate::commit::{Outcome, Participant, TxId};
@@ -12,7 +13,8 @@ use crate::refinement::Refinement;
 impl Refinement for CommitOnRaftSpec {
     type Work = Work;
 
-    /// Only simulations have read-only votes, and their terms are unbounded.
+    /// Transaction Commit has no read-only votes, which only simulations generate. So this exempts
+    /// simulations, which are recognised by their effectively unbounded `max_term`.
     fn must_refine(&self) -> bool {
         self.max_term < MISCONFIGURED
     }

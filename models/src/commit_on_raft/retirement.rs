@@ -1,4 +1,5 @@
-//! The model of a graceful stop under `on_raft`: the first of two replicas retires while it leads, perhaps with a pending step.
+//! Checks a graceful shutdown under `on_raft`: the first of two replicas is told to retire while it leads,
+//! possibly with a step that is not committed yet.
 
 use quorate::durable::{Recover, RecoverError};
 use quorate::id::NodeId;
@@ -16,7 +17,9 @@ use quorate_check::spec::{
 };
 use quorate_check::world::{Limits, World};
 
+/// A replica that still leads does not report `Retired` before it has answered the requests that it accepted.
 const ANSWERED: &str = "a leader answers its pending steps before it retires";
+/// After it has reported `Retired`, a replica does not run the machine again.
 const IDLE: &str = "a retired replica runs no machine";
 
 const RETIRING: NodeId = NodeId(0);
@@ -32,7 +35,7 @@ pub(super) struct RetirementSpec {
 /// What the application of the retiring replica has done and received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Application {
-    /// The term in which it has made its request, and whether that is answered.
+    /// The term in which the application made its one request, and whether it has been answered.
     request: Option<(raft::Term, bool)>,
     is_retiring: bool,
     has_transferred: bool,
@@ -143,7 +146,7 @@ impl Environment<Self> for RetirementSpec {
 }
 
 impl ReductionClaims<Self> for RetirementSpec {
-    /// Each property is about one replica.
+    /// This reduction is sound here, because no property compares the state of two replicas.
     fn flushes_atomically(&self) -> bool {
         true
     }

@@ -1,8 +1,12 @@
-//! A replicated coordinator with shared resources, as `driver::transactions` runs it: the shipped replica with its dispatcher and its scan.
+//! Checks a replicated coordinator with shared resources (databases that every replica can reach), as
+//! `driver::transactions` runs it. It uses the real `Replica`, with its dispatcher and its scan for orphaned
+//! branches.
 //!
-//! One transaction has about ten entries, too many to explore each order of Raft's messages. The other worlds do that. Here an act
-//! includes all messages that it causes, and the search covers the order of calls, lists and elections. A deposed leader does not know
-//! of its successor, and still reaches the databases. A crash between two records is left to the worlds of a single node.
+//! One transaction takes about ten log entries, too many to explore every order of Raft's messages, which the
+//! other worlds do. Here one action (an `Act`) also delivers all messages that it causes, and the search
+//! covers the order of resource calls, listings and elections. A deposed leader does not know of its
+//! successor, and can still reach the databases. Crashes between two records are left to the single-node
+//! worlds.
 
 mod group;
 pub(super) mod questions;
@@ -21,18 +25,35 @@ use site::{Incident, Site};
 use crate::plain::{Plain, PlainSpec};
 use crate::waivers;
 
+/// No branch of a transaction is committed while another is aborted, whichever leaders make the calls.
 const ATOMIC: &str = "no leader aborts a branch that a leader commits";
+/// A leader aborts an orphan only after committing an entry that it proposed after the listing. A deposed
+/// leader cannot commit one, so it never aborts its successor's branches.
 const BARRED: &str = "the scan aborts only after an entry that follows its list has committed";
+/// The scan never mistakes a branch of a committed transaction for an orphan.
 const ORPHANS: &str = "the scan reports no branch that has committed";
+/// A request is prepared at most once at each resource, and no branch id is used twice.
 const ONCE: &str = "a request is prepared at most once, under a new id";
+/// The outcome that a caller is told matches what the databases do.
 const TRUE_ANSWER: &str = "a caller is told the true outcome";
+/// Once the faults stop, every branch is committed or aborted, so no locks stay held.
 const FINISHES: &str = "a leader with a majority ends every branch";
+/// The commit call gets the receipt that the prepare returned, even under another leader.
 const RECEIPT: &str = "a commit gets the receipt of its prepare";
+/// A resource never has more prepared branches than its `max_prepared`.
 const BOUNDED: &str = "prepared branches stay within their limit";
+/// Transactions that wait for a slow resource do not use up another resource's `max_prepared`: the first
+/// transaction over a different set of resources is still admitted.
 const FAIR: &str = "a slow resource leaves a place for transactions without it";
+/// The same for `max_concurrent_prepares`: stalled prepares over one set of resources do not block the first
+/// prepare over another set.
 const SHARE: &str = "the stalled prepares of one class leave room for another class";
+/// A transaction commits only if every resource has voted yes or read-only.
 const VALID: &str = "a transaction commits only if each resource has agreed";
+/// A write-off's report lists every committed transaction whose branch is still prepared at the lost
+/// resource.
 const REPORTED: &str = "a write-off reports each commit that its resource has not carried out";
+/// A heuristic decision that contradicts the outcome is eventually reported as damage.
 const DAMAGE: &str = "an operator's wrong decision is reported";
 
 #[derive(Clone, Debug, Default)]
@@ -40,47 +61,59 @@ pub(super) struct SharedSpec {
     /// The number of resources of each transaction.
     widths: &'static [usize],
     elections: u8,
-    /// The most scans, beside that of each new leader.
+    /// The most scans, not counting the one that each new leader starts with.
     ticks: u8,
     /// The most prepared branches of the first resource.
     limit: Option<usize>,
     /// The most prepares that the first resource serves at once.
     concurrency: Option<usize>,
-    /// Whether only the first leader begins transactions and ticks, and no leader turns deaf.
+    /// Whether to shrink the search: only the first leader begins transactions and ticks, and no leader stops
+    /// receiving messages.
     is_narrow: bool,
-    /// The most incidents. A world that has any returns each list at once.
+    /// The most `Incident`s (faults, timeouts and operator actions). If there are any, listings return
+    /// immediately, to keep the search small.
     incidents: u8,
-    /// Whether the second resource is served by a node of its own. Prepares are then parallel, and commits presumed.
+    /// Whether the second resource runs on a node of its own. The coordinator then prepares in parallel, and
+    /// uses presumed commit.
     is_served: bool,
     /// Whether one pending step fills the log, and snapshots replace it early.
     has_short_log: bool,
 }
 
+/// One leader change during a transaction. The deposed leader keeps scanning and calling the resources, and
+/// must not harm its successor's branches.
 pub(super) fn deposed(level: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { elections: 1, ticks: by_level(level, 1, 2, 3), ..transactions(&[2]) }.world()
 }
 
+/// Two leader changes, so that the first leader leads again while calls from its first leadership are still
+/// in flight. It must not mistake their results for those of new calls.
 pub(super) fn reelected(level: Level) -> (Plain<SharedSpec>, Limits) {
     let is_narrow = by_level(level, true, true, false);
     SharedSpec { elections: 2, ticks: 1, is_narrow, ..transactions(&[1]) }.world()
 }
 
+/// Admission control: three transactions compete for a resource that allows two prepared branches.
 pub(super) fn places(_: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { limit: Some(2), is_narrow: true, ..transactions(&[2, 2, 1]) }.world()
 }
 
+/// The prepare bulkhead: three transactions compete for a resource that serves two concurrent prepares.
 pub(super) fn shares(_: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { concurrency: Some(2), is_narrow: true, ..transactions(&[1, 1, 2]) }.world()
 }
 
+/// Combines faults, timeouts and operator actions with a log that fills up and is replaced by snapshots.
 pub(super) fn incidents(level: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { incidents: by_level(level, 2, 3, 3), has_short_log: true, ..transactions(&[2]) }.world()
 }
 
+/// Faults and operator actions with one shared resource and one that runs on its own node.
 pub(super) fn served(level: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { incidents: by_level(level, 2, 3, 3), is_served: true, ..transactions(&[2]) }.world()
 }
 
+/// A fault or an operator action occurs while a second transaction is queued for admission.
 pub(super) fn queued(level: Level) -> (Plain<SharedSpec>, Limits) {
     SharedSpec { incidents: by_level(level, 1, 2, 2), limit: Some(1), ..transactions(&[1, 1]) }.world()
 }
@@ -92,7 +125,8 @@ fn transactions(widths: &'static [usize]) -> SharedSpec {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Act {
     Run,
-    /// This pending call takes effect and returns. A list takes two acts for that.
+    /// The pending call with this index takes effect and returns. A listing takes two acts: one to read, and
+    /// one to return.
     Advance(usize),
     Tick(NodeId),
     /// The leader receives no further message.
@@ -118,7 +152,7 @@ impl PlainSpec for SharedSpec {
         if !site.is_running {
             return;
         }
-        // Without incidents, only an election ends the deafness of a leader.
+        // In a world without incidents, only an election lets a deafened leader receive messages again.
         let is_deaf = self.incidents == 0 && matches!(site.group.partition, Some(Partition::Deaf(_)));
         let has_run_all = usize::from(site.runs) == self.widths.len();
         acts.extend((!has_run_all && !is_deaf).then_some(Act::Run));

@@ -1,4 +1,8 @@
-//! The worlds of the stack: situations that arise only when two-phase commit runs on Raft.
+//! The worlds of two-phase commit on Raft. They cover the situations that arise only when the two are
+//! combined.
+//!
+//! `by_level` picks a bound for the quick, standard and deep check. The arguments of `Limits::faults` are the
+//! most messages in flight, crashes and duplicates.
 
 use quorate::commit::Mode;
 
@@ -7,7 +11,7 @@ use super::properties::BURST_BYTES;
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
-/// The stack and all of its worlds.
+/// Two-phase commit on Raft, with all of its worlds.
 #[must_use]
 #[cfg_attr(fuzzing, inline)]
 pub fn protocol() -> Protocol {
@@ -73,47 +77,55 @@ pub fn protocol() -> Protocol {
         .simulated(CommitOnRaftSpec::sampled)
 }
 
-/// A leader waits for the reply to an append before it sends the next, which holds all remaining entries.
+/// A spec with at most `terms` terms and `entries` log entries. To keep the state space small, a leader has
+/// only one append in flight, and each append carries all outstanding entries.
 fn stack(replicas: u64, participants: u64, (terms, entries): (u64, u64), mode: Mode) -> CommitOnRaftSpec {
     CommitOnRaftSpec::new(replicas, participants, (terms, entries), mode)
         .configured(|raft, _| (raft.max_inflight_messages, raft.max_append_entries) = (1, 8))
 }
 
-/// Two participants, and all phases of a transaction. The log has room for what one leader writes: its own entry, its
-/// identity, the ids it reserves, and the transactions that it begins, decides and forgets.
+/// A single replica crashes and leads again, in any phase of a transaction with two participants. The bound
+/// on the log allows for everything that one leader writes: its first entry, the coordinator's identity, the
+/// reserved ids, and the begin, decision and end of the transaction.
 fn lives(level: Level, mode: Mode) -> (CommitOnRaftSpec, Limits) {
     let spec = stack(1, 2, (by_level(level, 2, 2, 4), by_level(level, 6, 6, 9)), mode);
     (spec, Limits::faults(2, by_level(level, 1, 2, 3), 0))
 }
 
-/// The log has room for two successive leaders that each reserve ids and begin a transaction.
+/// Checks that two successive leaders never assign the same transaction id. The bound on the log lets each of
+/// them reserve ids and begin a transaction.
 fn transaction_ids(level: Level) -> (CommitOnRaftSpec, Limits) {
     let stack = stack(1, 1, (2, by_level(level, 8, 9, 10)), Mode::PresumedAbort);
     let spec = CommitOnRaftSpec { transactions: 2, ..stack };
     (spec, Limits::faults(by_level(level, 1, 2, 2), by_level(level, 1, 1, 2), 0))
 }
 
-/// One participant, which decides alone. The group may or may not have the outcome in its log.
+/// Checks that a new leader on another replica continues correctly from the committed log. There is only one
+/// participant, which decides alone (one-phase commit).
 fn successors(level: Level) -> (CommitOnRaftSpec, Limits) {
     let spec = stack(2, 1, (2, by_level(level, 5, 5, 7)), Mode::PresumedAbort);
     (spec, Limits::faults(2, by_level(level, 0, 1, 1), 0))
 }
 
-/// By presumed commit, the vote timeout writes a record while that of the begin is uncommitted.
+/// Checks that a timer's records are accepted even when the log is full. With presumed commit, the vote
+/// timeout writes a record while the transaction's first record is still uncommitted.
 fn burst(level: Level) -> (CommitOnRaftSpec, Limits) {
     let stack = stack(1, 2, (2, by_level(level, 3, 3, 4)), Mode::PresumedCommit)
         .configured(|raft, _| raft.max_uncommitted_bytes = BURST_BYTES);
     (CommitOnRaftSpec { transactions: 2, ..stack }, Limits::faults(2, 1, 0))
 }
 
-/// The log has room for the step of a second request, so a leader that wrongly admits it stays within the bounds.
+/// Checks that a second request is refused while the log is full. The bound on the log leaves space for that
+/// request's records. Otherwise a leader that wrongly admitted it would exceed the bound, and go unnoticed.
 fn full_log(level: Level) -> (CommitOnRaftSpec, Limits) {
     let stack = stack(1, 1, (2, by_level(level, 5, 6, 7)), Mode::PresumedAbort)
         .configured(|raft, _| raft.max_uncommitted_bytes = BURST_BYTES);
     (CommitOnRaftSpec { transactions: 2, ..stack }, Limits::faults(1, 1, 0))
 }
 
-/// Below deep bounds there is one participant, which decides alone.
+/// A leader keeps running after a partition has let another replica be elected. Checks that the deposed
+/// leader announces nothing that contradicts its successor. There are two participants at deep bounds, and
+/// otherwise one.
 fn deposed(level: Level) -> (CommitOnRaftSpec, Limits) {
     let stack = stack(3, by_level(level, 1, 1, 2), (2, by_level(level, 5, 5, 6)), Mode::PresumedAbort);
     (CommitOnRaftSpec { partitioned: true, ..stack }, Limits::faults(2, 0, 0))

@@ -17,7 +17,8 @@ use quorate_check::world::{Action, ActionOf, World};
 /// How many ballots each leader begins in a liveness world, beyond ballot 0.
 pub(super) const BALLOTS: u64 = 2;
 
-/// A majority of the acceptors is sufficient.
+/// As long as a majority of the acceptors is up, a leader eventually finishes each transaction that it
+/// tracks, or begins its last allowed ballot.
 pub const DECIDES: &str = "a leader eventually finishes every transaction, unless ballots compete forever";
 
 impl Liveness<Self> for PaxosCommitSpec {
@@ -26,8 +27,8 @@ impl Liveness<Self> for PaxosCommitSpec {
         vec![LeadsTo { name: DECIDES, from: is_undecided, to, allowed_forever: is_fault_free }]
     }
 
-    /// Applications carry out every outcome. A timer that stays set eventually expires, even if a bound blocks the effect
-    /// of that for a while.
+    /// Applications eventually carry out every outcome. A timer that stays set eventually fires, even if a
+    /// bound of the world disables it from time to time.
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Request(_, Either::Left(Either::Left(participant::Request::Done { .. })), _) => {
@@ -39,7 +40,8 @@ impl Liveness<Self> for PaxosCommitSpec {
     }
 }
 
-/// Neither a fault nor a new transaction.
+/// Whether `action` may occur infinitely often in the runs that we check: anything but a crash, a duplicate
+/// or a request to a leader.
 const fn is_fault_free(action: &ActionOf<PaxosCommitSpec>) -> bool {
     !matches!(action, Action::Crash(..) | Action::Duplicate(..) | Action::Request(_, Either::Right(_), _))
 }
@@ -48,7 +50,8 @@ fn is_undecided(world: &World<PaxosCommitSpec>) -> bool {
     world.machines().any(|site| as_leader(site).is_some_and(|leader| leader.in_flight() > 0))
 }
 
-/// Whether some leader has begun its last ballot. The first of its numbers belongs to a transaction.
+/// Whether some leader has begun its last allowed ballot. Transactions and ballots share one counter, and the
+/// transaction has taken number 1.
 fn has_started_last_ballot(world: &World<PaxosCommitSpec>) -> bool {
     let last = |site: &Site| as_leader(site).is_some_and(|leader| leader.next_number() > 1 + BALLOTS);
     world.machines().any(last)

@@ -20,21 +20,22 @@ pub use crate::refinement::REFINES;
 pub const AGREEMENT: &str = "all nodes report the same outcome, across crashes";
 /// A commit is reported only if every resource manager voted yes or read-only.
 pub const VALIDITY: &str = "a commit is reported only if all resource managers voted for it";
-/// An outcome is reported only if a majority of acceptors has chosen it. So no resource manager that voted yes decides
-/// alone.
+/// An outcome is reported only if a majority of acceptors has chosen it, so a resource manager that voted yes
+/// never decides alone. One that has not voted yes may abort on its own.
 pub const CHOSEN: &str = "a reported outcome was chosen by a majority in one ballot";
-/// Each instance chooses at most one vote, over all ballots.
+/// Each Paxos instance (one per resource manager) chooses at most one vote, over all ballots.
 pub const CHOSEN_ONCE: &str = "at most one vote is chosen per instance";
-/// A leader proposes only safe votes: a majority has promised its ballot, and no lower ballot has chosen another vote.
-/// So no abort is proposed without phase 1.
+/// A leader proposes a vote only after a majority has promised its ballot, and only if no lower ballot has
+/// chosen a different vote. In particular, it never proposes an abort without phase 1.
 pub const SAFE_PROPOSALS: &str = "a leader proposes only after phase 1, and only what lower ballots allow";
 /// After a promise an acceptor takes part in no lower ballot, also across crashes.
 pub const PROMISES_KEPT: &str = "an acceptor keeps its promise, across crashes";
-/// What an acceptor promises or reports is on its disk.
+/// A promise or an accepted vote is on the acceptor's disk before the acceptor sends it.
 pub const DURABLE: &str = "promises and accepted votes are durable before they are sent";
 /// No resource manager sends two different votes for a transaction.
 pub const ONE_VOTE: &str = "a resource manager never changes its vote, across crashes";
-/// No acceptor finishes a committed transaction while a resource manager that voted for it is in doubt.
+/// No acceptor forgets a committed transaction while a resource manager is still in doubt about it. That
+/// resource manager would otherwise be told that the transaction aborted.
 pub const COMMITS_REMEMBERED: &str = "no commit is forgotten while a resource manager is in doubt";
 /// Each machine's own invariants hold.
 pub const INVARIANTS: &str = "a node's own invariants";
@@ -104,7 +105,9 @@ pub(super) fn observe(
     ensure(check(seen.after).is_ok(), INVARIANTS)
 }
 
-/// A resource manager has its vote, an acceptor its promise and all that it has reported, and a leader reuses no id that has a vote.
+/// Checks a node right after recovery. A resource manager must still have the vote that it sent, and an
+/// acceptor its promise and every vote that it reported. A leader must not be able to reuse the id of a
+/// transaction that has a vote.
 fn has_promises(seen: &PaxosObservation<'_>, tx: TxId, past: &TransactionHistory) -> bool {
     match seen.after {
         Either::Left(Either::Left(manager)) => past
@@ -139,8 +142,8 @@ fn check(site: &Site) -> Result<(), &'static str> {
     }
 }
 
-/// Records a transaction at its request, and not at the notice: if the leader crashes in between, the request is not
-/// repeated.
+/// Adds a new transaction to the history when it is requested. Waiting for the `Begun` notice would not do:
+/// the leader may crash before that, and the request must still count, so that it is not made again.
 fn record_begun(seen: &PaxosObservation<'_>, history: &mut History) {
     if let Event::Requested(Either::Right(leader::Request::Begin { branches, .. })) = seen.event {
         let before: Vec<TxId> =
@@ -266,7 +269,8 @@ fn is_contradiction(notice: &super::SiteNotice) -> bool {
     reason != Rejection::TooLate
 }
 
-/// Whether no acceptor has finished a committed transaction that a resource manager's disk still has in doubt.
+/// Whether every committed transaction is still stored by the acceptors, as long as some resource manager's
+/// disk has it in doubt.
 fn commits_are_remembered(world: &World<PaxosCommitSpec>) -> bool {
     let committed =
         world.history().transactions.iter().filter(|(_, past)| past.outcome == Some(Outcome::Commit));
@@ -284,7 +288,7 @@ fn has_outcome(world: &World<PaxosCommitSpec>, outcome: Outcome) -> bool {
     world.history().transactions.values().any(|past| past.outcome == Some(outcome))
 }
 
-/// Whether a ballot above 0 took part in this outcome.
+/// Whether some transaction has this outcome and involved a leader's ballot, not just ballot 0.
 fn has_balloted_outcome(world: &World<PaxosCommitSpec>, outcome: Outcome) -> bool {
     world.history().transactions.values().any(|past| {
         past.outcome == Some(outcome) && past.accepted.iter().any(|(ballot, ..)| ballot.round > 0)
@@ -301,7 +305,8 @@ fn acceptor_messages<'a>(seen: &'a PaxosObservation<'_>) -> impl Iterator<Item =
     })
 }
 
-/// An acceptor accepts votes of a transaction for which votes were already accepted in another ballot.
+/// The premise of `CHOSEN_ONCE`: an acceptor accepts votes for a transaction that already has accepted votes
+/// from another ballot.
 fn accepts_again(seen: &PaxosObservation<'_>, history: &History) -> bool {
     acceptor_messages(seen).any(|message| match message {
         Message::Phase2b { tx, ballot, .. } => {
@@ -312,7 +317,7 @@ fn accepts_again(seen: &PaxosObservation<'_>, history: &History) -> bool {
     })
 }
 
-/// A leader proposes a no.
+/// The premise of `SAFE_PROPOSALS`: a leader proposes a no vote.
 fn proposes_to_abort(seen: &PaxosObservation<'_>, _: &History) -> bool {
     seen.outputs.iter().any(|output| match output {
         Output::Send { message: Message::Phase2a { votes, .. }, .. } => {
@@ -322,7 +327,7 @@ fn proposes_to_abort(seen: &PaxosObservation<'_>, _: &History) -> bool {
     })
 }
 
-/// An acceptor that has replied before replies again.
+/// The premise of `PROMISES_KEPT`: an acceptor that has already promised or accepted something replies again.
 fn takes_part_again(seen: &PaxosObservation<'_>, history: &History) -> bool {
     acceptor_messages(seen).any(|message| {
         let past = history.transactions.get(&message.tx());
@@ -334,7 +339,7 @@ fn acceptor_sends(seen: &PaxosObservation<'_>, _: &History) -> bool {
     acceptor_messages(seen).next().is_some()
 }
 
-/// A resource manager sends its vote again.
+/// The premise of `ONE_VOTE`: a resource manager sends its vote for a second time.
 fn repeats_vote(seen: &PaxosObservation<'_>, history: &History) -> bool {
     seen.outputs.iter().any(|output| match output {
         Output::Send { message: Message::Vote { tx, .. }, .. } => {
@@ -363,7 +368,7 @@ fn repeats_outcome(seen: &PaxosObservation<'_>, history: &History) -> bool {
     outcomes(seen).any(|(tx, _)| history.transactions.get(&tx).is_some_and(|past| past.outcome.is_some()))
 }
 
-/// An acceptor receives the request to forget a committed transaction.
+/// The premise of `COMMITS_REMEMBERED`: an acceptor is told to forget a committed transaction.
 fn forgets_a_commit(seen: &PaxosObservation<'_>, history: &History) -> bool {
     match &seen.event {
         Event::Received { message: Message::Forget { tx }, .. } => {

@@ -1,4 +1,5 @@
-//! Paxos Commit as a refinement of Transaction Commit.
+//! Maps Paxos Commit to Gray and Lamport's abstract Transaction Commit specification, to check that it
+//! refines it.
 
 use quorate::commit::participant::{Cell, Entry};
 use quorate::commit::paxos::ResourceManager;
@@ -13,7 +14,8 @@ use crate::refinement::Refinement;
 impl Refinement for PaxosCommitSpec {
     type Work = u8;
 
-    /// A simulation has unbounded ballots, and draws read-only votes whatever `votes` lists.
+    /// Transaction Commit has no read-only votes, so worlds with them are exempt. So are simulations
+    /// (recognised by their unbounded ballots), which generate read-only votes whatever `votes` lists.
     fn must_refine(&self) -> bool {
         self.ballots.is_some() && !self.votes.contains(&Vote::ReadOnly)
     }

@@ -1,4 +1,5 @@
-//! The worlds of Paxos Commit: several small clusters, each explored exhaustively.
+//! The worlds of Paxos Commit: several small clusters, each explored exhaustively. `by_level` picks a bound
+//! for the quick, standard and deep check.
 
 use quorate::commit::Vote;
 
@@ -26,19 +27,21 @@ pub fn protocol() -> Protocol {
 
 type Setup = (PaxosCommitSpec, Limits);
 
-/// Limits with this many crashes, of any node. The network is that of the paper's specification, a set of messages that
-/// only grows: any number of messages in flight, each delivered any number of times, or never.
+/// Limits that allow this many crashes, of any nodes, and do not restrict the network. As in the paper's
+/// specification, any number of messages may be in flight, and each is delivered any number of times, or
+/// never.
 fn crashing(crashes: u64) -> Limits {
     Limits { crashes: Some(crashes), ..Limits::default() }
 }
 
-/// A cluster with these numbers of nodes, and of ballots for each leader beyond ballot 0.
+/// A cluster with the given numbers of nodes, in which the leader of rank `i` may begin `ballots[i]` ballots
+/// after ballot 0.
 fn balloting(ballots: &[u64], leaders: u64, acceptors: u64, managers: u64) -> PaxosCommitSpec {
     let ballots = Some(ballots.to_vec());
     PaxosCommitSpec { ballots, ..PaxosCommitSpec::new(leaders, acceptors, managers) }
 }
 
-/// Two resource managers vote in ballot 0 only.
+/// The normal case: two resource managers vote in ballot 0, and no leader begins another ballot.
 fn votes(level: Level) -> Setup {
     let mut spec = PaxosCommitSpec { forgets: true, ..PaxosCommitSpec::new(1, 3, 2) };
     if level != Level::Quick {
@@ -47,54 +50,61 @@ fn votes(level: Level) -> Setup {
     (spec, crashing(by_level(level, 1, 1, 2)))
 }
 
+/// With a single acceptor the state space is small enough to combine a takeover by a second leader with
+/// acceptors that forget the transaction.
 fn one_acceptor(level: Level) -> Setup {
     let spec = PaxosCommitSpec { doubts: true, forgets: true, ..balloting(&[0, 1], 2, 1, 2) };
     (spec, crashing(by_level(level, 1, 1, 2)))
 }
 
-/// The bounds of the specification's published run: ballot 0 and one more, two resource managers, three acceptors. This
-/// world adds disks, a crash, decisions and acknowledgements. At quick bounds it has one resource manager, which still
-/// covers both cases: a vote chosen in ballot 0, and none.
+/// A second leader takes over, at the bounds of the published run of the TLA+ specification: ballot 0 and one
+/// more, two resource managers, three acceptors. This world adds disks, a crash, decisions and
+/// acknowledgements. At quick bounds it has one resource manager, which still covers both cases of phase 1: a
+/// vote was chosen in ballot 0, or none was.
 fn takeover(level: Level) -> Setup {
     let cluster = balloting(&[0, 1], 2, 3, by_level(level, 1, 2, 2));
     (PaxosCommitSpec { doubts: true, forgets: level == Level::Deep, ..cluster }, crashing(1))
 }
 
-/// Two leaders with one ballot each, beyond ballot 0. Below deep bounds with one acceptor.
+/// Two leaders compete, with one ballot each after ballot 0. There are three acceptors at deep bounds, and
+/// otherwise one.
 fn two_leaders(level: Level) -> Setup {
     let cluster = balloting(&[1, 1], 2, by_level(level, 1, 1, 3), 1);
     let spec = PaxosCommitSpec { doubts: true, votes: vec![Vote::Yes], ..cluster };
     (spec, crashing(by_level(level, 1, 2, 1)))
 }
 
-/// A leader crashes during its ballot, recovers, and begins another. Of the reported votes, the one of the highest
-/// ballot must win.
+/// A leader crashes during its ballot, recovers, and begins another. Acceptors can then report votes from
+/// different ballots, and the leader must pick the one from the highest.
 fn recovered_leader(level: Level) -> Setup {
     let cluster = balloting(&[2], 1, 3, by_level(level, 1, 1, 2));
     let spec = PaxosCommitSpec { doubts: true, votes: vec![Vote::Yes], ..cluster };
     (spec, crashing(by_level(level, 1, 2, 2)))
 }
 
-/// One resource manager whose vote reaches only one acceptor, while the waiting leader begins a ballot.
+/// A resource manager's vote is delayed while the leader times out and begins a ballot. Stale votes and
+/// reports stay in the network here, to check that no node counts them.
 fn late_reports(level: Level) -> Setup {
     let votes = vec![Vote::Yes];
     let spec = PaxosCommitSpec { keeps_late_reports: true, votes, ..balloting(&[1], 1, 3, 1) };
     (spec, crashing(by_level(level, 0, 1, 2)))
 }
 
+/// Resource managers first send their vote to only a majority of the acceptors (`initial_acceptors`), and to
+/// all of them when the leader retransmits its prepare.
 fn majority_first(level: Level) -> Setup {
     let spec = PaxosCommitSpec { resends: true, ..balloting(&[1], 1, 3, by_level(level, 1, 1, 2)) };
     (spec.with_quorum_asked_first(), crashing(by_level(level, 0, 1, 1)))
 }
 
-/// Resends, inquiries of acceptors, and forgetting, until every transaction is finished.
+/// Covers the end of a transaction's life: retransmissions, inquiries from idle acceptors, and forgetting.
 fn forgetting(level: Level) -> Setup {
     let spec = balloting(&[1, 1], by_level(level, 1, 2, 2), 1, by_level(level, 1, 1, 2));
     (spec.with_everything(), crashing(1))
 }
 
-/// Two of three acceptors, one resource manager, any message loss. Duplicates are left out, since liveness does not
-/// depend on them.
+/// The liveness world: one of three acceptors is down for good, and any message may be lost. Duplicates are
+/// left out, because liveness does not depend on them.
 fn a_majority(level: Level) -> Setup {
     let cluster = balloting(&[BALLOTS], 1, 3, 1);
     let (votes, down) = (vec![Vote::Yes], cluster.config.acceptors.last().copied());

@@ -15,23 +15,27 @@ use quorate_check::world::World;
 
 /// No service confirms while another cancels, unless a reservation expired or an operator gave up.
 pub const AGREES: &str = "all are confirmed or all are cancelled";
-/// A coordinator sends only one decision of a transaction, also across crashes.
+/// A coordinator never announces two different decisions for one transaction, even across crashes.
 pub const DECIDED_ONCE: &str = "a transaction is decided once";
 /// The decision is to confirm only after every service has reported its reservation.
 pub const ALL_TRIED: &str = "nothing is confirmed before all have reserved";
 /// An application is instructed to confirm only a reservation that it holds.
 pub const RESERVED_ONLY: &str = "only reservations that exist are confirmed";
-/// An application receives each request to reserve, confirm or cancel once between restarts.
+/// Between two restarts, a duplicate message does not make the application reserve, confirm or cancel again.
 pub const NO_REPEATED_INSTRUCTION: &str = "no instruction is repeated between crashes";
 /// A service that has finished a transaction ignores a delayed try.
 pub const NEVER_RESERVED_AGAIN: &str = "a finished transaction is never reserved again";
-/// A transaction ends only when no service holds a reservation for it.
+/// The coordinator forgets a transaction only after every service has carried out the decision. Services that
+/// reported damage, or that an operator abandoned, are exempt.
 pub const ENDS: &str = "a transaction ends only after every service has finished it";
-/// A service that did not carry out the decision has reported that before the transaction ends.
+/// If a service has released its reservation although the decision is to confirm, it reports that before the
+/// coordinator forgets the transaction.
 pub const DAMAGE: &str = "damage is reported before the transaction ends";
-/// Only the coordinator, an operator or a configured timeout releases a reservation.
+/// Once a service has reported a reservation, only the coordinator, an operator or the configured reservation
+/// timeout releases it. No other timer does.
 pub const RESERVATION_KEPT: &str = "a reservation does not expire without a timeout";
-/// A try that a crash has interrupted may have reserved a part. The service instructs its application to cancel it.
+/// A try that was interrupted by a crash may have reserved something. The service never loses track of it,
+/// and tells its application to cancel it.
 pub const CANCELLED: &str = "a try without a recorded result reaches the cancel";
 /// Each machine's own invariants hold.
 pub const INVARIANTS: &str = "a node's own invariants";
@@ -98,7 +102,8 @@ fn is_over(world: &World<TccSpec>, held: Reservation) -> bool {
     over && world.history().transactions.iter().any(so)
 }
 
-/// Whether each reservation that may exist unreported is about to be cancelled, unless an operator gave up.
+/// Whether each service still tracks every try whose result is unknown, as in progress or as being cancelled.
+/// Branches that an operator gave up on are exempt.
 fn interrupted_tries_are_open(world: &World<TccSpec>) -> bool {
     world.machines().filter_map(Either::right).all(|service| {
         world.history().branches(service.id()).all(|(tx, _, branch)| {
@@ -151,7 +156,8 @@ const fn is_instruction(notice: &service::Notice<Work>) -> bool {
     matches!(notice, service::Notice::Confirm { .. } | service::Notice::Cancel { .. })
 }
 
-/// A service receives a message about a transaction that it knows.
+/// The premise of `NO_REPEATED_INSTRUCTION`: a service receives a message about a transaction that it already
+/// knows.
 fn is_repeated_message(seen: &TccObservation<'_>, _: &History) -> bool {
     match (&seen.event, seen.before) {
         (Event::Received { message, .. }, Either::Right(service)) => service.phase(message.tx()).is_some(),
@@ -159,7 +165,7 @@ fn is_repeated_message(seen: &TccObservation<'_>, _: &History) -> bool {
     }
 }
 
-/// A service receives a try of a transaction that it has finished.
+/// The premise of `NEVER_RESERVED_AGAIN`: a service receives a try for a transaction that it has finished.
 fn is_late_try(seen: &TccObservation<'_>, history: &History) -> bool {
     match &seen.event {
         Event::Received { message: Message::Try { tx, .. }, .. } => {
@@ -195,13 +201,16 @@ pub(super) fn observe(seen: &TccObservation<'_>, history: &mut History) -> Resul
     Ok(())
 }
 
-/// A coordinator has each decision that a service still needs. A service has each reservation and each end that it has reported.
+/// Checks a node right after recovery. A coordinator must still have each decision that a service needs. A
+/// service must still have each reservation that it reported, and must not reopen a transaction that it has
+/// finished.
 fn has_promises(seen: &TccObservation<'_>, history: &History) -> bool {
     match seen.after {
         Either::Left(node) => history.transactions.iter().all(|Transaction { number, decided, branches }| {
             let has_decision = match node.phase(TxId { coordinator: seen.node, number: *number }) {
                 Some(coordinator::Phase::Decided(outcome)) => decided.is_none_or(|sent| sent == outcome),
-                // The start cancels an undecided transaction.
+                // An undecided transaction is cancelled at startup, which is wrong only if a confirm was
+                // already sent.
                 Some(_) => *decided != Some(Outcome::Commit),
                 None => branches.iter().all(|it| !it.reserved || it.finished || it.exempt),
             };
@@ -296,7 +305,8 @@ fn check_coordinator_notice(notice: &coordinator::Notice, history: &mut History)
     }
 }
 
-/// Checks the part of a service when its transaction ends.
+/// Checks one service's branch when the coordinator forgets the transaction: it must have carried out the
+/// decision, unless it is exempt.
 fn check_finished_branch(decided: Option<Outcome>, branch: &Branch) -> Result<(), &'static str> {
     let carried_out = match decided {
         _ if branch.exempt => return Ok(()),
@@ -314,7 +324,8 @@ fn check_finished_branch(decided: Option<Outcome>, branch: &Branch) -> Result<()
     }
 }
 
-/// A service may cancel a reported reservation by itself only after a configured timeout, or for an operator.
+/// Checks `RESERVATION_KEPT`: no timer but `Expiry` may make a service cancel a reservation that it has
+/// reported.
 fn check_reservation_kept(
     seen: &TccObservation<'_>,
     notice: &service::Notice<Work>,

@@ -1,4 +1,7 @@
 //! The worlds of TCC: several small clusters, each explored exhaustively.
+//!
+//! `by_level` picks a bound for the quick, standard and deep check. The arguments of `Limits::faults` are the
+//! most messages in flight, crashes and duplicates.
 
 use super::TccSpec;
 use quorate_check::check::{Level, Protocol, by_level};
@@ -18,15 +21,18 @@ pub fn protocol() -> Protocol {
         .simulated(TccSpec::sampled)
 }
 
+/// The basic protocol: one transaction over two services, which must both confirm or both cancel.
 fn two_services(level: Level) -> (TccSpec, Limits) {
     (TccSpec::new(2, 1), Limits::faults(by_level(level, 2, 3, 4), 2, by_level(level, 1, 1, 2)))
 }
 
+/// Confirms and cancels may fail. Covers retries, stuck transactions, and what operators can do about them.
 fn failing(level: Level) -> (TccSpec, Limits) {
     let spec = TccSpec { fails: true, operates: true, ..TccSpec::new(by_level(level, 1, 2, 2), 1) };
     (spec, Limits::faults(by_level(level, 2, 2, 3), by_level(level, 2, 1, 2), by_level(level, 1, 0, 1)))
 }
 
+/// Reservations may expire, so a confirm can arrive too late. Checks that this is reported as damage.
 fn expiring(level: Level) -> (TccSpec, Limits) {
     let spec = TccSpec { refuses: false, ..TccSpec::new(by_level(level, 1, 2, 2), 1) };
     (
@@ -35,13 +41,15 @@ fn expiring(level: Level) -> (TccSpec, Limits) {
     )
 }
 
-/// Only one tombstone is retained, so the second one raises the low watermark.
+/// A service keeps only one tombstone, so the second finished transaction raises its low watermark. Checks
+/// that a delayed try is still not executed.
 fn tombstones(level: Level) -> (TccSpec, Limits) {
     let spec = TccSpec { refuses: false, ..TccSpec::new(1, by_level(level, 2, 2, 3)) };
     let spec = spec.configured(|config| config.commit.max_tombstones = 1);
     (spec, Limits::faults(by_level(level, 2, 2, 3), by_level(level, 0, 1, 1), by_level(level, 0, 0, 1)))
 }
 
+/// The liveness world: once the faults stop, the transaction finishes and nothing stays reserved.
 fn settles(level: Level) -> (TccSpec, Limits) {
     let spec = TccSpec { refuses: false, ..TccSpec::new(by_level(level, 1, 1, 2), 1) };
     (spec, Limits::faults(2, by_level(level, 1, 2, 1), 0))

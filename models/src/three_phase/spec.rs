@@ -19,7 +19,8 @@ use quorate_check::world::World;
 pub const AGREEMENT: &str = "all sites reach the same decision";
 /// A transaction does not commit if a site has voted no.
 pub const VALIDITY: &str = "a transaction with a no vote never commits";
-/// While at least one site works, the working sites decide: once no event is left, they have decided.
+/// As long as at least one site is up, the working sites never get stuck: once nothing more can happen, all
+/// of them have decided.
 pub const NON_BLOCKING: &str = "no working site is blocked";
 
 /// The number of sites, and the accuracy of their timeouts.
@@ -166,7 +167,8 @@ impl Spec for ThreePhaseSpec {
         all
     }
 
-    /// All sites have joined before the transaction: a site learns of its own crash from that record.
+    /// The world starts with all sites already started. Each has then written a first record, by which it
+    /// recognises after a crash that it has crashed.
     fn waivers(&self) -> &[Waiver] {
         waivers::STARTED
     }
@@ -236,7 +238,7 @@ fn working_sites(world: &World<ThreePhaseSpec>) -> impl Iterator<Item = &Site> {
     world.machines().filter(|site| !site.has_crashed())
 }
 
-/// Once no event is left, all working sites have decided.
+/// Whether some event can still happen, or else all working sites have decided.
 fn nobody_is_blocked(world: &World<ThreePhaseSpec>) -> bool {
     let crashed = || world.ids().filter(|id| has_crashed(world, *id));
     let is_moving = !world.network().is_empty()

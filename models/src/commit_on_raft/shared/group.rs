@@ -1,4 +1,5 @@
-//! Three shipped replicas with instant disks, on a network that delivers each message at once or loses it.
+//! Three real replicas whose disks complete writes instantly, on a network that either delivers a message
+//! immediately or loses it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A served resource: the shipped participant with its dispatcher, on a node of its own with an instant disk.
+//! A resource on a node of its own: the real participant with its dispatcher, on a disk that completes writes
+//! instantly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The replicas with their databases and their callers, and what each act does to them.
+//! The state of a `shared` world (replicas, databases and callers), and how each action changes it.
 
 mod incidents;
 

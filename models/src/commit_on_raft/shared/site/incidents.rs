@@ -1,4 +1,5 @@
-//! Incidents: refusals, faults, timeouts and acts of operators. They share one limit, so a small world has each pair of them.
+//! *Incidents* are the unusual events of a `shared` world: "no" votes, faults, timeouts and operator actions.
+//! They all count against one limit, so even a small world covers every pair of them.
 
 use std::sync::Arc;
 use std::time::Duration;
