@@ -1,5 +1,5 @@
 //! The worlds of two-phase commit. One world with every feature would be too large to explore exhaustively,
-//! so each of these small ones adds one feature to the basic protocol.
+//! so each of these small ones concentrates on one or two.
 //!
 //! `by_level` picks a bound for the quick, standard and deep check. The arguments of `Limits::faults` are the
 //! most messages in flight, crashes and duplicates.
@@ -104,7 +104,7 @@ fn two(level: Level, mode: Mode) -> Setup {
     (spec.with_transaction(mode), limits)
 }
 
-/// Three participants, so that one in doubt can ask two peers that are in different states.
+/// The basic protocol with three participants, so that each has more than one peer.
 fn three(level: Level, mode: Mode) -> Setup {
     let mut spec = minimal(3).with_transaction(mode);
     // To keep the quick check small, allow only yes votes here. The two-participant worlds cover "no" votes.

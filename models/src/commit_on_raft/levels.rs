@@ -231,7 +231,8 @@ impl ReductionClaims<Self> for LevelsSpec {
         true
     }
 
-    /// This reduction is sound here, because no property compares the state of two replicas.
+    /// The checker may treat a step that sends nothing and its fsync as one action, because each property is
+    /// about a single replica.
     fn flushes_atomically(&self) -> bool {
         true
     }

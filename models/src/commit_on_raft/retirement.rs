@@ -146,7 +146,8 @@ impl Environment<Self> for RetirementSpec {
 }
 
 impl ReductionClaims<Self> for RetirementSpec {
-    /// This reduction is sound here, because no property compares the state of two replicas.
+    /// The checker may treat a step that sends nothing and its fsync as one action, because each property is
+    /// about a single replica.
     fn flushes_atomically(&self) -> bool {
         true
     }

@@ -40,7 +40,8 @@ const TRUE_ANSWER: &str = "a caller is told the true outcome";
 const FINISHES: &str = "a leader with a majority ends every branch";
 /// The commit call gets the receipt that the prepare returned, even under another leader.
 const RECEIPT: &str = "a commit gets the receipt of its prepare";
-/// A resource never has more prepared branches than its `max_prepared`.
+/// A resource has no more prepared branches than its `max_prepared`. This is checked only in worlds without
+/// faults, because the late prepare of an earlier leader does not count against the limit.
 const BOUNDED: &str = "prepared branches stay within their limit";
 /// Transactions that wait for a slow resource do not use up another resource's `max_prepared`: the first
 /// transaction over a different set of resources is still admitted.

@@ -25,8 +25,9 @@ pub const RESERVED_ONLY: &str = "only reservations that exist are confirmed";
 pub const NO_REPEATED_INSTRUCTION: &str = "no instruction is repeated between crashes";
 /// A service that has finished a transaction ignores a delayed try.
 pub const NEVER_RESERVED_AGAIN: &str = "a finished transaction is never reserved again";
-/// The coordinator forgets a transaction only after every service has carried out the decision. Services that
-/// reported damage, or that an operator abandoned, are exempt.
+/// The coordinator forgets a transaction only after every service has carried out the decision. A service is
+/// exempt if its reservation expired or was released by an operator, if it reported damage, or if an operator
+/// gave up on it.
 pub const ENDS: &str = "a transaction ends only after every service has finished it";
 /// If a service has released its reservation although the decision is to confirm, it reports that before the
 /// coordinator forgets the transaction.
@@ -103,7 +104,7 @@ fn is_over(world: &World<TccSpec>, held: Reservation) -> bool {
 }
 
 /// Whether each service still tracks every try whose result is unknown, as in progress or as being cancelled.
-/// Branches that an operator gave up on are exempt.
+/// Branches that may differ from the decision (`Branch::exempt`) are skipped.
 fn interrupted_tries_are_open(world: &World<TccSpec>) -> bool {
     world.machines().filter_map(Either::right).all(|service| {
         world.history().branches(service.id()).all(|(tx, _, branch)| {

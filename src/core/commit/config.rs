@@ -45,8 +45,8 @@ pub struct Config {
     /// The most bytes of work in memory. A single transaction always fits.
     pub max_bytes: usize,
     /// The most finished transactions (tombstones) that a participant remembers individually, for each
-    /// coordinator. Older ones are replaced by a low watermark. A prepare that arrives after about this many
-    /// later transactions have finished is therefore dropped, unless it was
+    /// coordinator. Older ones are replaced by a low watermark. A prepare can therefore be dropped as too
+    /// late once more than half this many later transactions have finished, unless it was
     /// [announced](super::Message::Announce).
     ///
     /// Also the most heuristic decisions that a participant remembers. Each is remembered while it may contradict the

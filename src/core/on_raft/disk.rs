@@ -23,9 +23,9 @@ use crate::wire::{EncodeError, Encoding};
 /// The most log entries in one snapshot part. It is small because each entry may be as large as a Raft
 /// command.
 const PART_ENTRIES: usize = 8;
-/// The prefix of every snapshot part but the first. An older release decodes each part as a whole `Disk`, and
-/// reads these bytes as an empty image followed by an invalid `bool`. So it rejects the snapshot, instead of
-/// mistaking one part for the whole state.
+/// The prefix of every snapshot part but the first. A release that predates parts decodes each part as a
+/// whole `Disk`, and reads these bytes as an empty image followed by an invalid `bool`. So it rejects the
+/// snapshot, instead of mistaking one part for the whole state.
 const CONTINUATION: [u8; 3] = [0, 0, 2];
 
 /// The committed records of the machine.

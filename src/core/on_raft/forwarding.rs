@@ -19,11 +19,11 @@ use crate::raft::Term;
 use crate::time::Time;
 
 /// Limits on the attempts in flight to another node, in number and (roughly) in bytes. Without them a burst
-/// would overflow the transport's queue, which drops messages.
+/// could overflow the transport's queue, which drops messages.
 const WINDOW: usize = 256;
 const WINDOW_BYTES: usize = 4 << 20;
-/// How much longer a write waits for the old leader's reply once we know of a newer leader. A leader that has
-/// stepped down gracefully still replies.
+/// Once we know of a newer leader, a write waits at most this much longer for the old leader's reply. We
+/// don't give up immediately, because a leader that is shutting down gracefully still replies.
 const GRACE: Duration = Duration::from_millis(500);
 /// The most restarts (runs) of one origin that a leader tracks in one term. Attempts from further runs are
 /// ignored, because evicting an old run would let its duplicates be admitted again.
@@ -63,7 +63,7 @@ pub struct PendingRequest<R> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "no part of the interface")]
 pub enum Expiry {
-    /// No leader has executed the request, and none will.
+    /// The request has changed nothing, and never will: it was never sent, was declined, or is only a read.
     Unsent,
     /// The request was sent, so it may have been executed or may still be.
     Unanswered,
@@ -200,7 +200,7 @@ impl<R> Forwarder<R> {
         expired
     }
 
-    /// Removes and returns the oldest queued request. No leader has executed it.
+    /// Removes and returns the oldest queued request. It has changed nothing so far.
     pub fn withdraw(&mut self) -> Option<R> {
         self.queue.pop_first().map(|(_, pending)| pending.request)
     }

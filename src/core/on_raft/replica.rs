@@ -99,7 +99,7 @@ impl<M: Replicated> Machine for OnRaft<M> {
                 }
             }
             Input::Timer(Timer::Inner(_)) if self.is_retiring() => {}
-            // Always deliver a timer, even when we are over the limits. A dropped timer would never fire
+            // Deliver a timer even when we are over the limits, because a dropped timer would never fire
             // again.
             Input::Timer(Timer::Inner(timer)) => self.step_machine(Input::Timer(timer), cx),
             Input::Loaded { log, from, entries } => {
@@ -238,9 +238,10 @@ impl<M: Replicated> OnRaft<M> {
             if self.leadership.as_ref().is_some_and(|leadership| !self.is_leader_in(leadership.term)) {
                 self.end_leadership(cx);
             }
-            // Drain Raft's events before proposing a level. A `MembersChanged` event shifts the indices that
-            // pending steps wait for (see `shift_commits`), and must not shift a proposal made after that
-            // change.
+            // Handle Raft's events before `raise_level`. Removing the last old replica can allow a higher
+            // level in the same step. If we proposed that level first, the `MembersChanged` event would
+            // wrongly shift the index that it waits for (see `shift_commits`), and all later outputs would
+            // stall until the next write.
             self.take_events(cx);
             self.raise_level(cx);
             self.take_events(cx);

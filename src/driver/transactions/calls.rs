@@ -37,8 +37,8 @@ pub(super) struct Running<W> {
     linger: Box<dyn Fn() + Send + Sync>,
 }
 
-/// Spawns the tasks that call resources. Without tokio they share a thread pool, because starting a thread
-/// can cost more than a short call.
+/// Spawns the tasks that call resources. On the thread-based runtime they share a thread pool, because
+/// starting a thread can cost more than a short call.
 pub(super) struct CallTasks {
     tasks: Arc<Tasks>,
     name: String,
@@ -232,8 +232,8 @@ impl<W: Work, M: Role<W>> Application<Host<W, M>> for Router<W> {
         self.calls.node.get_or_init(|| {
             let inbox = Arc::clone(&node.inbox);
             // Acknowledgements and presumed outcomes get no reply, so a shutdown cannot tell whether they
-            // have been sent. If we have peers, linger briefly. Otherwise a peer could be left waiting until
-            // we restart.
+            // have arrived. If we have peers, keep running briefly so that they can be sent. Otherwise a peer
+            // could be left waiting until we restart.
             let drain = self.has_peers.then(|| Arc::clone(&node.drain));
             Running {
                 tasks: CallTasks::new(&node.tasks, node.peers.me()),

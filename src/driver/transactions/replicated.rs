@@ -36,8 +36,8 @@ type Driver<W> = Shared<Watched<Replica<W>>>;
 /// What the handles of a replica share.
 pub(super) struct ReplicaNode<W: Work> {
     pub(super) handle: Handle<Watched<Replica<W>>>,
-    /// `AssertUnwindSafe` is justified because `Cluster` changes only under its own locks, so a caller's
-    /// panic cannot leave it half updated.
+    /// `Cluster` contains `dyn Fn`s, so the compiler does not consider it unwind safe. We assert that it is:
+    /// it changes only under its own locks, so a panic in the caller leaves it intact.
     pub(super) cluster: core::panic::AssertUnwindSafe<Cluster>,
     waiters: Arc<Waiters<()>>,
 }

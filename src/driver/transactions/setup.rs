@@ -44,7 +44,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// | field of `Setup` | default | meaning |
 /// |---|---|---|
-/// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare may take one to two of these; a transaction waits up to two vote timeouts for a resource that is at its `max_prepared` |
+/// | `config.vote_timeout`, `config.prepare_timeout` | 5 s | a prepare may take one to two of these; a transaction waits up to two vote timeouts to be admitted under a resource's `max_prepared` |
 /// | `config.resend_interval` | 1 to 1.5 s | the pause before a failed call is repeated |
 /// | `config.max_transactions` | 4,096 | open transactions; then `Busy` |
 /// | `config.max_participants` | 64 | resources in one transaction; a store has 60 names for those that are not remote |
@@ -475,7 +475,8 @@ fn create_store(directory: &Path, identity: Identity) -> Result<(), StoreError> 
 }
 
 /// The default event handler, which prints to standard error. It always prints events that may mean damaged
-/// data or abandoned locks, and at most one other event per [`PRINT_INTERVAL`].
+/// data, foreign branches, and the transactions that a stop leaves unfinished. It prints at most one other
+/// event per [`PRINT_INTERVAL`].
 fn print_events() -> OnEvent {
     let throttle = Mutex::new(Throttle::new(PRINT_INTERVAL));
     Box::new(move |event| {

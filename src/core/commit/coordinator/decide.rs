@@ -152,7 +152,8 @@ impl<W: Payload> Coordinator<W> {
 
     /// Answers a participant that is in doubt. If we do not know the transaction, we answer with the mode's
     /// presumed outcome. That is safe because we keep any other outcome until every participant that needs it
-    /// has acknowledged it, and because transaction numbers are never reused.
+    /// has acknowledged it, and because transaction numbers are never reused. A written-off participant does
+    /// not get here (see `write_off.rs`).
     pub(super) fn on_inquire(&mut self, from: NodeId, tx: TxId, mode: Mode, cx: &mut impl Context<Self>) {
         let outcome = match self.phase(tx) {
             Some(Phase::Decided(outcome)) => Some(outcome),

@@ -91,9 +91,9 @@ impl<W: Payload> Coordinator<W> {
         if bytes <= limit { Ok(()) } else { Err(Refusal::ReportTooLarge { bytes, limit }) }
     }
 
-    /// Stores the write-offs in the identity cell, which every release reads at recovery. An older release
-    /// cannot decode the new value and refuses to start. With a separate cell, it could miss the write-offs
-    /// and give a written-off participant a wrong presumed outcome.
+    /// Stores the write-offs in the identity cell, which every release reads at recovery. A release that
+    /// predates write-offs cannot decode the new value and refuses to start. With a separate cell, it could
+    /// miss the write-offs and give a written-off participant a wrong presumed outcome.
     fn persist_write_offs(&self, cx: &mut impl Context<Self>) {
         let owner = Identity { cluster: self.config.cluster, node: self.me };
         let value = Cell::WrittenOff { owner, participants: self.written_off.clone() };

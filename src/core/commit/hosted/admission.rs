@@ -8,7 +8,7 @@
 //! **Transactions that wait for one slow resource must not use up the places of the others.** Transactions
 //! over the same set of resources form a *class*. A class gets another place only while it holds fewer than
 //! are still free (the "dynamic threshold" scheme for shared buffers). So a stuck class holds at most half of
-//! the places, a second one half of the rest, and so on.
+//! the places (rounded up), a second one half of the rest, and so on.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;

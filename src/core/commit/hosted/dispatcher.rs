@@ -344,8 +344,8 @@ impl<W: Work> Dispatcher<W> {
                 }
                 worker.push(tx, Call::Abort);
             }
-            // The commit or abort for the operator's decision has not finished. It sends `Done` when it does,
-            // which also confirms the damage.
+            // The resource is still carrying out the operator's decision. We send `Done` when that call
+            // succeeds, which also tells the participant that the damage has been handled.
             AfterReport::ConfirmDamage(..) if worker.knows(tx) => {}
             AfterReport::ConfirmDamage(..) => {
                 out.push(Action::Submit(slot, participant::Request::Done { tx }));

@@ -4,9 +4,9 @@
 //! **A receipt is persisted before its yes vote.** So wherever a crash cuts off the records, a branch that
 //! can commit still has its receipt.
 //!
-//! Receipts have their own journal, which older releases never read. Releasing a receipt writes nothing,
-//! because recovery can ask the participant whether the branch is still unfinished, and transaction ids are
-//! never reused.
+//! Receipts have their own journal, which releases that predate them never read. Releasing a receipt writes
+//! nothing, because recovery can ask the participant whether the branch is still unfinished, and transaction
+//! ids are never reused.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

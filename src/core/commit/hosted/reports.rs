@@ -87,8 +87,9 @@ pub enum Error {
         /// Without a `resource`, the one whose yes vote was missing: it was too slow or too busy, or its reason did not arrive.
         awaited: Option<String>,
     },
-    /// The node or its leader stopped or stalled before the answer. A transaction still commits everywhere or
-    /// nowhere. To retry it safely, put an idempotency key of your own into its work.
+    /// The node or its leader stopped or stalled before the answer, or a message between replicas was lost. A
+    /// transaction still commits everywhere or nowhere. To retry it safely, put an idempotency key of your
+    /// own into its work.
     #[non_exhaustive]
     Unknown {
         /// The transaction, if its id is known.
@@ -242,8 +243,9 @@ pub enum Event {
     /// A clean stop has ended with at least `count` unfinished transactions. The next start resumes or aborts them.
     #[non_exhaustive]
     Unfinished { count: usize },
-    /// A transaction has failed with [`Error::Busy`], because it waited too long for `resource` to get below
-    /// its `limit` of prepared branches.
+    /// A transaction has failed with [`Error::Busy`], because it waited too long to be admitted at
+    /// `resource`. Either that resource had reached its `limit` of prepared branches, or the transactions
+    /// over the same set of resources had used up their share of that limit.
     #[non_exhaustive]
     Crowded { resource: String, limit: usize },
     /// The scans have listed a branch of another store for longer than `vote_timeout`. The coordinator that

@@ -296,8 +296,8 @@ impl<W: Payload> Participant<W> {
                     cx,
                 );
             }
-            // No tombstone is needed here, because a prepare would not start the transaction again: either
-            // its id is invalid, or we already know it as finished.
+            // No tombstone is needed here, because a prepare would not start the transaction again: its id is
+            // invalid, it has a tombstone already, or it is below the low watermark.
             Lookup::Unknown | Lookup::Found(State::Finished { .. }) | Lookup::BelowWatermark => {}
         }
         Err((tx, Refusal::AlreadyFinished))
