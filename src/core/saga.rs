@@ -34,9 +34,11 @@
 //!   compensation. Once the pivot is done, nothing is undone.
 //! - **A crash does not change the outcome.** The records show which steps may have been called, and the restarted
 //!   orchestrator calls these again.
-//! - **Two executors do no harm.** Each start of an orchestrator has its own epoch, which is durable before the first
-//!   call. Services refuse calls of earlier epochs, and the orchestrator rejects answers to such calls. The store must
-//!   fence the log: it must not accept records of an earlier epoch once records of a later epoch exist.
+//! - **Two executors do no harm.** An *executor* is a process that runs an orchestrator. During a failover,
+//!   the old executor may still be running. So each start of an orchestrator has its own epoch, which is
+//!   durable before the first call. Services refuse calls of earlier epochs, and the orchestrator rejects
+//!   answers to such calls. The store must fence the log: it must not accept records of an earlier epoch once
+//!   records of a later epoch exist.
 //!
 //! # Calls are messages or notices
 //! Each step names the node that carries it out. A call to another node is a message, which may be lost and is repeated
@@ -94,8 +96,9 @@
 //! ```
 //!
 //! # Which effects wait for the disk
-//! Calls and replies to requests are released only after the records that they depend on are persisted.
-//! [`Notice::Rejected`], and all notices about being superseded, are immediate: they state nothing about durable state.
+//! Calls and replies to requests are released only after the records that they depend on are fsynced.
+//! [`Notice::Rejected`] is released immediately, because it says nothing about durable state. So are all
+//! notices about being superseded, because the records of a superseded executor may never become durable.
 //!
 //! # Decisions
 //! *Calls are not recorded.* A step is called as soon as all of its dependencies are done, so the record of the last
@@ -204,14 +207,16 @@ id!(
 pub struct Orchestrator<D> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether the identity has been emitted to disk.
+    /// Whether the record with our identity (cluster and node id) is on disk or has been handed to the disk.
     identified: bool,
-    /// Whether this run has persisted its epoch and resumed its sagas.
+    /// Whether we have persisted a new epoch and resumed our sagas since this process started.
     begun: bool,
     epoch: Epoch,
-    /// The epoch of the executor that replaced this one, once known.
+    /// The epoch of the process that has taken over this orchestrator from us, once a service has reported
+    /// it. From then on we only refuse requests.
     superseded: Option<Epoch>,
-    /// The highest saga that was forgotten.
+    /// The highest id of any saga that was forgotten. New sagas need a higher id, so that no idempotency key
+    /// is reused.
     highest_forgotten: Option<SagaId>,
     journal: Journal<SagaId>,
     sagas: BTreeMap<SagaId, Saga<D>>,
@@ -255,7 +260,8 @@ impl<D: Payload> Machine for Orchestrator<D> {
         if let Some(epoch) = self.superseded {
             return refuse_superseded(&input, epoch, cx);
         }
-        // Before any input: persist the epoch, so that no call carries an epoch that is not durable.
+        // The first input after a start begins a new epoch. Persist it before we make any call. Otherwise we
+        // could crash and use the same epoch again, and services could not fence out the earlier process.
         if !self.begun {
             self.begun = true;
             self.persist_epoch(cx);
@@ -276,8 +282,11 @@ impl<D: Payload> Machine for Orchestrator<D> {
     }
 }
 
-/// A superseded executor only refuses requests. These refusals are immediate, because its records may never become
-/// durable.
+/// Handles an input after another process has taken over this orchestrator in the later `epoch`: refuses
+/// requests, and ignores everything else.
+///
+/// The refusal must not wait for an fsync, because the store may have fenced us out, and our records would
+/// then never become durable. Sending it immediately is safe, because it says nothing about our records.
 fn refuse_superseded<D: Payload>(
     input: &InputOf<Orchestrator<D>>,
     epoch: Epoch,
@@ -300,7 +309,7 @@ impl<D: Payload> Orchestrator<D> {
         &self.config
     }
 
-    /// The current epoch; before the first input, that of the previous run.
+    /// The current epoch. Before the first input, this is still the epoch from before the restart.
     #[must_use]
     pub const fn epoch(&self) -> Epoch {
         self.epoch

@@ -1,7 +1,9 @@
-//! Handles answers of services, which may arrive late, repeated or out of order.
+//! Handles the answers of services, which may arrive late, duplicated or out of order.
 //!
-//! A final result (done, refused, undone) concerns the key. So it counts for any attempt, as long as it arrives in the
-//! epoch of its call. Any other answer counts only for the current attempt.
+//! A final result (`Done`, `Refused`, `Undone`) describes the step's idempotency key, not one attempt. So we
+//! accept it even if it answers an earlier attempt, as long as the call was made in the current epoch.
+//! `Unseen`, `RetryLater` and a refused undo describe only one attempt, so we ignore them unless that attempt
+//! is still in flight.
 
 use super::{
     Action, Answer, Attempt, Event, Kind, Notice, Orchestrator, Outcome, Payload, Rejection, SagaId, StepId,
@@ -20,7 +22,9 @@ impl<D: Payload> Orchestrator<D> {
         let taken = match (answer.action, answer.outcome) {
             (_, Outcome::Superseded { epoch }) if epoch > self.epoch => {
                 self.superseded = Some(epoch);
-                // Immediate: if the store fences this executor out, effects that wait for the disk are never released.
+                // Another process has taken over this orchestrator. The store may have fenced us out, and a
+                // notice that waits for an fsync would then never be released. This one says nothing about
+                // our records, so it is safe to send immediately.
                 cx.notify_immediate(Notice::Superseded { epoch });
                 Ok(())
             }
@@ -28,6 +32,7 @@ impl<D: Payload> Orchestrator<D> {
             (Action::Do | Action::Probe, Outcome::Refused) => self.on_refused(id, step, cx),
             (Action::Undo, Outcome::Undone) => self.on_undone(id, step, cx),
             (Action::Probe, Outcome::Unseen) => {
+                // The service has never seen the step, so call it now, as part of the same attempt.
                 if self.is_for_current_attempt(&answer) {
                     self.send(id, step, Action::Do, cx);
                 }
@@ -46,7 +51,8 @@ impl<D: Payload> Orchestrator<D> {
         }
     }
 
-    /// Checks the owner, the epoch and the sender of an answer. `Ok(false)` if its saga was forgotten.
+    /// Checks that an answer is for this orchestrator and its current epoch, and comes from the service that
+    /// runs the step. Returns `Ok(false)` if the saga was forgotten, in which case the answer is ignored.
     fn check_answer(&self, from: NodeId, answer: &Answer) -> Result<bool, Rejection> {
         if answer.key.owner != self.me {
             return Err(Rejection::Misdirected);
@@ -56,7 +62,8 @@ impl<D: Payload> Orchestrator<D> {
             return Err(if old { Rejection::OldEpoch } else { Rejection::FutureEpoch });
         }
         let Some(saga) = self.sagas.get(&answer.key.saga) else {
-            // A late answer for a forgotten saga is normal.
+            // The network may deliver an answer after its saga has ended and been forgotten. That is no
+            // error.
             let forgotten = self.highest_forgotten.is_some_and(|upto| answer.key.saga <= upto);
             return if forgotten { Ok(false) } else { Err(Rejection::UnknownStep) };
         };
@@ -69,7 +76,8 @@ impl<D: Payload> Orchestrator<D> {
         }
     }
 
-    /// Whether an answer belongs to the current attempt.
+    /// Whether `answer` belongs to the call that is in flight for its step. Attempts are numbered by the
+    /// count of failures before them.
     fn is_for_current_attempt(&self, answer: &Answer) -> bool {
         self.sagas.get(&answer.key.saga).is_some_and(|saga| {
             saga.attempts.get(answer.key.step) == Attempt::InFlight(answer.action)
@@ -83,13 +91,15 @@ impl<D: Payload> Orchestrator<D> {
         if state.refused.contains(step) {
             return Err(Rejection::Contradiction);
         }
-        // A repeated result. During compensation, the step is undone whatever its result was.
+        // Ignore a duplicate of a result that we have recorded, and a late `Done` for a step that has been
+        // undone since.
         if state.done.contains(step) || state.undone.contains(step) {
             return Ok(());
         }
         if !state.is_pending(plan, step) {
             return Err(Rejection::UnexpectedAnswer);
         }
+        // During compensation we undo a pending step whatever its result was, so there is nothing to record.
         if state.cause.is_none() {
             self.end_attempt(id, step, cx);
             self.record(id, Event::Done(step), cx);
@@ -106,8 +116,9 @@ impl<D: Payload> Orchestrator<D> {
         }
         let back = state.cause.is_some();
         if state.done.contains(step) {
-            // While a step is being undone, its service already refuses to do it, and this answer may arrive before
-            // `Undone`.
+            // The step is recorded as done, so a refusal normally contradicts that. During compensation it
+            // does not: once the service has undone the step, it refuses a late duplicate of `Do`, and that
+            // answer can overtake `Undone`.
             return if back { Ok(()) } else { Err(Rejection::Contradiction) };
         }
         if !state.is_pending(plan, step) {
@@ -115,12 +126,14 @@ impl<D: Payload> Orchestrator<D> {
         }
         let (attempt, stuck) = (saga.attempts.get(step), state.stuck.contains(step));
         match (back, kind) {
-            // Once an undo has begun, only `Undone` completes it.
+            // We have already asked the service to undo this step, so keep waiting for `Undone`.
             (true, _) if attempt != Attempt::Idle || stuck => {}
             (true, _) => {
                 self.record(id, Event::Refused(step), cx);
                 self.advance(id, true, cx);
             }
+            // A retriable step comes after the pivot, when the saga can no longer be compensated. So only an
+            // operator can resolve its refusal.
             (false, Some(Kind::Retriable)) => {
                 if !stuck {
                     self.mark_stuck(id, step, cx);
@@ -148,7 +161,8 @@ impl<D: Payload> Orchestrator<D> {
     }
 }
 
-/// Notifies that an invalid answer was dropped. Immediate: the notice states nothing about durable state.
+/// Tells the application that we have dropped an invalid answer. The notice says nothing about durable state,
+/// so it need not wait for an fsync.
 pub(super) fn reject<D: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Orchestrator<D>>) {
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

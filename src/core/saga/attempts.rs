@@ -1,5 +1,6 @@
-//! Attempts at the steps of a saga, for orchestrators and for participants of a choreography: what was called, and what
-//! follows from a timeout or a failure.
+//! Tracks the attempt in progress at each step of a saga, and decides whether a failed attempt leads to a
+//! retry, to compensation or to a stuck step. Orchestrators and the participants of a choreography share this
+//! code.
 
 use smallvec::{SmallVec, smallvec};
 
@@ -62,13 +63,14 @@ pub enum Attempt {
 pub(super) type Attempts = PerStep<Attempt>;
 
 impl Attempts {
-    /// The steps with a current attempt.
+    /// The steps that have a call in flight or are waiting for a backoff to end.
     pub(super) fn active_steps(&self) -> StepSet {
         let named = (0..).map(StepId).zip(&self.0);
         named.filter(|(_, attempt)| **attempt != Attempt::Idle).map(|(step, _)| step).collect()
     }
 
-    /// Checks that there is one attempt for each of `steps` steps, and at most [`MAX_STEPS`]. Needs no definition.
+    /// Checks that this table has exactly `steps` entries, and that `steps` is at most [`MAX_STEPS`]. This
+    /// can be checked even if the saga's definition is missing.
     pub(super) fn check_length(&self, steps: usize) -> Result<(), &'static str> {
         if steps > MAX_STEPS || self.len() != steps {
             return Err("a saga has more than MAX_STEPS steps, or not one attempt for each step");
@@ -101,13 +103,16 @@ pub(super) enum AfterFailure {
 }
 
 impl Step {
-    /// The first call of an attempt. `maybe_called`: whether the step may have been called before.
+    /// The action with which an attempt begins. That is normally `direction`. But if the step may have been
+    /// called before (`maybe_called`) and its policy is `OnUnknownOutcome::Probe`, we first ask the service
+    /// what became of it.
     pub(super) fn first_action(&self, direction: Action, maybe_called: bool) -> Action {
         let probes = maybe_called && self.policy.on_unknown_outcome == OnUnknownOutcome::Probe;
         if direction == Action::Do && probes { Action::Probe } else { direction }
     }
 
-    /// What follows when `failed_attempts` attempts have failed in this direction.
+    /// Decides what to do once `failed_attempts` attempts to do or undo the step, as `direction` says, have
+    /// failed.
     pub(super) fn after_failure(&self, direction: Action, failed_attempts: u16) -> AfterFailure {
         let undoes = direction == Action::Undo;
         let max_attempts = if undoes { self.policy.max_undo_attempts } else { self.policy.max_attempts };

@@ -1,7 +1,8 @@
 //! State-space reduction for model checkers: rewrites a machine's log in canonical form, with indices from 1.
 //!
-//! Only the state that recovery restores from a log matters, and indices matter only for compaction. So two nodes are
-//! equivalent if their logs differ only in the order of entries, or in entries that the restored state does not show.
+//! A log matters only for the state that recovery restores from it, and its indices matter only for
+//! compaction. So two nodes behave alike if their logs restore the same state, whatever entries led to it.
+//! Rewriting both logs to one entry per saga lets a checker see that the nodes are equal.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

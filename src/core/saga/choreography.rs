@@ -99,9 +99,10 @@
 //! *The initiator collects the results.* While it is down, steps are carried out and undone as usual, but no
 //! participant learns the end. It is no coordinator: it decides only when to request a cancellation.
 //!
-//! *A saga that does not end blocks the forgetting of all sagas that its initiator began after it.* Once
-//! [`Config::max_sagas`] of them are retained, the initiator can begin no more. In return, one low watermark for each
-//! initiator distinguishes late events from new ones ([`Notice::Forgotten`]) for ever.
+//! *A saga that does not end keeps all later sagas of its initiator from being forgotten*, because sagas are
+//! forgotten in the order of their ids. Once [`Config::max_sagas`] of them have accumulated, the initiator
+//! can begin no more. In return, a participant needs only one id for each initiator, the low watermark
+//! ([`Notice::Forgotten`]), to distinguish a late event from the first event of a new saga.
 
 // | file | concern | source |
 // |---|---|---|
@@ -163,9 +164,9 @@ use progress::Saga;
 pub struct Participant<D> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether the identity has been emitted to disk.
+    /// Whether the record with our identity (cluster and node id) is on disk or has been handed to the disk.
     identified: bool,
-    /// Whether this run has resumed its sagas.
+    /// Whether we have resumed our sagas since this process started.
     begun: bool,
     /// For each initiator, the low watermark: all of its sagas below this one are forgotten. 0 if there is none.
     low_watermarks: BTreeMap<NodeId, SagaId>,
@@ -206,7 +207,8 @@ impl<D: Payload> Machine for Participant<D> {
     }
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        // Before any input: a participant resumes its sagas before it sends anything else.
+        // On the first input after a start, resume the recovered sagas. The handlers below assume that every
+        // step that is due has an attempt in progress.
         if !self.begun {
             self.begun = true;
             Identity { cluster: self.config.cluster, node: self.me }.persist(

@@ -7,7 +7,8 @@ pub use crate::config::ConfigError;
 use crate::config::require;
 use crate::id::ClusterId;
 
-/// An orchestrator and its configuration. An executor that takes over its sagas takes over its id.
+/// The node id of an orchestrator, and its configuration. A process that takes over the orchestrator's sagas
+/// must use the same id.
 pub type Member = crate::config::Member<Config>;
 
 /// The configuration of an orchestrator. See [`Config::new`] for the defaults.
@@ -65,7 +66,7 @@ impl Config {
     }
 }
 
-/// A definition in a configuration, and its index.
+/// Looks up a definition by id and version in the sorted `definitions`, and returns it with its index.
 pub(super) fn find(
     definitions: &[Definition],
     id: DefinitionId,
@@ -75,7 +76,8 @@ pub(super) fn find(
     Some((index, definitions.get(index)?))
 }
 
-/// The same, if the definition has the fingerprint with which a saga began.
+/// Like `find`, but returns `None` if the definition's fingerprint differs from the one that a saga recorded
+/// when it began.
 pub(super) fn find_unchanged(
     definitions: &[Definition],
     (id, version, fingerprint): (DefinitionId, Version, u64),
@@ -83,7 +85,7 @@ pub(super) fn find_unchanged(
     find(definitions, id, version).filter(|(_, definition)| definition.fingerprint() == fingerprint)
 }
 
-/// The order of the definitions in a configuration.
+/// The key by which the definitions in a configuration are sorted.
 pub(super) const fn id_and_version(definition: &Definition) -> (DefinitionId, Version) {
     (definition.id(), definition.version())
 }

@@ -243,7 +243,8 @@ impl StepGraph {
     }
 }
 
-/// The id of the step at position `at`. Past the range of ids it names no step, and validation reports too many steps.
+/// The id of the step at position `at`. A position that does not fit into a `u8` saturates. That is harmless,
+/// because `Definition::new` rejects a graph with so many steps.
 fn step_id(at: usize) -> StepId {
     StepId(u8::try_from(at).unwrap_or(u8::MAX))
 }
@@ -426,7 +427,8 @@ fn pivot(steps: &[Step], ancestors: &[StepSet]) -> Result<Option<StepId>, Defini
     Ok(pivot)
 }
 
-/// FNV-1a. Detects accidental changes; it is no protection against an attacker.
+/// Hashes the task, kind and dependencies of each step with FNV-1a. This detects accidental changes to a
+/// definition, but is no protection against an attacker.
 fn fingerprint(steps: &[Step]) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     let mut take = |bytes: &[u8]| {

@@ -12,8 +12,8 @@ use crate::machine::Context;
 use crate::time::Delay;
 
 impl<D: Payload> Orchestrator<D> {
-    /// Runs once after each start. Repeats all calls of earlier runs, because their outcome is unknown, and all notices
-    /// that the application may have missed.
+    /// Continues all sagas after a restart. We do not know what became of the calls that were in flight, so
+    /// we make them again. We also repeat the notices that the crash may have lost.
     pub(super) fn resume(&mut self, cx: &mut impl Context<Self>) {
         for id in self.sagas.keys().copied().collect::<Vec<_>>() {
             self.resume_saga(id, cx);
@@ -35,8 +35,9 @@ impl<D: Payload> Orchestrator<D> {
         self.advance(id, true, cx);
     }
 
-    /// Calls all steps that are due and have no current attempt, or notifies that the saga has ended. `maybe_called`:
-    /// whether these steps may have been called before.
+    /// Calls all steps that are due and have no attempt in progress, or tells the application that the saga
+    /// has ended. Set `maybe_called` if these steps may have been called before, so that a step whose policy
+    /// says so is probed first.
     pub(super) fn advance(&mut self, id: SagaId, maybe_called: bool, cx: &mut impl Context<Self>) {
         let (Some(saga), Some(plan)) = (self.sagas.get(&id), self.definition(id)) else { return };
         if let Some(end) = saga.state.end(plan) {
@@ -66,8 +67,8 @@ impl<D: Payload> Orchestrator<D> {
             task: what.task,
             input: saga.state.input.clone(),
         };
-        // Released only after the record that made the step due: so after any crash, the records show what may have
-        // been called.
+        // `notify` and `send` hold the call back until the record that made the step due is fsynced.
+        // Otherwise we could crash, forget that the step may have had an effect, and never undo it.
         if what.service == self.me {
             cx.notify(Notice::Call(call));
         } else {
@@ -77,7 +78,8 @@ impl<D: Payload> Orchestrator<D> {
         self.set_attempt(id, step, Attempt::InFlight(action));
     }
 
-    /// The lowest saga that may still be called for. Sagas below it were forgotten and cannot be begun again.
+    /// The lowest saga id that a future call may carry. All sagas below it were forgotten and cannot be begun
+    /// again, so services may delete the idempotency keys of those sagas.
     pub(super) fn low_watermark(&self) -> SagaId {
         let next = self.highest_forgotten.map_or(SagaId(0), |upto| SagaId(upto.0.saturating_add(1)));
         self.sagas.keys().next().map_or(next, |first| next.min(*first))
@@ -95,7 +97,9 @@ impl<D: Payload> Orchestrator<D> {
         }
     }
 
-    /// Records `event`, which starts the compensation. Attempts in flight are abandoned; their steps are undone by key.
+    /// Records `event`, which starts the compensation, and begins to undo steps. We do not wait for the calls
+    /// in flight: their steps are undone under the same idempotency key, which also stops the service from
+    /// carrying out a call that arrives later.
     pub(super) fn start_compensation(&mut self, id: SagaId, event: Event, cx: &mut impl Context<Self>) {
         let Some(active) = self.sagas.get(&id).map(|saga| saga.attempts.active_steps()) else { return };
         self.record(id, event, cx);
@@ -148,7 +152,8 @@ impl<D: Payload> Orchestrator<D> {
         cx.notify(Notice::Stuck { saga: id, step, action });
     }
 
-    /// The definition of a saga. `None` if it is missing, so that the saga is paused.
+    /// The definition that saga `id` runs. `None` if the saga is unknown, or if its definition is missing
+    /// from the configuration or has changed, which pauses the saga.
     pub(super) fn definition(&self, id: SagaId) -> Option<&Definition> {
         self.config.definitions.get(self.sagas.get(&id)?.definition_index?)
     }

@@ -31,7 +31,8 @@ impl<D: Payload> Orchestrator<D> {
         let (state, plan) = (&saga.state, self.definition(id));
         saga.attempts.check_length(state.failed_attempts.len())?;
         plan.map_or(Ok(()), |plan| state.check(plan))?;
-        // A saga without a definition is paused.
+        // A saga whose definition is missing is paused, and so is every saga before our first input. Such a
+        // saga must have no attempts in progress.
         let running = plan.filter(|_| self.begun);
         let to_call = running.map(|plan| state.steps_to_call(plan)).unwrap_or_default();
         saga.attempts.check(to_call, state.direction())?;

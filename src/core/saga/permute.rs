@@ -9,8 +9,8 @@ use crate::id::{Permutation, Permute, no_nodes_inside};
 no_nodes_inside!(Action, Cause, End, Event, Outcome, Refusal, Rejection, Resolution, Timer);
 no_nodes_inside!(DefinitionId, Epoch, SagaId, StepId, TaskId, Version);
 
-/// The configuration names the services and is not permuted. So permutations must leave the orchestrator and the
-/// services in place.
+/// Does nothing. The configuration contains the node ids of the services, and we do not rename those. So a
+/// model must only use permutations that map the orchestrator and each service to itself.
 impl<D> Permute for Orchestrator<D> {
     fn permute(&mut self, _by: &Permutation<'_>) {}
 }

@@ -1,7 +1,8 @@
 //! The durable state of a saga, and what follows from it: which steps to call next, and whether the saga has ended.
 //!
-//! Calls and the end of a saga need no records, because the dependency graph implies them. A step is called as soon as
-//! all of its dependencies are done, so from then on it may have an effect.
+//! We write no record for a call or for the end of a saga, because both follow from the recorded results and
+//! the dependency graph. In particular, a step is called as soon as all of its dependencies are done. So from
+//! then on we must assume that it may have an effect. Such a step is *pending* until its result is recorded.
 
 use super::attempts::{Attempts, PerStep};
 use super::{Action, Definition, DefinitionId, End, StepId, StepSet, Version};
@@ -88,7 +89,8 @@ impl<D> SagaState<D> {
         }
     }
 
-    /// Applies an event, when it happens and again at recovery. Needs no definition.
+    /// Applies an event, both when it happens and when recovery replays the log. This does not use the
+    /// definition, so a saga can be recovered even if its definition is missing.
     pub(super) fn apply(&mut self, event: Event) {
         match event {
             Event::Done(step) => {
@@ -133,15 +135,16 @@ impl<D> SagaState<D> {
             && self.done.is_superset(plan.dependencies(step))
     }
 
-    /// The steps that may have an effect: those that are done and those that are pending. No step joins them during
-    /// compensation, because a step is undone only after all steps that depend on it.
+    /// The steps that may have an effect, and so would have to be undone: those that are done or pending. The
+    /// set cannot grow during compensation, because no further step is recorded as done then.
     pub(super) fn steps_with_possible_effect(&self, plan: &Definition) -> StepSet {
         let open = plan.all_steps().difference(self.done).iter();
         self.done.union(open.filter(|step| self.is_pending(plan, *step)).collect())
     }
 
-    /// The steps whose turn it is. Forward: all pending steps. During compensation: each step that may have an effect
-    /// while no step that depends on it may have one.
+    /// The steps to work on now, including stuck ones. While the saga runs forward, these are all pending
+    /// steps. Compensation goes in reverse order: a step that may have an effect is undone only once none of
+    /// the steps that depend on it can have one.
     fn steps_in_turn(&self, plan: &Definition) -> StepSet {
         if self.cause.is_some() {
             let exposed = self.steps_with_possible_effect(plan);
@@ -152,13 +155,15 @@ impl<D> SagaState<D> {
         }
     }
 
-    /// The steps to call now: those whose turn it is, unless they are stuck.
+    /// The steps to call now, to do or to undo them: `steps_in_turn`, without the stuck steps that wait for
+    /// an operator.
     pub(super) fn steps_to_call(&self, plan: &Definition) -> StepSet {
         self.steps_in_turn(plan).difference(self.stuck)
     }
 
-    /// Whether compensation may still start: it has not started yet, and the pivot has not begun or, without a pivot,
-    /// the saga is not completed.
+    /// Whether a cancellation or a deadline may still start the compensation. It is too late once the pivot
+    /// may have been called, because a pivot cannot be undone. Without a pivot, it is too late once all steps
+    /// are done. Also false if the compensation has already started.
     pub(super) fn can_start_compensation(&self, plan: &Definition) -> bool {
         let decided = match plan.pivot() {
             Some(pivot) => self.steps_with_possible_effect(plan).contains(pivot),
@@ -177,7 +182,7 @@ impl<D> SagaState<D> {
         }
     }
 
-    /// The current direction: whether steps are done or undone.
+    /// `Action::Do` while the saga runs forward, and `Action::Undo` during compensation.
     pub(super) const fn direction(&self) -> Action {
         if self.cause.is_some() { Action::Undo } else { Action::Do }
     }
@@ -213,7 +218,8 @@ impl<D> SagaState<D> {
     }
 }
 
-/// A retained saga.
+/// A saga in memory, from its beginning until it is forgotten: the durable state, and the volatile data that
+/// goes with it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Saga<D> {
     pub(super) state: SagaState<D>,
@@ -221,7 +227,8 @@ pub(super) struct Saga<D> {
     /// fingerprint.
     pub(super) definition_index: Option<usize>,
     pub(super) attempts: Attempts,
-    /// The index of the log entry from which on the log describes the saga completely.
+    /// The index of the latest `Entry::Saga` for this saga in the log. Recovery needs that entry and the
+    /// events after it, so compaction must copy the saga before it discards the entry.
     pub(super) log_index: u64,
 }
 

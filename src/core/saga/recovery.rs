@@ -66,7 +66,8 @@ pub enum Entry<D> {
 }
 
 impl<D: Payload> Orchestrator<D> {
-    /// Persists the identity, if it is new, and the next epoch. All other records of this run follow these.
+    /// Persists our identity, if the store lacks it, and a new epoch. These are the first records after a
+    /// start.
     pub(super) fn persist_epoch(&mut self, cx: &mut impl Context<Self>) {
         Identity { cluster: self.config.cluster, node: self.me }.persist(
             &mut self.identified,
@@ -84,15 +85,19 @@ impl<D: Payload> Orchestrator<D> {
         self.journal.append_event(Entry::Event { saga: id, event }, cx);
     }
 
-    /// Appends the current state of a saga again, for compaction.
+    /// Appends the whole state of a saga to the log again, so that compaction can discard the saga's earlier
+    /// entries.
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let entry = Entry::Saga { saga: id, state: Box::new(saga.state.clone()) };
         saga.log_index = self.journal.append(id, Some(saga.log_index), entry, cx);
     }
 
-    /// Restores one entry of the durable log. `orphans` collects sagas whose events precede any [`Entry::Saga`]:
-    /// compaction discarded their first entry, so a later entry must restate or forget them.
+    /// Replays one entry of the log during recovery.
+    ///
+    /// Compaction may have discarded the first [`Entry::Saga`] of a saga but kept some of its events.
+    /// `orphans` collects such sagas. A later entry must hold the saga's whole state or forget the saga;
+    /// otherwise the log is inconsistent.
     fn restore(
         &mut self,
         index: u64,

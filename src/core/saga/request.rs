@@ -1,7 +1,7 @@
 //! Handles requests from the application: begin, cancel, resolve and forget a saga.
 //!
-//! Replies wait for the disk: even a refusal can depend on a record that is not durable yet, such as that of a new
-//! saga.
+//! All replies wait until the earlier records are fsynced. That includes refusals: `Refusal::Exists`, for
+//! example, may be due to a saga whose record a crash could still lose.
 
 use alloc::boxed::Box;
 
@@ -81,7 +81,8 @@ impl<D: Payload> Orchestrator<D> {
     fn cancel(&mut self, id: RequestId, saga: SagaId, cx: &mut impl Context<Self>) -> Result<(), Refusal> {
         let state = &self.sagas.get(&saga).ok_or(Refusal::UnknownSaga)?.state;
         let plan = self.definition(saga).ok_or(Refusal::UnknownDefinition)?;
-        // A saga that is already being compensated, for whatever reason, does what the request asks for.
+        // If the saga is already being compensated, for whatever reason, accept the request without changing
+        // anything.
         let back = state.cause.is_some();
         if !back && !state.can_start_compensation(plan) {
             return Err(Refusal::TooLate);
@@ -135,7 +136,8 @@ impl<D: Payload> Orchestrator<D> {
         if known.state.end(plan).is_none() {
             return Err(Refusal::Running);
         }
-        // Before the removal: without this record, the saga could be begun again under the same keys.
+        // Persist `highest_forgotten` before we remove the saga. Otherwise, after a crash, the application
+        // could begin a new saga with the same id, and services would take its calls for duplicates.
         if self.highest_forgotten.is_none_or(|upto| upto < saga) {
             self.highest_forgotten = Some(saga);
             cx.persist(Record::Put { cell: FORGOTTEN, value: super::Cell::Forgotten(saga) });
@@ -147,7 +149,9 @@ impl<D: Payload> Orchestrator<D> {
     }
 }
 
-/// Checks the size of a new saga's input. `trial` makes a message with it, unless all steps run at this node.
+/// Checks that the input of a new saga is within `max_input_bytes`, and that it fits into a message. `trial`
+/// builds a sample message around the input, to measure its size. It is `None` if all steps run at this node,
+/// so that the input is never sent.
 pub(super) fn check_input<D: Payload, Mc: Machine>(
     input: &D,
     max_input_bytes: usize,
@@ -165,7 +169,8 @@ pub(super) fn check_input<D: Payload, Mc: Machine>(
     Ok(())
 }
 
-/// A message with `input`, for [`Context::can_encode`]. It is never sent.
+/// A sample call that carries `input`. It is never sent, and only serves to measure the encoded size and to
+/// check [`Context::can_encode`].
 fn trial_message<D>(input: D) -> Message<D> {
     let key = IdempotencyKey { owner: NodeId(0), saga: SagaId(0), step: StepId(0) };
     let (epoch, task) = (Epoch(0), TaskId(0));

@@ -25,7 +25,7 @@ struct Fields<D> {
     sagas: Vec<(SagaId, SavedSaga<D>)>,
 }
 
-/// A retained saga. The index of its definition is derived from the state.
+/// The serialized form of a `Saga`. It omits `definition_index`, which is looked up again on deserialization.
 #[derive(Serialize, Deserialize)]
 struct SavedSaga<D> {
     state: SagaState<D>,

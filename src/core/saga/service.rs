@@ -14,12 +14,13 @@
 //! - **Durable first.** Records are persisted before the answers and notices that depend on them are released.
 //!
 //! # Duties of the application
-//! It does and undoes an [`IdempotencyKey`] at most once each. After a crash between an effect and its report, the
-//! application is asked again under the same key. So it must deduplicate by key (an `INSERT` under a unique key, a
-//! payment's idempotency key), or store the key in the same transaction as the effect. A [`Notice::Undo`] may arrive
-//! for a step that the application tried but did not complete: it reports the step as undone all the same. It is never
-//! asked to undo a step that it was not asked to do. Its final reports are binding, whatever it is asked later: after a
-//! crash, a late report may cross a repeated notice.
+//! The application must do and undo each [`IdempotencyKey`] at most once. After a crash between an effect and
+//! its report, it is asked again under the same key. So it must deduplicate by key (an `INSERT` under a
+//! unique key, a payment's idempotency key), or store the key in the same transaction as the effect. A
+//! [`Notice::Undo`] may arrive for a step that the application tried but did not complete, and it must report
+//! the step as undone all the same. It is never asked to undo a step that it was not asked to do. Once it has
+//! reported a final result, it must stand by that result whatever it is asked later, because after a crash
+//! the report may arrive just after the service has repeated its notice.
 //!
 //! The application is asked again only when the orchestrator calls again, so the service stores no notices. The
 //! application must report a result for each notice, if necessary [`Request::Failed`]. Until it does, or until a crash,
@@ -120,7 +121,7 @@ pub use recovery::{Cell, Entry, OWNERS, Owner};
 pub struct Service<D> {
     me: NodeId,
     config: Shared<Config>,
-    /// Whether the identity has been emitted to disk.
+    /// Whether the record with our identity (cluster and node id) is on disk or has been handed to the disk.
     identified: bool,
     owners: BTreeMap<NodeId, Owner>,
     journal: Journal<IdempotencyKey>,
@@ -147,19 +148,20 @@ pub enum Stage {
     Undone,
 }
 
-/// The state of a key.
+/// What the service knows about one idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct KeyRecord {
     stage: Stage,
-    /// The index of the log entry that describes it.
+    /// The index of the key's latest log entry, which compaction must copy before discarding it.
     log_index: u64,
-    /// The latest call that waits for the application's report. Set while the application works on the key. Volatile:
-    /// after a crash, the next call asks the application again.
+    /// The orchestrator's latest call for this key, which we answer when the application reports its result.
+    /// It is set while the application works on the key. It is not persisted, so after a crash the next call
+    /// asks the application again.
     pending_call: Option<PendingCall>,
 }
 
-/// A call that waits for its answer.
+/// The fields of a call that we need in order to answer it once the application has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct PendingCall {
@@ -226,6 +228,8 @@ impl<D: Payload> Machine for Service<D> {
             Input::Start | Input::Loaded { .. } => {}
             Input::Message { from, message: Message::Call(call) } => self.on_call(from, call, cx),
             Input::Message { from, message: Message::Answer(_) } => {
+                // Only orchestrators receive answers. The notice says nothing about durable state, so it need
+                // not wait for an fsync.
                 cx.notify_immediate(Notice::Rejected { from, reason: Rejection::Misdirected });
             }
             Input::Timer(never) => match never {},

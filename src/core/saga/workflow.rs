@@ -46,19 +46,19 @@
 // | file | concern |
 // |---|---|
 // | `config.rs` | all limits |
-// | `room.rs` | on Raft, a saga must fit into one command |
-// | `plan.rs`, `items.rs` | plans, and the plan of one run |
+// | `room.rs` | keeps each saga small enough for one Raft command |
+// | `plan.rs`, `items.rs` | plans, and their expansion to one step for each item |
 // | `api.rs` | requests, calls and notices |
 // | `state.rs` | the durable state of a saga, and its events |
 // | `serial.rs` | values as byte strings, for serde |
 // | `decide.rs` | which event follows from a state |
-// | `execution.rs` | calls, their answers, and alarms |
-// | `polling.rs` | steps that answer "not yet", and their wakes |
-// | `lanes.rs` | which waiting step is called next |
+// | `execution.rs` | calls, their answers, and the times at which sagas need attention (alarms) |
+// | `polling.rs` | steps that answer "not yet", and waking them early |
+// | `lanes.rs` | a queue for each step, and which waiting step is called next |
 // | `failures.rs` | the errors of steps, and the sagas that retry them |
-// | `succession.rs` | on Raft: calls during a hand-over, and after an election |
-// | `clock.rs` | a wall clock that is set back |
-// | `archive.rs`, `block.rs` | ended sagas during their retention |
+// | `succession.rs` | on Raft: calls during a leadership transfer, and after an election |
+// | `clock.rs` | copes with a wall clock that is set back |
+// | `archive.rs`, `block.rs` | compact storage for ended sagas, until their retention period is over |
 // | `calls.rs` | for the application's side: one function at a time for each step, and timeouts |
 // | `request.rs` | requests of applications and operators |
 // | `recovery.rs` | records, crash recovery and invariants |
@@ -122,47 +122,62 @@ impl WallTime {
     }
 }
 
-/// The engine asks for the time at least this often while anything waits, because the wall clock may jump.
+/// The longest that the engine's timer runs while anything is scheduled. The timer is monotonic, but
+/// deadlines are wall-clock times and the wall clock may jump, so we ask the application for the time at
+/// least this often.
 const MAX_NAP: Duration = Duration::from_secs(1);
 
 /// Runs sagas under the keys of the application. See [the module](self).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Engine {
     me: NodeId,
-    /// It is hashed, because a restart may bring other plans. A model check must not take that engine for the one before.
+    /// A plain `Arc` and not a `Shared`, so that the configuration takes part in `Hash`. A restart may bring
+    /// different plans, and a model checker must not mistake the restarted engine for one that it has already
+    /// seen.
     config: Arc<Config>,
-    /// Whether the identity has been emitted to disk.
+    /// Whether the record with our identity (cluster and node id) is on disk or has been handed to the disk.
     identified: bool,
-    /// Whether this run has resumed its sagas. That needs the time, so it waits for the first request.
+    /// Whether we have resumed our sagas since this process started. Resuming needs the wall-clock time,
+    /// which only requests carry, so it happens at the first request.
     resumed: bool,
     next_id: SagaId,
-    /// The durable lower bound of `next_id`. It is above all forgotten sagas.
+    /// A persisted lower bound for `next_id`, above the ids of all forgotten sagas. It keeps us from reusing
+    /// an id after a restart, when the log no longer mentions that saga.
     id_floor: SagaId,
     journal: Journal<SagaId>,
+    /// The *table*: all open sagas, and the ended ones that have not moved to `archive`.
     sagas: BTreeMap<SagaId, Retained>,
     keys: BTreeMap<Arc<str>, SagaId>,
     run_plans: RunPlans,
-    /// The next time at which each saga needs attention. One timer serves all of them.
+    /// The *alarm* of each saga: the next time at which something is due for it, such as a retry, a deadline
+    /// or the end of its retention period. A single timer serves all alarms.
     alarms: BTreeSet<(WallTime, SagaId)>,
-    /// The alarm for which the timer is set.
+    /// The alarm for which the timer was last set. We set the timer again only when the earliest alarm
+    /// changes.
     armed: Option<(WallTime, SagaId)>,
-    /// The ended sagas in the table, by the time of their end.
+    /// The sagas in `sagas` that have ended, ordered by the time of their end. They move to the archive in
+    /// this order.
     ended: BTreeSet<(WallTime, SagaId)>,
     /// The sagas that are stuck or paused.
     troubled: BTreeSet<SagaId>,
     archive: Archive,
     lanes: Lanes,
     clock: Clock,
-    /// The value of [`Cell::Time`].
+    /// The time that we last persisted in [`Cell::Time`], to detect after a restart that the clock was set
+    /// back.
     recorded_time: WallTime,
-    /// Below [`SAGA_LEVEL`], an earlier release may continue the records.
+    /// The feature level that all replicas support (see `versions.rs`). While it is below [`SAGA_LEVEL`], a
+    /// replica that runs an older release may become leader, so we must write only records that it
+    /// understands.
     level: u8,
     drain: Drain,
-    /// The calls whose restarts the next request takes back.
+    /// Calls that were interrupted by a change of leader, not by a crash. The next request takes back the
+    /// restart that was counted for each of them (see `succession.rs`).
     survived: Vec<succession::SurvivedCall>,
 }
 
-/// How far a [`Command::Drain`] is.
+/// The progress of a [`Command::Drain`], which stops new calls and waits for the running ones before a
+/// graceful stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Drain {
     NotRequested,
@@ -170,21 +185,23 @@ enum Drain {
     Notified,
 }
 
-/// A saga in the table.
+/// A saga in `Engine::sagas`: the durable state, and the volatile data that goes with it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Retained {
     /// Shared with notices and records, and copied on write.
     state: Arc<Workflow>,
-    /// `None` while its plan is missing.
+    /// The plan that the saga runs. `None` if that plan is missing from the configuration or has changed.
     plan: Option<RunPlan>,
-    /// The index of its last full entry in the journal.
+    /// The index of the latest `Entry::Saga` for this saga in the journal. Compaction must copy the saga
+    /// before it discards that entry.
     log_index: u64,
     alarm: Option<WallTime>,
-    /// Its steps that are in their lanes.
+    /// The steps of this saga that are queued for a call (see `lanes.rs`).
     queued: StepSet,
-    /// The steps for which their lanes count it as retrying.
+    /// The steps that this saga is currently retrying, as last added to the metric `Lane::retrying`.
     retried: StepSet,
-    /// Whether a mistake in a step has paused it. That is no reason to withhold its compensations.
+    /// Whether the saga was paused by `Returned::Mistaken`, a programming error in a step. Unlike a pause for
+    /// an unreadable value, this one is lifted when the compensation starts.
     is_mistaken: bool,
 }
 
@@ -244,7 +261,8 @@ impl Engine {
         self.sagas.values().map(|saga| &*saga.state)
     }
 
-    /// The number of sagas that have not ended. Like the next two, it is known from the first request on.
+    /// The number of sagas that have not ended. After a restart, this number, `sagas_needing_operator` and
+    /// `running_calls` are accurate only from the first request on.
     #[must_use]
     pub fn open_sagas(&self) -> usize {
         self.sagas.len().saturating_sub(self.ended.len())
@@ -305,7 +323,8 @@ impl Engine {
         if let Drain::AwaitsCalls { until } = self.drain { until } else { None }
     }
 
-    /// The next time at which anything needs attention. The engine's own alarms have the id 0, which no saga has.
+    /// The earliest time at which anything is due, and for which saga. Times that concern the whole engine (a
+    /// rate limit, the archive, a drain) are returned with `SagaId(0)`, which no saga has.
     fn next_alarm(&self) -> Option<(WallTime, SagaId)> {
         let own = [
             self.lanes.next_opening(self.clock.now),
@@ -333,7 +352,9 @@ impl Machine for Engine {
         match input {
             Input::Request(request) => self.on_request(request, cx),
             Input::Start | Input::Timer(()) if !self.resumed || self.next_alarm().is_some() => {
-                // Immediate: the notice states nothing. It is repeated, in case the application drops its tick.
+                // We have no clock of our own, so ask the application for the time. The notice says nothing
+                // about durable state, so it need not wait for an fsync. Set the timer again, in case the
+                // application's `Tick` gets dropped.
                 cx.notify_immediate(Notice::TimeWanted);
                 cx.set_timer((), Delay::exactly(MAX_NAP));
                 self.armed = None;

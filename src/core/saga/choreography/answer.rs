@@ -1,7 +1,8 @@
-//! Handles answers of the application, which may arrive late, repeated or out of order.
+//! Handles the application's answers to calls, which may arrive late, duplicated or out of order.
 //!
-//! A final result (done, refused, undone) concerns the key. So it counts whenever it arrives, for any attempt and
-//! across restarts. Any other answer counts only for the current attempt.
+//! A final result (`Done`, `Refused`, `Undone`) describes the step's idempotency key, not one attempt. So we
+//! accept it even if it answers an earlier attempt, or a call from before a restart. `Unseen`, `RetryLater`
+//! and a refused undo describe only one attempt, so we ignore them unless that attempt is still in flight.
 
 use super::progress::Event;
 use super::receive::reject;
@@ -41,7 +42,7 @@ impl<D: Payload> Participant<D> {
     /// Checks that an answer names a step of this participant. `Ok(false)` if its saga was forgotten.
     fn check_answer(&self, name: GlobalSagaId, step: StepId) -> Result<bool, Rejection> {
         let Some(saga) = self.sagas.get(&name) else {
-            // A late answer for a forgotten saga is normal.
+            // The application may answer after the saga has ended and been forgotten. That is no error.
             let over = name.saga < self.low_watermark(name.initiator);
             return if over { Ok(false) } else { Err(Rejection::UnknownSaga) };
         };
@@ -51,7 +52,8 @@ impl<D: Payload> Participant<D> {
         if saga.own_steps.contains(step) { Ok(true) } else { Err(Rejection::UnknownStep) }
     }
 
-    /// Whether an answer belongs to the current attempt.
+    /// Whether `answer` belongs to the call that is in flight for its step. Attempts are numbered by the
+    /// count of failures before them.
     fn is_for_current_attempt(&self, name: GlobalSagaId, answer: &Answer) -> bool {
         self.sagas.get(&name).is_some_and(|saga| {
             saga.attempts.get(answer.key.step) == Attempt::InFlight(answer.action)
@@ -73,7 +75,8 @@ impl<D: Payload> Participant<D> {
         if !facts.done.is_superset(plan.dependencies(step)) {
             return Err(Rejection::UnexpectedAnswer);
         }
-        // During compensation, the step is undone whatever its result was.
+        // During compensation we undo a pending step whatever its result was. We must not record it as done,
+        // because other participants would then assume that the steps after it may have begun.
         if facts.is_compensating() {
             return Ok(());
         }
@@ -95,8 +98,9 @@ impl<D: Payload> Participant<D> {
         if !facts.done.is_superset(plan.dependencies(step)) {
             return Err(Rejection::UnexpectedAnswer);
         }
-        // Once an undo has begun, only `Undone` completes it. And while a step is being undone, the application already
-        // refuses to do it, so this answer may arrive before `Undone`.
+        // During compensation, ignore the refusal and keep waiting for `Undone`. It is no contradiction even
+        // for a step that is done: once the application has undone the step, it refuses a late `Do`, and that
+        // answer can overtake `Undone`.
         if facts.is_compensating() {
             return Ok(());
         }

@@ -12,7 +12,8 @@ use crate::saga::attempts::AfterFailure;
 use crate::saga::{Action, Attempt, Cause, Definition, Step, StepId};
 use crate::time::Delay;
 
-/// The state of a saga before a change, to find out which effects are new.
+/// What was true of a saga before a change. `react` compares it with the new state, so that it emits only the
+/// notices and events that the change has caused.
 #[derive(Default)]
 pub(super) struct StateBefore {
     pub(super) compensating: bool,
@@ -20,12 +21,12 @@ pub(super) struct StateBefore {
     pub(super) unacknowledged: UnacknowledgedByPeer,
     /// Whether steps that are called now may have been called before.
     pub(super) maybe_called: bool,
-    /// A peer that gets a reply with the current facts in any case.
+    /// A peer whose event caused the change. It gets a reply even if we have no new facts for it.
     pub(super) reply_to: Option<NodeId>,
 }
 
 impl<D: Payload> Participant<D> {
-    /// The state of a saga before a change.
+    /// Captures the state of a saga before a change, for a later call of `react`.
     pub(super) fn state_before(&self, name: GlobalSagaId) -> StateBefore {
         let compensating = self.sagas.get(&name).is_some_and(|saga| saga.state.facts.is_compensating());
         let (ended, unacknowledged) = (self.end(name).is_some(), self.unacknowledged(name));
@@ -39,7 +40,9 @@ impl<D: Payload> Participant<D> {
         self.react(name, before, cx);
     }
 
-    /// Reacts to new facts. Records all decisions first, then emits the effects that depend on them.
+    /// Acts on a change of a saga's facts: calls the steps that have become due, notifies the application,
+    /// and publishes to peers. We record our own decisions first, so that these effects wait until the
+    /// decisions are fsynced.
     pub(super) fn react(&mut self, name: GlobalSagaId, before: StateBefore, cx: &mut impl Context<Self>) {
         self.decide(name, cx);
         let Some(cause) = self.sagas.get(&name).map(|saga| saga.state.facts.cause) else { return };
@@ -54,7 +57,9 @@ impl<D: Payload> Participant<D> {
         self.publish(name, &before.unacknowledged, before.reply_to, cx);
     }
 
-    /// Takes all decisions that belong to this participant alone. Each settles a step, so the loop ends.
+    /// Records every decision about our own steps that follows from the facts (see `SagaState::decision`).
+    /// Each one gives up a step or marks it as without effect, which can happen only once per step, so the
+    /// loop terminates.
     fn decide(&mut self, name: GlobalSagaId, cx: &mut impl Context<Self>) {
         while let (Some(saga), Some(plan)) = (self.sagas.get(&name), self.definition(name)) {
             let Some(event) = saga.state.decision(plan, saga.own_steps) else { return };
@@ -62,7 +67,8 @@ impl<D: Payload> Participant<D> {
         }
     }
 
-    /// Abandons the attempts in flight: their steps are undone by key.
+    /// Switches to compensation. We stop waiting for the calls in flight: their steps are undone under the
+    /// same idempotency key, whatever became of those calls.
     fn start_compensation(&mut self, name: GlobalSagaId, cause: Cause, cx: &mut impl Context<Self>) {
         let active = self.sagas.get(&name).map(|saga| saga.attempts.active_steps()).unwrap_or_default();
         active.iter().for_each(|step| self.end_attempt(name, step, cx));
@@ -100,8 +106,8 @@ impl<D: Payload> Participant<D> {
     ) {
         let Some((saga, what)) = self.saga_and_step(name, step) else { return };
         let (attempt, input) = (saga.state.failed_attempts.get(step), saga.state.input.clone());
-        // Released only after the record that made the step due: so after any crash, the records show what may have
-        // been called.
+        // `notify` holds the call back until the record that made the step due is fsynced. Otherwise we could
+        // crash, forget that the step may have had an effect, and never undo it.
         cx.notify(Notice::Call(Call { key: name.key(step), attempt, action, task: what.task, input }));
         cx.set_timer(Timer::Step { saga: name, step }, what.policy.timeout);
         self.set_attempt(name, step, Attempt::InFlight(action));
@@ -174,10 +180,11 @@ impl<D: Payload> Participant<D> {
         cx.notify(Notice::Stuck { saga: name, step, action });
     }
 
-    /// Runs once after each start. Repeats all calls of earlier runs, because their outcome is unknown, and all events
-    /// and notices that peers or the application may have missed.
+    /// Continues all sagas after a restart. We do not know what became of the calls that were in flight, so
+    /// we make them again. We also repeat the events and notices that the crash may have lost.
     pub(super) fn resume(&mut self, cx: &mut impl Context<Self>) {
-        // A crash can lose the notice of a low watermark that is durable.
+        // We may have crashed after persisting a low watermark but before the application received its
+        // notice, so report each one again.
         for (initiator, low_watermark) in &self.low_watermarks {
             cx.notify(Notice::Forgotten { initiator: *initiator, low_watermark: *low_watermark });
         }
@@ -208,7 +215,8 @@ impl<D: Payload> Participant<D> {
         }
     }
 
-    /// The definition of a saga. `None` if it is missing, so that the saga is paused.
+    /// The definition that saga `name` runs. `None` if the saga is unknown, or if its definition is missing
+    /// from the configuration or has changed, which pauses the saga.
     pub(super) fn definition(&self, name: GlobalSagaId) -> Option<&Definition> {
         self.config.definitions.get(self.sagas.get(&name)?.definition_index?)
     }

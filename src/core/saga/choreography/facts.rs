@@ -61,7 +61,7 @@ impl Facts {
         }
     }
 
-    /// The facts about `steps` alone.
+    /// Only the facts about `steps`, without those about other steps or about the saga as a whole.
     pub(super) const fn of_steps(&self, steps: StepSet) -> Self {
         Self {
             cancel_requested: None,
@@ -91,7 +91,8 @@ impl Facts {
         }
         let foreign = match self.cause {
             Some(Cause::Refused(step) | Cause::Exhausted(step)) => !self.failed.contains(step),
-            // A saga can be cancelled and overdue at once: both are requests of the initiator.
+            // Both causes stem from a cancellation request by the initiator, so we must know of such a
+            // request. We do not check which of the two causes it names.
             Some(Cause::Cancelled | Cause::DeadlineExceeded) => self.cancel_requested.is_none(),
             None => false,
         };

@@ -14,7 +14,8 @@ impl<D: Payload> Participant<D> {
         if !self.identified && (self.begun || durable) {
             return Err("a participant runs, or has durable state, without an identity");
         }
-        // The disk may hold more than the current configuration allows.
+        // If `max_sagas` was lowered, we may have recovered more sagas than it allows. The limit on the log
+        // does not hold then.
         let limited = self.sagas.len() <= self.config.max_sagas.saturating_mul(self.config.nodes.len());
         if self.begun && limited && self.log_entries() > self.config.max_log_entries {
             return Err("the log is longer than its limit");
@@ -34,7 +35,8 @@ impl<D: Payload> Participant<D> {
         }
         let plan = self.definition(name);
         plan.map_or(Ok(()), |plan| state.check(plan, saga.own_steps))?;
-        // A saga without a definition is paused.
+        // A saga whose definition is missing is paused, and so is every saga before our first input. Such a
+        // saga must have no attempts in progress.
         let running = plan.filter(|_| self.begun);
         let to_call = running.map(|plan| state.steps_to_call(plan, saga.own_steps)).unwrap_or_default();
         saga.attempts.check(to_call, state.direction())?;

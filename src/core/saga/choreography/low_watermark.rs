@@ -1,9 +1,10 @@
 //! Forgets finished sagas and recognizes late events about them, with one low watermark for each initiator.
 //!
-//! The initiator forgets its sagas in the order of their ids. It forgets a saga once it has ended, the application has
-//! processed the end, and all participants are known to know it. Then it raises its *low watermark* above the saga. No
-//! participant ever begins a saga below the low watermark, however late an event about it arrives. So one id for each
-//! initiator covers all sagas that were ever forgotten.
+//! The *initiator* of a saga is the participant that began it. It forgets its sagas in the order of their
+//! ids, each once the saga has ended, the application has processed the end, and all other participants have
+//! confirmed that they know the end. It then raises its *low watermark* above the saga. No participant joins
+//! a saga below the low watermark that it knows, however late an event about that saga arrives. So one id for
+//! each initiator covers all sagas that were ever forgotten.
 
 use alloc::vec::Vec;
 
@@ -35,7 +36,8 @@ impl<D: Payload> Participant<D> {
         self.sagas_of(initiator).count()
     }
 
-    /// Forgets the finished sagas that were begun here.
+    /// Forgets the oldest sagas that we have initiated, for as long as the application has acknowledged their
+    /// end and all participants know it. Then announces the new low watermark.
     pub(super) fn forget_finished(&mut self, cx: &mut impl Context<Self>) {
         let me = self.me;
         let is_finished = |(name, saga): &(&GlobalSagaId, &Saga<D>)| {
@@ -51,8 +53,8 @@ impl<D: Payload> Participant<D> {
         told.sort_unstable();
         told.dedup();
         self.raise_low_watermark(me, low_watermark, cx);
-        // Sent once. A node that misses it learns the low watermark from the next saga's events, or when it publishes
-        // an event about a forgotten saga.
+        // We do not retransmit this message. A node that misses it learns the low watermark from the events
+        // of our next saga, or from the reply when it publishes an event about a forgotten saga.
         for node in told {
             cx.send(node, Message::Forgotten { initiator: me, low_watermark });
         }
@@ -64,7 +66,8 @@ impl<D: Payload> Participant<D> {
         low_watermark: SagaId,
         cx: &mut impl Context<Self>,
     ) {
-        // Before the removal: without this record, a late event could begin the saga again.
+        // Persist the low watermark before we remove the sagas. Otherwise, after a crash, we could take a
+        // late event for a new saga and run its steps again.
         self.low_watermarks.insert(initiator, low_watermark);
         let value = Cell::LowWatermarks(
             self.low_watermarks.iter().map(|(node, low_watermark)| (*node, *low_watermark)).collect(),

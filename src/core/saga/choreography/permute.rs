@@ -5,8 +5,8 @@ use crate::id::{Permutation, Permute, no_nodes_inside};
 
 no_nodes_inside!(Event, Facts, Rejection);
 
-/// The configuration assigns steps to participants and is not permuted. So permutations must leave participants in
-/// place.
+/// Does nothing. The configuration assigns steps to participants by node id, and we do not rename those. So a
+/// model must only use permutations that map each participant to itself.
 impl<D> Permute for Participant<D> {
     fn permute(&mut self, _by: &Permutation<'_>) {}
 }

@@ -1,7 +1,7 @@
 //! The durable state of a saga at one participant, and which of the participant's steps to call next.
 //!
-//! Calls need no records: a step is called as soon as all of its dependencies are known to be done, so from then on it
-//! may have an effect.
+//! We write no record for a call. A step is called as soon as we know that all of its dependencies are done,
+//! so the recorded facts already show that it may have an effect.
 
 use alloc::vec::Vec;
 
@@ -76,7 +76,8 @@ impl<D> SagaState<D> {
         }
     }
 
-    /// Applies an event, when it happens and again at recovery. Needs no definition.
+    /// Applies an event, both when it happens and when recovery replays the log. This does not use the
+    /// definition, so a saga can be recovered even if its definition is missing.
     pub(super) fn apply(&mut self, event: Event) {
         let forward = !self.facts.is_compensating();
         match event {
@@ -118,9 +119,12 @@ impl<D> SagaState<D> {
         self.facts.join(&Facts { cause: Some(cause), failed, ..Facts::default() });
     }
 
-    /// Whether `step`, one of this participant's own, may have an effect. This includes a step whose dependencies
-    /// became known together with the start of the compensation: after a crash their order is unknown, and undoing a
-    /// step that never began does no harm.
+    /// Whether `step`, one of this participant's own, may have an effect: its dependencies are done, and it
+    /// has been neither undone nor refused.
+    ///
+    /// We may have learned of the dependencies only during compensation, and so never have called the step.
+    /// The facts do not show that order, so we count the step anyway. Undoing a step that never began does no
+    /// harm.
     pub(super) fn has_possible_effect(&self, plan: &Definition, step: StepId) -> bool {
         plan.all_steps().contains(step)
             && !self.facts.without_effect.contains(step)
@@ -132,8 +136,10 @@ impl<D> SagaState<D> {
         self.has_possible_effect(plan, step) && !self.facts.done.union(self.facts.failed).contains(step)
     }
 
-    /// The steps among `mine` whose turn it is. Forward: all pending steps. During compensation: each step that may
-    /// have an effect while no step that depends on it may have one.
+    /// The steps among `mine` to work on now, including stuck ones. While the saga runs forward, these are
+    /// all pending steps. Compensation goes in reverse order: a step that is done is undone only once all
+    /// steps that depend on it are known to be without effect. A step that is not done can be undone
+    /// immediately, because no dependent step has begun.
     fn steps_in_turn(&self, plan: &Definition, mine: StepSet) -> StepSet {
         let is_last = |step| {
             !self.facts.done.contains(step) || self.facts.without_effect.is_superset(plan.dependents(step))
@@ -148,7 +154,8 @@ impl<D> SagaState<D> {
         wanted.collect()
     }
 
-    /// The steps among `mine` to call now: those whose turn it is, unless they are stuck.
+    /// The steps among `mine` to call now, to do or to undo them: `steps_in_turn`, without the stuck steps
+    /// that wait for an operator.
     pub(super) fn steps_to_call(&self, plan: &Definition, mine: StepSet) -> StepSet {
         self.steps_in_turn(plan, mine).difference(self.stuck)
     }
@@ -175,7 +182,7 @@ impl<D> SagaState<D> {
         })
     }
 
-    /// The current direction: whether steps are done or undone.
+    /// `Action::Do` while the saga runs forward, and `Action::Undo` during compensation.
     pub(super) const fn direction(&self) -> Action {
         if self.facts.is_compensating() { Action::Undo } else { Action::Do }
     }
@@ -196,15 +203,16 @@ impl<D> SagaState<D> {
     }
 }
 
-/// Another participant of a saga, and the facts that it is known to know. Volatile: after a crash, facts are published
-/// again, and the replies restore this.
+/// Another participant of a saga, and the facts that it has sent us and therefore knows. This is not
+/// persisted: after a crash we publish our facts again, and the replies fill it in.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) known: Option<Facts>,
 }
 
-/// A retained saga.
+/// A saga in memory, from the moment we join it until it is forgotten: the durable state, and the volatile
+/// data that goes with it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Saga<D> {
     pub(super) state: SagaState<D>,
@@ -216,7 +224,8 @@ pub(super) struct Saga<D> {
     pub(super) attempts: Attempts,
     /// All other participants, ascending.
     pub(super) peers: Vec<Peer>,
-    /// The index of the log entry from which on the log describes the saga completely.
+    /// The index of the latest `Entry::Saga` for this saga in the log. Recovery needs that entry and the
+    /// events after it, so compaction must copy the saga before it discards the entry.
     pub(super) log_index: u64,
 }
 
@@ -235,7 +244,7 @@ impl<D> Saga<D> {
         Self { state, definition_index, own_steps, attempts, peers, log_index }
     }
 
-    /// Adds to the facts that `node` is known to know.
+    /// Notes that the peer `node` knows `facts`, so that we need not publish them to it.
     pub(super) fn update_peer(&mut self, node: NodeId, facts: &Facts) {
         if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node == node) {
             peer.known.get_or_insert_default().join(facts);

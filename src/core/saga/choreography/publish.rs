@@ -1,9 +1,15 @@
 //! Publishes facts to the participants that need them, repeatedly until they are acknowledged (at-least-once delivery).
 //!
-//! A participant publishes facts about its own steps only. Done: to the participants whose steps depend on it. Without
-//! effect: to those whose steps it depends on. Given up: to all. The initiator learns of all facts that can end the
-//! saga, and publishes the end to all. Each event carries all facts that its sender knows, so a receiver that learns of
-//! a step also learns of everything that led to it.
+//! A participant is responsible for publishing the facts about its own steps:
+//!
+//! - That a step is done goes to the participants whose steps depend on it, so that they can begin.
+//! - That a step is without effect goes to the participants whose steps it depends on, so that they can undo
+//!   those.
+//! - That a step was given up goes to all, because it starts the compensation.
+//!
+//! The initiator, which began the saga, also receives all facts that can end the saga, and publishes the end
+//! to all. Each event carries all facts that its sender knows, so a receiver that learns of a step also
+//! learns of everything that led to it.
 
 use smallvec::SmallVec;
 
@@ -20,7 +26,7 @@ pub(super) type UnacknowledgedByPeer = SmallVec<[UnacknowledgedFacts; 8]>;
 /// The facts that one peer needs and has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct UnacknowledgedFacts {
-    /// That the saga exists.
+    /// Whether the peer still has to learn that the saga exists, because it runs a step without dependencies.
     begun: bool,
     cancel_requested: bool,
     done: StepSet,
@@ -43,7 +49,8 @@ impl UnacknowledgedFacts {
     }
 }
 
-/// The facts about saga `name` that `me` must publish to `peer`.
+/// The facts about saga `name` that we (`me`) must still publish to `peer`: those that it needs, by the rules
+/// in the module header, and has not acknowledged.
 pub(super) fn unacknowledged_by<D>(
     saga: &Saga<D>,
     me: NodeId,
@@ -70,7 +77,8 @@ pub(super) fn unacknowledged_by<D>(
     };
     if begins {
         (unacknowledged.failed, unacknowledged.without_effect) = (saga.own_steps, saga.own_steps);
-        // The last steps, which complete the saga, and the pivot, after which it is too late to cancel.
+        // The peer is the initiator. It must learn when a step without dependents is done, to detect that the
+        // saga is completed, and when the pivot is done, because it is then too late to cancel.
         let is_last = |step: &_| plan.dependents(*step).is_empty() || plan.pivot() == Some(*step);
         unacknowledged.done = unacknowledged.done.union(saga.own_steps.iter().filter(is_last).collect());
     }
@@ -81,7 +89,8 @@ pub(super) fn unacknowledged_by<D>(
     without_known(unacknowledged, facts, peer.known.as_ref())
 }
 
-/// Of `unacknowledged`, the facts that hold and that the peer does not know.
+/// Narrows `unacknowledged`, the facts that a peer would need, to those that are true according to our
+/// `facts` and that are not among the peer's `known` facts.
 fn without_known(
     unacknowledged: UnacknowledgedFacts,
     facts: &Facts,
@@ -94,7 +103,8 @@ fn without_known(
             && heard.cancel_requested.is_none()
             && !heard.is_compensating(),
         done: unacknowledged.done.intersection(facts.done).difference(heard.done),
-        // A peer that knows one cause of the compensation needs no other: the end carries all of them.
+        // A failed step only tells the peer to start compensating. If it is compensating already, it need not
+        // hear about further failed steps now. It learns of them from later events, which carry all facts.
         failed: if heard.is_compensating() {
             StepSet::EMPTY
         } else {
@@ -115,8 +125,9 @@ impl<D: Payload> Participant<D> {
         saga.peers.iter().map(|peer| unacknowledged_by(saga, self.me, name, plan, peer)).collect()
     }
 
-    /// Publishes to each peer the facts that have become due since `before`, and replies to `asked` in any case. Sets a
-    /// timer to publish unacknowledged facts again.
+    /// Sends an event to each peer that needs new facts, compared with `before`, the unacknowledged facts
+    /// before the current change. `asked` is a peer that waits for a reply; if it gets no event, it gets an
+    /// `Ack`. Also keeps the resend timer running for as long as any facts are unacknowledged.
     pub(super) fn publish(
         &mut self,
         name: GlobalSagaId,
@@ -147,7 +158,7 @@ impl<D: Payload> Participant<D> {
     /// Publishes all unacknowledged facts again.
     pub(super) fn on_publish(&mut self, name: GlobalSagaId, cx: &mut impl Context<Self>) {
         if self.unacknowledged(name).iter().any(|facts| !facts.is_empty()) {
-            // Without a state before, all unacknowledged facts count as new.
+            // With an empty `before`, `publish` treats all unacknowledged facts as new and sends them.
             self.publish(name, &[], None, cx);
         }
     }
@@ -165,7 +176,8 @@ impl<D: Payload> Participant<D> {
         })
     }
 
-    /// Whether all participants are known to know how the saga ended.
+    /// Whether the saga has ended, and every other participant has sent us facts which show that it knows the
+    /// end.
     pub(super) fn is_end_known_by_all(&self, name: GlobalSagaId) -> bool {
         let (Some(saga), Some(plan)) = (self.sagas.get(&name), self.definition(name)) else { return false };
         let known = |peer: &Peer| peer.known.is_some_and(|facts| facts.end(plan).is_some());

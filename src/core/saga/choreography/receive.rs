@@ -39,6 +39,8 @@ impl<D: Payload> Participant<D> {
             return Err(Rejection::NotAParticipant);
         }
         self.on_forgotten(name.initiator, low_watermark, cx)?;
+        // A late event for a forgotten saga must not make us join the saga again and rerun its steps. Reply
+        // with the low watermark, so that the sender stops retransmitting.
         if name.saga < self.low_watermark(name.initiator) {
             cx.send(
                 from,
@@ -110,11 +112,12 @@ impl<D: Payload> Participant<D> {
         if self.sagas.contains_key(&name) {
             return self.learn(from, name, facts, false, cx);
         }
-        // A late acknowledgement for a forgotten saga is normal.
+        // The network may deliver an acknowledgement after its saga was forgotten. That is no error.
         if name.saga < self.low_watermark(name.initiator) { Ok(()) } else { Err(Rejection::UnknownSaga) }
     }
 
-    /// Merges the facts of another participant, and replies if it `asks`.
+    /// Merges the facts that the participant `from` has sent into ours, and reacts to them. `asks` is set if
+    /// they came in an event, which needs a reply, and not in an `Ack`.
     fn learn(
         &mut self,
         from: NodeId,
@@ -142,7 +145,8 @@ impl<D: Payload> Participant<D> {
         Ok(())
     }
 
-    /// Raises the low watermark of `initiator` and forgets the sagas below it. Any participant may pass this on.
+    /// Raises the low watermark of `initiator` and forgets the sagas below it. The news need not come from
+    /// the initiator itself, because every participant relays the low watermarks that it knows.
     fn on_forgotten(
         &mut self,
         initiator: NodeId,
@@ -155,8 +159,9 @@ impl<D: Payload> Participant<D> {
         if low_watermark <= self.low_watermark(initiator) {
             return Ok(());
         }
-        // Only the initiator raises its own low watermark, and only above sagas whose end all participants have
-        // confirmed.
+        // Reject a watermark that no correct peer can send. Only we raise our own low watermark, so no peer
+        // can know a higher one. And an initiator forgets a saga only after all participants have confirmed
+        // its end, so the watermark cannot cover a saga that is still running here.
         let running =
             self.sagas_of(initiator).any(|(name, _)| name.saga < low_watermark && self.end(*name).is_none());
         if initiator == self.me || running {
@@ -167,8 +172,9 @@ impl<D: Payload> Participant<D> {
     }
 }
 
-/// Checks that `facts` are consistent with the `known` ones. A participant is the only source of facts about its own
-/// steps, as the initiator is of a cancellation: no sender can know more about these.
+/// Checks that received `facts` are consistent with the `known` ones. We are the only source of facts about
+/// our own steps and, if we are the initiator, about a cancellation. So a sender that claims to know more
+/// about these than we do is faulty.
 fn check_received_facts(
     known: &Facts,
     facts: &Facts,
@@ -187,7 +193,8 @@ fn check_received_facts(
     if is_valid { Ok(()) } else { Err(Rejection::Contradiction) }
 }
 
-/// Notifies that an invalid message was dropped. Immediate: the notice states nothing about durable state.
+/// Tells the application that we have dropped an invalid message. The notice says nothing about durable
+/// state, so it need not wait for an fsync.
 pub(super) fn reject<D: Payload>(from: NodeId, reason: Rejection, cx: &mut impl Context<Participant<D>>) {
     cx.notify_immediate(Notice::Rejected { from, reason });
 }

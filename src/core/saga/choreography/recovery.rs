@@ -65,15 +65,19 @@ impl<D: Payload> Participant<D> {
         self.journal.append_event(Entry::Event { saga: name, event }, cx);
     }
 
-    /// Appends the current state of a saga again, for compaction.
+    /// Appends the whole state of a saga to the log again, so that compaction can discard the saga's earlier
+    /// entries.
     pub(super) fn copy(&mut self, name: GlobalSagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&name) else { return };
         let entry = Entry::Saga { saga: name, state: Box::new(saga.state.clone()) };
         saga.log_index = self.journal.append(name, Some(saga.log_index), entry, cx);
     }
 
-    /// Restores one entry of the durable log. `orphans` collects sagas whose events precede any [`Entry::Saga`]:
-    /// compaction discarded their first entry, so a later entry must restate them.
+    /// Replays one entry of the log during recovery.
+    ///
+    /// Compaction may have discarded the first [`Entry::Saga`] of a saga but kept some of its events.
+    /// `orphans` collects such sagas. A later entry must hold the saga's whole state; otherwise the log is
+    /// inconsistent.
     fn restore(
         &mut self,
         index: u64,

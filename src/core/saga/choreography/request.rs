@@ -1,7 +1,7 @@
 //! Handles requests from the application: begin, cancel, resolve and forget a saga.
 //!
-//! Replies wait for the disk: even a refusal can depend on a record that is not durable yet, such as that of a new
-//! saga.
+//! All replies wait until the earlier records are fsynced. That includes refusals: `Refusal::Exists`, for
+//! example, may be due to a saga whose record a crash could still lose.
 
 use alloc::boxed::Box;
 
@@ -99,7 +99,8 @@ impl<D: Payload> Participant<D> {
         } else if !facts.is_compensating() && (facts.cancel_requested.is_none() || self.is_past_pivot(name)) {
             return Err(Refusal::TooLate);
         }
-        // A saga that is already being compensated or cancelled, for whatever reason, does what the request asks for.
+        // We also get here if the saga is already being compensated, or if a cancellation was requested
+        // before and may still succeed. The request is then accepted without changing anything.
         cx.notify(Notice::Accepted { id });
         Ok(())
     }
@@ -168,7 +169,7 @@ impl<D: Payload> Participant<D> {
     fn is_new(&self, saga: SagaId) -> bool {
         let me = self.me;
         let last = self.sagas_of(me).last().map(|(name, _)| name.saga);
-        // The highest id could never be forgotten, since no low watermark is above it.
+        // Reject the id `u64::MAX`. No low watermark can be above it, so that saga could never be forgotten.
         saga >= self.low_watermark(me) && last.is_none_or(|last| last < saga) && saga.0 < u64::MAX
     }
 }

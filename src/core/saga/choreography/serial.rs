@@ -25,12 +25,13 @@ struct Fields<D> {
     sagas: Vec<(GlobalSagaId, SavedSaga<D>)>,
 }
 
-/// A retained saga. Its definition, its peers and the steps of this participant are derived from the configuration.
+/// The serialized form of a `Saga`. It omits the index of the definition, the ids of the peers and our own
+/// steps, which are derived from the configuration again on deserialization.
 #[derive(Serialize, Deserialize)]
 struct SavedSaga<D> {
     state: SagaState<D>,
     attempts: Attempts,
-    /// The facts that each peer is known to know, in the order of the peers.
+    /// `Peer::known` for each peer, in ascending order of node id.
     known: Vec<Option<Facts>>,
     log_index: u64,
 }
@@ -82,7 +83,7 @@ impl<'de, D: Payload + Deserialize<'de>> Deserialize<'de> for Participant<D> {
 }
 
 impl<D: Payload> Participant<D> {
-    /// Restores a saga, with all that is derived from its id and its definition.
+    /// Rebuilds a `Saga` from its serialized form, and derives the omitted fields from the configuration.
     fn restore_saga(&self, name: GlobalSagaId, kept: SavedSaga<D>) -> Result<Saga<D>, &'static str> {
         let SavedSaga { state, attempts, known, log_index } = kept;
         let wanted = (state.definition, state.version, state.fingerprint);

@@ -1,4 +1,6 @@
-//! Handles calls: epoch fencing, low watermarks, direct answers, and notices to the application.
+//! Handles calls from orchestrators. A call from an old epoch or for a forgotten saga is never carried out.
+//! If the stage of its key already determines the answer, we reply directly; otherwise we ask the
+//! application.
 
 use super::{KeyRecord, Notice, Owner, PendingCall, Rejection, Service, Stage};
 use crate::Payload;
@@ -9,6 +11,8 @@ use crate::saga::{Action, Call, IdempotencyKey, Outcome, SagaId, StepId};
 impl<D: Payload> Service<D> {
     pub(super) fn on_call(&mut self, from: NodeId, call: Call<D>, cx: &mut impl Context<Self>) {
         let key = call.key;
+        // The `Rejected` notices in this function only report that a call was dropped. They promise nothing
+        // about our durable state, so they need not wait for an fsync.
         if from != key.owner || from == self.me {
             return cx.notify_immediate(Notice::Rejected { from, reason: Rejection::NotTheOwner });
         }
@@ -18,13 +22,17 @@ impl<D: Payload> Service<D> {
         let Some(owner) = self.owner_or_new(from) else {
             return self.answer(call.answer(Outcome::RetryLater), cx);
         };
+        // Fencing: a process with a later epoch has taken over this orchestrator. The old process may act on
+        // outdated state, so we must not carry out its calls.
         if call.epoch < owner.epoch {
             return self.answer(call.answer(Outcome::Superseded { epoch: owner.epoch }), cx);
         }
         let updated = Owner { epoch: call.epoch, low_watermark: owner.low_watermark.max(call.low_watermark) };
         self.update_owner(from, updated, cx);
         if key.saga < updated.low_watermark {
-            // The saga has ended and was forgotten: nobody waits for an answer.
+            // This is a late call for a saga that has ended and been forgotten, so nobody waits for an
+            // answer. We have deleted the saga's keys, and would run the step a second time if we took the
+            // call for a new one.
             return cx.notify_immediate(Notice::Rejected { from, reason: Rejection::Forgotten });
         }
         match call.action {
@@ -33,7 +41,8 @@ impl<D: Payload> Service<D> {
         }
     }
 
-    /// The state of an orchestrator, or the default if it is new. `None` if there is no room for a new one.
+    /// The epoch and low watermark of the orchestrator `node`, or the defaults if it has not called before.
+    /// `None` if it is new and we already track `max_owners` orchestrators.
     pub(super) fn owner_or_new(&self, node: NodeId) -> Option<Owner> {
         let room = self.owners.len() < self.config.max_owners;
         self.owners.get(&node).copied().or_else(|| room.then(Owner::default))
@@ -44,7 +53,8 @@ impl<D: Payload> Service<D> {
         if self.owners.insert(node, updated) == Some(updated) {
             return;
         }
-        // Persist this before any record, answer or notice that depends on it.
+        // Persist the new epoch and low watermark before we delete any key or act on the call. Otherwise a
+        // crash could leave us without the keys and without the watermark that rejects late calls for them.
         self.persist_owners(cx);
         let below = |saga| IdempotencyKey { owner: node, saga, step: StepId(0) };
         while let Some((key, _)) = self.keys.range(below(SagaId(0))..below(updated.low_watermark)).next() {
@@ -61,8 +71,8 @@ impl<D: Payload> Service<D> {
                 self.set_stage(call.key, Stage::Refused, cx);
                 Outcome::Refused
             }
-            // Persist `Doing` before the application is asked: it may then have an effect, which a later undo must
-            // find.
+            // Persist `Doing` before we ask the application. Otherwise we could crash after the step has had
+            // its effect, and answer a later `Undo` for the unknown key without undoing anything.
             None => {
                 self.set_stage(call.key, Stage::Doing, cx);
                 return self.ask_application(call, cx);
@@ -78,12 +88,14 @@ impl<D: Payload> Service<D> {
     fn on_undo(&mut self, call: Call<D>, cx: &mut impl Context<Self>) {
         let outcome = match self.keys.get(&call.key) {
             None if self.keys.len() >= self.config.max_keys => Outcome::RetryLater,
-            // The call to be undone may still be in flight. This record prevents it from being done later.
+            // The undo has overtaken the `Do`, which may still be in flight. Record the key as undone, so
+            // that we refuse the `Do` if it arrives later.
             None => {
                 self.set_stage(call.key, Stage::Undone, cx);
                 Outcome::Undone
             }
-            // The application still works on the key: one action at a time.
+            // The application is still doing the step. An undo must not run concurrently with that, so let
+            // the orchestrator retry.
             Some(KeyRecord { stage: Stage::Doing, pending_call: Some(_), .. }) => Outcome::RetryLater,
             Some(KeyRecord { stage: Stage::Doing | Stage::Done, .. }) => {
                 self.set_stage(call.key, Stage::Undoing, cx);
@@ -95,7 +107,8 @@ impl<D: Payload> Service<D> {
         self.answer(call.answer(outcome), cx);
     }
 
-    /// Asks the application, unless it already works on the key. In both cases the call waits for its report.
+    /// Asks the application to do or undo the key, unless it is already working on it. Either way, `call`
+    /// becomes the call that we answer when the application reports.
     fn ask_application(&mut self, call: Call<D>, cx: &mut impl Context<Self>) {
         let Some(known) = self.keys.get_mut(&call.key) else { return };
         let at_work = known.pending_call.replace(PendingCall::of(&call)).is_some();

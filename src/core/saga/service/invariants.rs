@@ -13,8 +13,9 @@ impl<D: Payload> Service<D> {
         if !self.identified && (!self.owners.is_empty() || !self.journal.is_empty()) {
             return Err("durable state exists without an identity");
         }
-        // The disk may hold more than the current configuration allows. And after a crash during compaction, the log
-        // may hold the copied entries together with the head that was to be discarded.
+        // The limit on the log has two exceptions. If `max_keys` was lowered, we may have recovered more keys
+        // than it allows, and we skip the check. And a crash during compaction can leave both the copied
+        // entries and the old ones in the log, so we allow for `copied` extra entries.
         let limited = self.keys.len() <= self.config.max_keys;
         let copied = self.keys.len() as u64 + 1;
         if limited && self.log_entries() > self.config.max_log_entries.saturating_add(copied) {

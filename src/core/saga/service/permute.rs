@@ -7,7 +7,8 @@ use crate::id::{Permutation, Permute, no_nodes_inside};
 
 no_nodes_inside!(Owner, Refusal, Rejection, Stage);
 
-/// The service's own id is not permuted. So permutations must leave the service in place.
+/// Renames the orchestrators, but not the service's own id. So a model must only use permutations that map
+/// the service to itself.
 impl<D> Permute for Service<D> {
     fn permute(&mut self, by: &Permutation<'_>) {
         self.owners =

@@ -14,7 +14,7 @@ use crate::saga::{Epoch, IdempotencyKey, SagaId};
 /// The cell with the epoch and low watermark of each orchestrator.
 pub const OWNERS: CellId = CellId(1);
 
-/// The durable state of an orchestrator.
+/// What a service stores about one orchestrator, the *owner* of the keys in its calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -64,7 +64,8 @@ impl<D: Payload> Service<D> {
         self.keys.insert(key, KeyRecord { stage, log_index, pending_call: None });
     }
 
-    /// Appends the current stage of a key again, for compaction.
+    /// Appends the current stage of a key to the log again, so that compaction can discard the key's earlier
+    /// entry.
     pub(super) fn copy(&mut self, key: IdempotencyKey, cx: &mut impl Context<Self>) {
         let Some(known) = self.keys.get_mut(&key) else { return };
         let entry = Entry { key, stage: known.stage };

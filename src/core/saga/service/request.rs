@@ -1,4 +1,5 @@
-//! Handles reports of the application about a key, whether it was asked or acted by hand.
+//! Handles the application's reports about a key. A report usually answers a `Notice::Do` or `Notice::Undo`,
+//! but may also come unasked, for example after an operator has acted by hand.
 
 use super::{KeyRecord, Notice, Refusal, Request, Service, Stage};
 use crate::Payload;
@@ -14,7 +15,8 @@ impl<D: Payload> Service<D> {
             Request::Undone { .. } => self.record_outcome(key, Stage::Undone, cx),
             Request::Failed { .. } => self.fail(key, cx),
         };
-        // Wait for the disk: even a refusal can depend on a record of this run.
+        // `notify` holds the reply back until the earlier records are fsynced. A refusal has to wait too,
+        // because it may be due to a record that a crash could still lose.
         cx.notify(match said {
             Ok(()) => Notice::Accepted { key },
             Err(reason) => Notice::Refused { key, reason },
@@ -55,7 +57,8 @@ impl<D: Payload> Service<D> {
         Ok(())
     }
 
-    /// Handles a failed attempt: the call is answered, and the next call asks the application again.
+    /// Handles `Request::Failed`: answers the pending call so that the orchestrator retries. The stage of the
+    /// key stays as it is, so the next call asks the application again.
     fn fail(&mut self, key: IdempotencyKey, cx: &mut impl Context<Self>) -> Result<(), Refusal> {
         let awaited = self.keys.get_mut(&key).and_then(|known| known.pending_call.take());
         let awaited = awaited.ok_or(Refusal::NotInProgress)?;
@@ -68,7 +71,7 @@ impl<D: Payload> Service<D> {
     }
 }
 
-/// Checks that a key can move to this stage.
+/// Checks that the application may report `stage` for a key whose current state is `known`.
 fn check_transition(known: &KeyRecord, stage: Stage) -> Result<(), Refusal> {
     let at_work = known.pending_call.is_some();
     match (known.stage, stage) {

@@ -76,7 +76,8 @@ pub enum Command {
         step: Arc<str>,
         /// The result of the step.
         value: Arc<[u8]>,
-        /// The plans, by name and version, in which this step has another type. Their sagas refuse the command.
+        /// The plans, by name and version, in which this step's result has a different type than `value`. If
+        /// the saga runs one of them, the command is refused with `Refusal::WrongType`.
         unfit: Vec<(Arc<str>, Version)>,
     },
     /// An operator's remedy for a stuck step.
@@ -378,7 +379,7 @@ pub enum Refusal {
     SignalTooLate,
     /// The step has received another signal. An engine reports this as [`Notice::Conflict`], so that values can be compared.
     AlreadySignalled,
-    /// The command names the saga's plan as unfit for its value.
+    /// The saga runs a plan that the command lists in `unfit`, so the value has the wrong type for the step.
     WrongType,
     /// The step is not stuck.
     NotStuck,

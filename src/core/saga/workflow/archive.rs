@@ -1,10 +1,13 @@
-//! The archive: ended sagas during their retention, in [blocks](SagaBlock) in a log of their own.
+//! The archive keeps ended sagas until their retention period is over, packed into [blocks](SagaBlock) in a
+//! separate log.
 //!
-//! Nearly all retained sagas have ended. In the journal, compaction would copy each of them again and again, and each new leader
-//! would replay their events. Blocks expire in the order in which they are written, so they are never copied, and recovery only
-//! hashes their keys.
+//! Nearly all sagas that we keep have ended. If they stayed in the journal (the log of sagas and their
+//! events), compaction would copy each of them again and again, and each new leader would replay their
+//! events. Blocks expire in the order in which they were written, so they never need to be copied, and
+//! recovery only has to hash their keys.
 //!
-//! A block is written before its sagas leave the journal. After a crash in between, the first request completes the move.
+//! We write a block before we remove its sagas from the journal. If we crash in between, the sagas are in
+//! both logs, and `Engine::resume` removes them from the journal after the restart.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -20,17 +23,19 @@ use crate::machine::Context;
 use crate::saga::SagaId;
 use crate::versions::ARCHIVE_LEVEL;
 
-/// The default store gives this log files of its own, so a block retains no segment of the journal.
+/// The log that holds the blocks. The default store keeps it in separate files, so a long-lived block does
+/// not prevent the deletion of old journal segments.
 const BLOCKS: LogId = LogId(1);
-/// The most blocks that expire in one step, so that a step stays short.
+/// The most blocks that we discard while handling one request, so that the event loop is not blocked for
+/// long.
 const BLOCKS_PER_STEP: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Archive {
-    /// The index of the first block in the log. It is 0 as long as the store has no archive.
+    /// The log index of the first block in `blocks`. It is 0 until the store writes its first block.
     first: u64,
     blocks: VecDeque<Arc<SagaBlock>>,
-    /// The hash of each key, with the index of its block.
+    /// An index for lookups: the hash of each archived saga's key, paired with the log index of its block.
     keys: BTreeSet<(u64, u64)>,
     size_bytes: usize,
 }
@@ -47,12 +52,14 @@ impl Engine {
         self.archive.size_bytes
     }
 
-    /// Whether a release without an archive must be able to read all records.
+    /// Whether this store may still be opened by a release from before the archive, so that we must not write
+    /// the record types that came with it.
     pub(super) fn may_be_downgraded(&self) -> bool {
         self.level < ARCHIVE_LEVEL || self.config.sagas_per_block == 0
     }
 
-    /// Moves the sagas that have ended first into a new block, once there are enough.
+    /// Once `sagas_per_block` ended sagas have accumulated in the journal, moves the oldest of them into a
+    /// new block.
     pub(super) fn archive_ended_sagas(&mut self, cx: &mut impl Context<Self>) {
         let count = self.config.sagas_per_block;
         if self.may_be_downgraded() || self.ended.len() < count {
@@ -67,7 +74,9 @@ impl Engine {
         ended.iter_mut().for_each(|saga| self.config.fit_errors(saga));
         let block = Arc::new(SagaBlock::pack(ended.iter().map(|saga| &**saga), self.config.max_entry_bytes));
         self.archive.first = self.archive.first.max(1);
-        // First the cell, which a release without an archive cannot read. That release would otherwise run these keys again.
+        // Write `Cell::Floors` before the block. A release without an archive cannot decode that cell, and so
+        // refuses to open the store. Otherwise it would overlook the archived sagas, and a retried start
+        // would run them again.
         self.persist_floors(cx);
         cx.persist(Record::append(BLOCKS, self.archive.next_index(), Entry::Block(Arc::clone(&block))));
         self.archive.keys.extend(hashed_keys(self.archive.next_index(), &block));
@@ -75,7 +84,7 @@ impl Engine {
         self.complete_move(cx);
     }
 
-    /// Removes the sagas of the last block from the table.
+    /// Removes the sagas of the newest block from `Engine::sagas` and the journal, if they are still there.
     pub(super) fn complete_move(&mut self, cx: &mut impl Context<Self>) {
         let Some(block) = self.archive.blocks.back().cloned() else { return };
         for row in block.rows() {
@@ -96,17 +105,19 @@ impl Engine {
             self.archive.pop();
         }
         if self.archive.first > first {
-            // An empty log does not show its next index.
+            // Persist the next block index first. If we discard all blocks, recovery could not learn it from
+            // the empty log.
             self.persist_floors(cx);
             cx.persist(Record::Discard { log: BLOCKS, upto: self.archive.first - 1 });
         }
     }
 
-    /// The archived saga that `key` names.
+    /// The archived saga with this key, unless its retention period is over.
     pub(super) fn find_archived(&self, key: &str) -> Option<Workflow> {
         let hash = hash(key.as_bytes());
         let indices = self.archive.keys.range((hash, 0)..=(hash, u64::MAX)).rev();
-        // A key that was used again is in several blocks. The last one counts.
+        // A key may be reused after its retention period, and can then be in several blocks. Search from the
+        // newest block, because only the latest saga with the key counts.
         let (block, row) = indices.filter_map(|(_, index)| self.archive.block(*index)).find_map(|block| {
             Some((block, block.rows().iter().find(|row| block.key(row) == key.as_bytes())?))
         })?;
@@ -120,7 +131,8 @@ impl Engine {
             let later = block.rows().iter().skip(block.rows().partition_point(|row| row.id <= after));
             for row in later.filter(|row| self.is_retained(row)) {
                 first.insert(row.id, (block, row));
-                // If this row is beyond the page, so is the rest of its block.
+                // `first` keeps the `limit` lowest ids. If the row that we just added is the one to drop, the
+                // remaining rows of this block, which have higher ids, cannot make it either.
                 if first.len() > limit && first.pop_last().is_some_and(|(id, _)| id == row.id) {
                     break;
                 }
@@ -135,7 +147,7 @@ impl Engine {
 }
 
 impl Archive {
-    /// Reads the log. `next_block` and `id_floor` are those of [`Cell::Floors`].
+    /// Rebuilds the archive from its log. `id_floor` and `next_block` come from [`Cell::Floors`].
     pub(super) fn recover(
         stored: &(impl DurableState<Cell, Entry> + ?Sized),
         id_floor: SagaId,
@@ -164,7 +176,8 @@ impl Archive {
                 "the archive lacks blocks, or its indices are out of range",
             ));
         }
-        // One sort is much faster than an insertion for each key.
+        // We collected the keys in a `Vec`, because building the set from it in one go is much faster than
+        // inserting each key.
         Ok(Self { keys: keys.into_iter().collect(), ..archive })
     }
 
@@ -181,11 +194,15 @@ impl Archive {
         let first = self.blocks.front()?;
         let mut own = clock.end_of(first.ended_at, retention);
         if clock.is_ahead(first.ended_at, Duration::ZERO) {
-            // The block may also have sagas that have ended after the clock was set back.
+            // The block's latest end is in the future, so the clock has been set back. The block may also
+            // hold sagas that ended after that, and their retention may last longer. Keep the block until all
+            // its sagas have expired.
             let expiries = first.rows().iter().map(|row| clock.end_of(row.ended_at, retention));
             own = expiries.fold(own, WallTime::max);
         }
-        // A block from a clock that was ahead is older than those behind it, and must not retain them.
+        // Blocks are discarded in order. A block that was written while the clock was ahead is really older
+        // than the blocks after it, and must not hold them up. So it expires no later than the first block
+        // with a plausible time.
         let credible = self.blocks.iter().find(|block| !clock.is_ahead(block.ended_at, Duration::ZERO));
         Some(credible.map_or(own, |block| own.min(block.ended_at.after(retention))))
     }
@@ -213,7 +230,8 @@ fn hashed_keys(index: u64, block: &SagaBlock) -> impl Iterator<Item = (u64, u64)
     block.rows().iter().map(move |row| (hash(block.key(row)), index))
 }
 
-/// FNV-1a. A collision only costs the search of another block.
+/// Hashes a saga's key with FNV-1a. Collisions are harmless, because `find_archived` compares the actual keys
+/// and at worst searches one more block.
 fn hash(key: &[u8]) -> u64 {
     key.iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))

@@ -1,7 +1,10 @@
-//! A block of the archive: ended sagas in a few arrays.
+//! A block of the archive (see `archive.rs`): a batch of ended sagas, packed into a few arrays to save
+//! memory.
 //!
-//! Most sagas of a plan end alike, and differ only in their ids, times and values. So a block stores each *shape* once: that of a
-//! saga without its steps, and that of a step. Sagas with other items or retries then share most shapes too.
+//! Most sagas of a plan end in the same state, and differ only in their ids, times and values (key, input,
+//! results and errors). We call what remains without these the *shape*, and store each distinct shape once
+//! per block. The shape of a saga and the shapes of its steps are stored separately, so that sagas with
+//! different numbers of items or retries still share most of them.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,11 +13,11 @@ use core::mem::take;
 use super::{Outline, StepState, WallTime, Workflow};
 use crate::saga::{PerStep, SagaId, StepId};
 
-/// The most bytes of a block with several sagas.
+/// The size limit of a block. A single saga that is larger gets a block to itself.
 const MAX_BYTES: usize = 48 << 10;
-/// The memory of a row, and of its entry in the index of keys.
+/// The estimated memory for one `Row`, including its entry in the archive's index of keys.
 const ROW_BYTES: usize = 64;
-/// The memory of the shape of a saga and of a step, without the names.
+/// The estimated memory for the shape of a saga, and below for the shape of a step, not counting their names.
 const SHAPE_BYTES: usize = 256;
 const STEP_BYTES: usize = 96;
 
@@ -27,11 +30,11 @@ pub struct SagaBlock {
     step_shapes: Vec<StepShape>,
     /// Ascending by id.
     rows: Vec<Row>,
-    /// The offset in `bytes` at which each value ends.
+    /// All values are concatenated in `bytes`. This holds the offset at which each of them ends.
     ends: Vec<u32>,
     #[cfg_attr(feature = "serde", serde(with = "super::serial"))]
     bytes: Arc<[u8]>,
-    /// The latest end of a saga.
+    /// The latest time at which a saga of this block ended. The block's retention period counts from it.
     pub(super) ended_at: WallTime,
 }
 
@@ -41,14 +44,16 @@ pub struct SagaBlock {
 pub(super) struct Row {
     pub(super) id: SagaId,
     shape: u16,
-    /// The index in `ends` of the key. The input follows, and the indices of the steps' shapes. Then come the result, the error and the
-    /// end of the wait of each step, as far as it has them.
+    /// The index in `ends` of this saga's first value. Its values are stored in this order: the key, the
+    /// input, the indices into `step_shapes`, and then for each step its result, its error and its
+    /// `wakes_at`, each only if it is `Some`.
     first_value: u32,
     started_at: WallTime,
     pub(super) ended_at: WallTime,
 }
 
-/// A step without its values. An empty result, error or time stands for a value.
+/// The state of a step with its values taken out. Where `state` has a result, an error or a `wakes_at`, it is
+/// an empty placeholder, which `unpack` fills from `SagaBlock::bytes`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -93,7 +98,8 @@ impl SagaBlock {
         Self { bytes: bytes.into(), ..block }
     }
 
-    /// The values of a saga. Adds the shapes of its steps.
+    /// Returns the values of `saga` in the order in which a block stores them (see `Row::first_value`). Also
+    /// adds the shapes of its steps to `step_shapes`.
     fn values_of(&mut self, saga: &Workflow) -> Vec<Arc<[u8]>> {
         let mut values = Vec::new();
         let mut indices = Vec::new();
@@ -110,7 +116,7 @@ impl SagaBlock {
         own.into_iter().chain(values).collect()
     }
 
-    /// The saga of `row`. `None` if the block is damaged.
+    /// Rebuilds the saga that `row` describes. `None` if the block is corrupt.
     pub(super) fn unpack(&self, row: &Row) -> Option<Workflow> {
         let mut saga = self.shapes.get(row.shape as usize)?.clone();
         let mut values = (row.first_value as usize..self.ends.len()).map_while(|index| self.value(index));
@@ -155,7 +161,7 @@ impl SagaBlock {
         self.bytes.get(*start as usize..*self.ends.get(index)? as usize)
     }
 
-    /// The memory that the block takes. Its record is smaller.
+    /// An estimate of the memory that the block takes. Its encoding on disk is smaller.
     pub(crate) fn size_bytes(&self) -> usize {
         let arrays = [self.rows.len().saturating_mul(ROW_BYTES), size_of_val(&*self.ends), self.bytes.len()];
         let sagas = self.shapes.iter().map(|shape| SHAPE_BYTES + shape.outline.name.len());
@@ -163,14 +169,16 @@ impl SagaBlock {
         sagas.chain(steps).chain(arrays).fold(0, usize::saturating_add)
     }
 
-    /// An upper bound for an entry with this block. Every entry that can hold a saga can hold a block with only that saga.
+    /// An upper bound for the size of a log entry with this block. A block with a single saga counts only as
+    /// much as that saga, so that every saga that fits into a Raft command can also be archived.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn entry_bytes(&self) -> usize {
         let only = if let [row] = self.rows() { self.unpack(row) } else { None };
         only.map_or_else(|| self.size_bytes(), |saga| saga.entry_bytes())
     }
 
-    /// Whether a stored block holds only ended sagas, with ids below `next_id`.
+    /// Checks a block that was read from disk: no saga has a stuck step, each row refers to an existing
+    /// shape, and the ids are ascending and below `next_id`.
     pub(super) fn is_valid(&self, next_id: SagaId) -> bool {
         let is_whole = |row: &Row| row.id < next_id && (row.shape as usize) < self.shapes.len();
         self.shapes.iter().all(|shape| shape.stuck().is_empty())
@@ -198,7 +206,8 @@ fn shape_of(saga: &Workflow) -> Workflow {
     }
 }
 
-/// The index of `shape`, which is added if it is new. A block has room for a few hundred shapes.
+/// The index of `shape` in `shapes`, to which it is added if it is new. `MAX_BYTES` limits a block to a few
+/// hundred shapes, so the index fits into a `u16`.
 fn intern<T: PartialEq>(shapes: &mut Vec<T>, shape: T) -> u16 {
     let index = shapes.iter().position(|other| *other == shape).unwrap_or(shapes.len());
     if index == shapes.len() {
@@ -207,7 +216,8 @@ fn intern<T: PartialEq>(shapes: &mut Vec<T>, shape: T) -> u16 {
     u16::try_from(index).unwrap_or(u16::MAX)
 }
 
-/// No store accepts a record of 4 GiB.
+/// Converts an offset within a block to `u32`. It cannot overflow in a stored block, because no store accepts
+/// a record of 4 GiB.
 fn narrow(offset: usize) -> u32 {
     u32::try_from(offset).unwrap_or(u32::MAX)
 }

@@ -1,10 +1,13 @@
-//! Decides when the function of a call starts, and whether its result counts.
+//! The application's side of the engine's calls: decides when the user's function for a call may start, and
+//! whether its result is passed to the engine.
 //!
-//! Each call is answered at most once: with its outcome, or as failed after its timeout. A function may outlive its call, so each
-//! step has a lock. A later call waits for that lock, and a call that was answered or cancelled never starts.
+//! Each call is answered at most once, either with the function's result or, after its timeout, as failed. A
+//! call is *open* until then. A blocking function cannot be stopped, so it may still be running when the
+//! engine retries or compensates the step. To keep the two from overlapping, each step of each saga has a
+//! lock, and the later call waits for it. The function of a call that is no longer open never starts.
 //!
-//! The timeout counts from the beginning of the function. A call that gets no thread soon returns to the engine, and costs no
-//! attempt.
+//! The timeout counts from the moment the function begins. A call that does not get a thread within
+//! `THREAD_WAIT` is returned to the engine as `NotBegun`, which does not count as an attempt.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use it")]
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -21,13 +24,13 @@ fn key(call: &Call) -> Key {
     (call.saga.id, call.step)
 }
 
-/// The calls of an engine that have no answer, and the functions that run.
+/// Tracks the calls that the engine is waiting for, and the user functions that are running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CallTable {
     open: BTreeMap<Key, Open>,
-    /// The steps whose function runs, or waits for a thread.
+    /// The steps whose lock is taken, because their function is running or is waiting for a thread.
     locked: BTreeSet<Key>,
-    /// The steps whose function runs.
+    /// The steps whose function has got a thread and is running.
     begun: BTreeSet<Key>,
     /// Whether a clean stop has begun.
     is_draining: bool,
@@ -41,21 +44,23 @@ struct Open {
     waits_for_lock: bool,
 }
 
-/// What follows the end of a function.
+/// What the caller of `CallTable::end` must do now that a function has finished.
 #[derive(Debug)]
 pub enum AfterCall {
-    /// The engine gets this answer to the function's call.
+    /// Send this answer for the function's call to the engine.
     Answer(Returned),
-    /// The function of this later call starts, and has the lock.
+    /// Start the function of this later call, which was waiting for the step's lock and now holds it.
     Start(Call),
     Nothing,
 }
 
 impl CallTable {
-    /// The longest wait for a thread. The engine takes the call for running meanwhile, which delays a deadline or a graceful stop.
+    /// The longest that a call waits for a thread. It is short because the engine must assume that the
+    /// function is running meanwhile, which can delay the saga's deadline or a graceful stop.
     pub const THREAD_WAIT: Duration = Duration::from_secs(2);
 
-    /// Adds a call. Returns whether its function starts. Each one that starts must [end](Self::end).
+    /// Adds a call. Returns `true` if it got the step's lock: the caller must then start the function, and
+    /// call [`end`](Self::end) afterwards. Otherwise the call waits for an earlier function of the same step.
     #[must_use]
     pub fn submit(&mut self, call: &Call, now: Time, timeout: Duration) -> bool {
         let wait = if self.begun.contains(&key(call)) { timeout } else { timeout.min(Self::THREAD_WAIT) };
@@ -66,7 +71,8 @@ impl CallTable {
         has_lock
     }
 
-    /// The function of `call` has a thread. Returns whether it may begin.
+    /// Call this when the function of `call` has got a thread. Returns `false` if the call has expired or was
+    /// cancelled meanwhile, so that the function must not run. Otherwise the call's timeout starts now.
     #[must_use]
     pub fn begin(&mut self, call: &Call, now: Time) -> bool {
         let is_open = self.is_open(call);
@@ -82,10 +88,12 @@ impl CallTable {
         self.open.get(&key(call)).is_some_and(|open| open.call.number == call.number)
     }
 
-    /// The function of `call` has ended. It has no `result` if it never began, or was dropped.
+    /// Call this when the function of `call` has finished, to release the step's lock. `result` is `None` if
+    /// the function never began or was dropped.
     pub fn end(&mut self, call: &Call, result: Option<Returned>) -> AfterCall {
         self.begun.remove(&key(call));
-        // If a later call waits, this one was answered already.
+        // If a later call is waiting for the lock, then `call` has timed out or was cancelled, and we discard
+        // its result. Pass the lock on.
         if let Some(next) = self.open.get_mut(&key(call)).filter(|open| open.waits_for_lock) {
             next.waits_for_lock = false;
             return AfterCall::Start(next.call.clone());
@@ -94,7 +102,9 @@ impl CallTable {
         match (self.open.remove(&key(call)), result) {
             (None, _) => AfterCall::Nothing,
             (Some(_), Some(result)) => AfterCall::Answer(result),
-            // A process that ends drops its runtime. Without an answer, the call counts as a restart and not as a failed attempt.
+            // The function was dropped during a graceful stop, probably because the process is shutting down
+            // its async runtime. Don't answer `Failed`, which could use up the step's attempts during a
+            // deployment.
             (Some(_), None) if self.is_draining => AfterCall::Nothing,
             (Some(_), None) => {
                 AfterCall::Answer(Returned::Failed("the runtime has stopped, or lacks a thread".into()))
@@ -106,7 +116,8 @@ impl CallTable {
         self.open.values().map(|open| open.deadline).min()
     }
 
-    /// Removes the calls whose timeout has passed, and returns their answers. Their steps stay locked.
+    /// Removes the calls that have timed out, and returns an answer for each. Their steps stay locked until
+    /// `end`, because the functions may still be running.
     pub fn expire(&mut self, now: Time) -> Vec<(Call, Returned)> {
         let late: Vec<Key> =
             self.open.iter().filter(|(_, open)| open.deadline <= now).map(|(key, _)| *key).collect();
@@ -124,7 +135,9 @@ impl CallTable {
         late.iter().filter_map(|key| self.open.remove(key)).map(answer).collect()
     }
 
-    /// The engine is gone, so no call needs an answer. The steps stay locked against the calls of the next engine.
+    /// Drops all open calls, because the engine no longer waits for them, for example after it has lost the
+    /// leadership. The steps stay locked, so that later calls cannot overlap with functions that are still
+    /// running.
     pub fn cancel_all(&mut self) {
         self.open.clear();
     }
@@ -133,7 +146,7 @@ impl CallTable {
         self.is_draining = true;
     }
 
-    /// Whether no function runs.
+    /// Whether no function is running or waiting for a thread.
     pub fn is_idle(&self) -> bool {
         self.locked.is_empty()
     }

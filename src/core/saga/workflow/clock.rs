@@ -1,23 +1,28 @@
-//! The wall clock of an engine, which may be set back.
+//! Tracks the wall-clock time that requests carry, and copes with a clock that is set back.
 //!
-//! A sleep that began while the clock was a year ahead would end a year late. The engine cannot know which of the two times is
-//! wrong, so it changes no record. Instead, a period that seems to begin in the future counts from the moment at which the clock was
-//! set back. The period began before that moment, so it never ends early.
+//! Sleeps, deadlines and retention periods are stored as wall-clock times. If a sleep begins while the clock
+//! is a year ahead and the clock is then corrected, the sleep would end a year late. We cannot know which of
+//! the two readings was wrong, so we change no record. Instead, a period that appears to begin in the future
+//! is counted from the moment at which the clock was set back. It really began before that moment, so it does
+//! not end early.
 
 use core::time::Duration;
 
 use super::WallTime;
 
-/// Requests overtake each other, and the clocks of replicas differ. A step back by less than this only delays.
+/// We ignore a step back of the clock up to this length, which merely delays waits by as much. Small steps
+/// back are normal, because requests overtake each other and the clocks of replicas differ.
 pub(super) const TOLERANCE: Duration = Duration::from_secs(60);
-/// A waiting engine asks for the time each second. So a gap of this length is a jump of the clock, and no time that has passed.
+/// We treat a gap of more than this between two requests as a forward jump of the clock, not as time that has
+/// passed. While anything is waiting, the engine asks for the time every second.
 const JUMP: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Clock {
     /// The time of the current request.
     pub(super) now: WallTime,
-    /// The latest time since the clock was last set back. Small steps back are measured from it, so they add up.
+    /// The highest reading since the clock was last set back. We compare new readings with this and not with
+    /// `now`, so that many small steps back are detected once they add up to more than `TOLERANCE`.
     latest: WallTime,
     set_back: Option<SetBack>,
 }
@@ -29,7 +34,8 @@ struct SetBack {
 }
 
 impl Clock {
-    /// Reads the time of a request. Returns whether the clock was set back since the last one.
+    /// Takes `now` from a request as the current time. Returns whether the clock was set back by more than
+    /// `TOLERANCE`.
     pub(super) fn read(&mut self, now: WallTime) -> bool {
         let before = self.now.max(self.latest);
         self.now = now;
@@ -43,12 +49,14 @@ impl Clock {
         is_set_back
     }
 
-    /// Whether a period of `length` that ends at `end` begins in the future.
+    /// Whether a period of `length` that ends at `end` would begin more than `TOLERANCE` in the future. That
+    /// means that it was recorded while the clock was ahead of its current reading.
     pub(super) fn is_ahead(self, end: WallTime, length: Duration) -> bool {
         end > self.now.after(length).after(TOLERANCE)
     }
 
-    /// The end of a period of `length` that was recorded to end at `end`.
+    /// When a period of `length` really ends, given its recorded `end`. If it was recorded before the clock
+    /// was set back and now appears to begin in the future, we count it from the moment of the step back.
     pub(super) fn corrected(self, end: WallTime, length: Duration) -> WallTime {
         match self.set_back {
             Some(SetBack { to, .. }) if self.is_ahead(end, length) => to.after(length),
@@ -56,7 +64,7 @@ impl Clock {
         }
     }
 
-    /// The end of a period of `length` that was recorded to begin at `start`.
+    /// Like `corrected`, for a period of `length` whose `start` was recorded.
     pub(super) fn end_of(self, start: WallTime, length: Duration) -> WallTime {
         self.corrected(start.after(length), length)
     }

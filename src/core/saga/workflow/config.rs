@@ -16,7 +16,7 @@ pub const MAX_KEY_BYTES: usize = 1024;
 /// The longest name or retained error message, in bytes.
 pub const MAX_NAME_BYTES: usize = 256;
 
-/// The most plans of runs that an engine retains for further sagas.
+/// The most expanded plans that `RunPlans` caches. When the cache is full, it is cleared.
 const MAX_RUN_PLANS: usize = 1024;
 
 /// An engine and its configuration.
@@ -30,8 +30,8 @@ pub struct Config {
     pub cluster: ClusterId,
     /// The plans that can run. No two have the same name and version.
     pub plans: Vec<Plan>,
-    /// A random number, drawn for each start. It is part of the idempotency keys of new sagas, so that another store, or a
-    /// restored copy of this one, issues other keys.
+    /// A random number, generated anew for each start. It is part of the idempotency keys of new sagas, so
+    /// that another store, or a restored copy of this one, issues different keys.
     pub nonce: u64,
     /// How long a saga and its key are retained after its end.
     pub retention: Duration,
@@ -59,21 +59,28 @@ pub struct Config {
     /// On Raft, these values must also fit into one command, beside the key, the names, 64 bytes for each step and about 500 more.
     /// Errors are shortened to the room that remains.
     pub max_saga_bytes: usize,
-    /// The most calls at once. The steps of all plans take turns. One without a [`concurrency`](super::PlanStep::concurrency)
-    /// may use half of the places that the other steps leave free.
+    /// The most concurrent calls. The steps of all plans take turns. A step without a
+    /// [`concurrency`](super::PlanStep::concurrency) may use half of the slots that the other steps leave
+    /// free.
     ///
-    /// For example, a step whose service hangs occupies 128 of 256 places, and a second such step 64. One place is reserved
-    /// for each step without a call, up to half of all places. If there is only one step, it may use all places.
+    /// For example, a step whose service hangs occupies 128 of 256 slots, and a second such step 64. One slot
+    /// is reserved for each step without a running call, up to half of all slots. If there is only one step,
+    /// it may use all slots.
     pub max_calls: usize,
-    /// After this many restarts during a step or a compensation, it is not called again, and its outcome is unknown. From half
-    /// of this number on, 32 such steps run at a time, and within two restarts of the limit only one, so that the others do not
-    /// reach the limit with the one that crashes. Such a step holds up the others for at most 10 s, or 60 s before its last restart.
+    /// After this many restarts during a step or a compensation, it is not called again, and its outcome is
+    /// unknown. This stops a step that crashes the process.
+    ///
+    /// Other steps that were running at those crashes should not reach the limit too. So of the steps that
+    /// have had half this many restarts, only 32 run at a time, and only one once it is within two restarts
+    /// of the limit. Such a step holds up the others for at most 10 s, or 60 s before its last restart.
     pub max_restarts: u16,
     /// The log is compacted when it has more entries than this for each retained saga.
     pub log_entries_per_saga: u64,
-    /// The largest entry of the journal or the archive. Only Raft limits it.
+    /// The size limit for an entry of the journal or the archive. On Raft it follows from the largest
+    /// command; otherwise there is no limit.
     pub(crate) max_entry_bytes: usize,
-    /// Whether all values come from `driver::sagas`, so that their first bytes show the size of their names.
+    /// Whether all values were encoded by `driver::sagas`. Their first bytes then tell how much of them is
+    /// field names or a checksum, which does not count against `max_saga_bytes`.
     #[cfg(feature = "cbor")]
     pub(crate) has_adaptive_values: bool,
 }
@@ -151,7 +158,7 @@ impl Config {
         RunPlans::default().of(self, saga)
     }
 
-    /// The plan at `index`, for a run with these numbers of items.
+    /// The plan at `index`, expanded for a saga that has these numbers of `items` (see `items.rs`).
     fn run_plan(&self, index: usize, items: &[u32]) -> Result<RunPlan, Refusal> {
         let plan = self.plans.get(index).ok_or(Refusal::UnknownPlan)?;
         let is_fixed = items.is_empty() && plan.steps().iter().all(|step| step.items.is_none());
@@ -160,12 +167,14 @@ impl Config {
     }
 }
 
-/// The plan of one saga.
+/// Refers to the plan that one saga runs: a configured plan, or its expansion for the saga's numbers of
+/// items.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RunPlan {
-    /// The index in the configuration.
+    /// The index of the plan in `Config::plans`.
     index: usize,
-    /// That plan with the saga's items, if it has steps with items.
+    /// The expanded plan, with one step for each item. `None` if the configured plan has no steps with items,
+    /// and is used as it is.
     own: Option<Shared<Plan>>,
 }
 
@@ -175,8 +184,9 @@ impl RunPlan {
     }
 }
 
-/// The plans of earlier runs, by the index of their origin and their numbers of items. Sagas share them, because a new leader
-/// recovers all open sagas in one step. Building a plan for each would outlast its election timeout.
+/// A cache of expanded plans, keyed by the index of the configured plan and the numbers of items. A new
+/// leader recovers all open sagas without yielding to the event loop, and expanding a plan for each saga
+/// could take longer than its election timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RunPlans(BTreeMap<(usize, Vec<u32>), RunPlan>);
 
@@ -188,7 +198,7 @@ impl RunPlans {
         run.get(config)?.is_plan_of(saga).then_some(run)
     }
 
-    /// The plan at `index`, for a run with these numbers of items.
+    /// The plan at `index`, expanded for these numbers of `items`. Uses the cache if possible.
     pub(super) fn get(&mut self, config: &Config, index: usize, items: Vec<u32>) -> Result<RunPlan, Refusal> {
         let key = (index, items);
         if let Some(run) = self.0.get(&key) {

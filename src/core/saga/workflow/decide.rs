@@ -1,5 +1,6 @@
-//! Decides what a saga does next, from its durable state and the time alone. So a crash between any two records changes no
-//! decision.
+//! Decides what a saga does next. The decision depends on the saga's state and the time, not on how it got
+//! there. So after a crash between any two records, we continue from the recovered state with no special
+//! cases.
 
 use super::clock::Clock;
 use super::lanes::Urgency;
@@ -7,22 +8,23 @@ use super::{Config, Event, Plan, PlanStep, StepState, WallTime, Work, Workflow};
 use crate::saga::attempts::AfterFailure;
 use crate::saga::{Action, Cause, Event as Progress, Kind, StepId};
 
-/// What is due for one step.
+/// What has to happen next for one step.
 pub(super) enum Due {
-    /// This event.
+    /// Record this event.
     Event(Event),
-    /// A call, as soon as one is free.
+    /// Call the step or its compensation, as soon as the limits on calls allow it.
     Call,
-    /// Nothing before this time.
+    /// Wait until this time, when a backoff, a sleep or a wait for a signal ends.
     At(WallTime),
-    /// The answer to its call.
+    /// Wait for the answer to the call that is running.
     Answer,
-    /// A call, once the saga is no longer paused.
+    /// The step would be called, but the saga is paused.
     Paused,
 }
 
 impl Workflow {
-    /// The event that follows from this state without any input.
+    /// The next event that we can record without waiting for any input, such as a passed deadline, a skipped
+    /// step or the end of the saga.
     pub(super) fn next_event(&self, plan: &Plan, config: &Config, clock: Clock) -> Option<Event> {
         if self.ended_at.is_some() {
             return None;
@@ -39,16 +41,20 @@ impl Workflow {
         })
     }
 
-    /// The time at which the saga is compensated, while that is possible.
+    /// The time at which the saga's deadline starts the compensation. `None` if the plan has no deadline, or
+    /// if the compensation can no longer start.
     pub(super) fn deadline(&self, plan: &Plan, clock: Clock) -> Option<WallTime> {
         let deadline = plan.definition.deadline()?;
         self.can_compensate(plan).then(|| clock.end_of(self.started_at, deadline))
     }
 
-    /// The times that order a call which enters its [lane](super::lanes) now. It is late halfway to the deadline.
+    /// The times by which a [lane](super::lanes), the queue for a step, orders this call under overload. The
+    /// call becomes *late* halfway between now and the saga's deadline, and other calls may then overtake it.
     ///
-    /// Two calls keep their place, because omitting them saves no work. A step that may have had an effect needs its compensation
-    /// anyway. And the call of the pivot ends the deadline, so it is never in vain.
+    /// Returns `None` for calls that must keep their position. Besides calls without a deadline, there are
+    /// two kinds, for which overtaking would save no work. A step that may already have had an effect needs
+    /// its compensation anyway. And once the pivot is called the deadline no longer applies, so that call is
+    /// never wasted.
     pub(super) fn urgency(&self, id: StepId, plan: &Plan, clock: Clock) -> Option<Urgency> {
         let deadline = self.deadline(plan, clock)?;
         let keeps_place = self.step(id)?.may_have_effect || plan.definition.pivot() == Some(id);
@@ -56,12 +62,15 @@ impl Workflow {
         (!keeps_place).then_some(Urgency { late_at, deadline })
     }
 
-    /// Whether the compensation may still start.
+    /// Whether a cancellation or the deadline may still start the compensation: until the pivot is called or,
+    /// without a pivot, until the saga completes.
     pub(super) fn can_compensate(&self, plan: &Plan) -> bool {
         self.progress.can_start_compensation(&plan.definition) || self.uncalled_pivot(plan).is_some()
     }
 
-    /// The pivot, if it is its turn and no call of it has begun. An engine knows that, because it records each call before it leaves.
+    /// The pivot, if its dependencies are done but no call of it can have had an effect yet. An orchestrator
+    /// must assume that such a pivot was called. We know better, because we persist each call before we make
+    /// it, so we can still compensate the saga.
     pub(super) fn uncalled_pivot(&self, plan: &Plan) -> Option<StepId> {
         let pivot = plan.definition.pivot().filter(|pivot| plan.work(*pivot) == Some(Work::Call))?;
         if plan.step(pivot)?.is_imported {
@@ -71,7 +80,7 @@ impl Workflow {
         (self.progress.is_pending(&plan.definition, pivot) && !was_called).then_some(pivot)
     }
 
-    /// What is due for each step whose turn it is.
+    /// What has to happen next for each step that is ready to be done or undone, and is not stuck.
     pub(super) fn due(
         &self,
         plan: &Plan,
@@ -81,6 +90,8 @@ impl Workflow {
         self.progress.steps_to_call(&plan.definition).iter().filter_map(move |id| {
             let step = self.step(id)?;
             let defined = plan.step(id)?;
+            // Check for a running call first. Even during compensation we wait for its answer, so that an
+            // undo never overlaps with its step and receives the step's result.
             let due = if step.running.is_some() {
                 Due::Answer
             } else if self.progress.cause.is_some() && (!step.may_have_effect || defined.lacks_undo) {
@@ -104,11 +115,15 @@ impl Workflow {
         step.condition.as_ref().is_some_and(|condition| !condition.allows(result(condition.step)))
     }
 
-    /// The step that `event` skips, if its signal has arrived early.
+    /// If `event` skips a step whose signal has already arrived, returns that step. The caller must discard
+    /// the signal, because a skipped step must have no result for later conditions to test.
     pub(super) fn signal_skipped_by(&self, event: &Event, plan: &Plan) -> Option<StepId> {
-        // After a crash, the compensation can start between the result of a condition and the skip.
+        // A skip is normally recorded as `Done`. But after a crash, the compensation can start when the
+        // condition's result is recorded and the skip is not. The step is then passed over with `Undone`.
         let Event::Progress(Progress::Done(id) | Progress::Undone(id)) = *event else { return None };
-        // Later steps may have run on a signal that an earlier release has retained. Their conditions must not change.
+        // Leave the signal alone if the step is already done. An older release may have skipped the step and
+        // kept the signal, and later steps may have run because of it. Their conditions must keep evaluating
+        // the same way.
         let is_pending = !self.progress.done.contains(id);
         (is_pending && self.step(id)?.result.is_some() && self.skips(plan.step(id)?)).then_some(id)
     }
@@ -118,7 +133,8 @@ impl Workflow {
             (Action::Do, Kind::Compensatable) if work != Work::Call => {
                 Event::compensate(Cause::DeadlineExceeded)
             }
-            // The step itself is compensated too, if an earlier call may have had an effect.
+            // Don't record `Progress::Refused`, which would mark the step as without effect. An earlier
+            // attempt may have had an effect, and the step must then be undone along with the others.
             (Action::Do, Kind::Compensatable) => Event::compensate(Cause::Refused(id)),
             (Action::Do, Kind::Pivot) => Event::Progress(Progress::Refused(id)),
             _ => Event::Progress(Progress::Stuck(id)),
@@ -128,12 +144,16 @@ impl Workflow {
     fn due_for_call(&self, id: StepId, plan: &Plan, config: &Config, clock: Clock) -> Option<Due> {
         let (step, defined, direction) =
             (self.step(id)?, plan.definition.step(id)?, self.progress.direction());
+        // We treat two cases as if all attempts were used up. The step was interrupted by `max_restarts`
+        // restarts, and may be what crashes the process. Or it runs at most once, and a call may already have
+        // begun.
         let is_fatal = step.restarts >= config.max_restarts;
         let failed = self.progress.failed_attempts.get(id);
         let is_once = plan.step(id)?.is_at_most_once && direction == Action::Do;
         let is_spent = is_once && (failed > 0 || step.restarts > 0);
         let failed = if is_fatal || is_spent { u16::MAX } else { failed };
-        // A backoff beyond the longest one was recorded while the clock was ahead.
+        // Ignore a backoff that ends more than `max_backoff` from now. It was recorded while the clock was
+        // ahead, and could delay the retry indefinitely.
         let backoff =
             step.wakes_at.filter(|at| *at > clock.now && !clock.is_ahead(*at, defined.policy.max_backoff));
         Some(match defined.after_failure(direction, failed) {
@@ -151,7 +171,8 @@ fn due_for_wait(id: StepId, step: &StepState, work: Work, clock: Clock) -> Due {
     };
     let done = Due::Event(Event::Progress(Progress::Done(id)));
     match (work, step.wakes_at.map(|at| clock.corrected(at, wait))) {
-        // A recorded signal has won, however late the engine looks at it.
+        // We record a signal only if it arrives before its deadline. So a recorded signal completes the step,
+        // even if the deadline has passed by now.
         _ if step.result.is_some() => done,
         (_, None) => Due::Event(Event::WaitsUntil(id, clock.now.after(wait))),
         (_, Some(at)) if at > clock.now => Due::At(at),

@@ -1,4 +1,5 @@
-//! Carries decisions out: records events, makes calls within the limit, handles their answers, and keeps the alarms.
+//! Carries out the decisions of `decide.rs`: records events, calls steps, and handles their answers. It also
+//! maintains each saga's *alarm*, the next time at which something is due for that saga.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -11,11 +12,13 @@ use crate::machine::Context;
 use crate::saga::{Action, Event as Progress, Kind, SagaId, StepId};
 use crate::versions::ADAPTIVE_LEVEL;
 
-/// The most sagas that one step wakes, so that a step stays short.
+/// The most alarms that we handle during one request, so that the event loop is not blocked for long.
 const ALARMS_PER_STEP: usize = 256;
 
 impl Engine {
-    /// Runs once after each start. Each call without an answer counts as a restart, before any call is repeated.
+    /// Continues all sagas after a restart or an election. For each call that was running, we record a
+    /// restart before we call the step again. So a step that crashes the process eventually reaches
+    /// `max_restarts`.
     pub(super) fn resume(&mut self, cx: &mut impl Context<Self>) {
         self.complete_move(cx);
         let running = |saga: &Workflow| (saga.id, saga.steps_where(|step| step.running.is_some()));
@@ -25,10 +28,12 @@ impl Engine {
         }
     }
 
-    /// Reads the time of a request, and moves all alarms if the clock was set back.
+    /// Takes `now` from a request as the current time. If the clock was set back, recomputes the alarms of
+    /// all sagas.
     pub(super) fn read_clock(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
         if !self.resumed {
-            // The records show how far the clock of an earlier run had come.
+            // This is the first request after a restart. Start from the latest time in our records, so that
+            // we notice if the clock was set back while we were down.
             let times = self.sagas().map(|saga| saga.ended_at.unwrap_or(saga.started_at));
             self.clock.now = times.chain(self.archive.latest_end()).fold(self.recorded_time, WallTime::max);
         }
@@ -40,13 +45,14 @@ impl Engine {
         }
     }
 
-    /// Sets the level. A value that has paused a saga may be storable at the new one, so the next request continues those sagas.
+    /// Sets the feature level that all replicas support. A saga may be paused because the old level could not
+    /// store or represent one of its results, so we unpause all sagas and make them due at the next request.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn change_level(&mut self, level: u8) {
         self.level = level;
         for (id, saga) in self.sagas.iter_mut().filter(|(_, saga)| saga.state.is_paused) {
             Arc::make_mut(&mut saga.state).is_paused = false;
-            // The alarm of an ended saga is its retention.
+            // Leave an ended saga's alarm alone, because it marks the end of the retention period.
             if saga.state.ended_at.is_none() {
                 if let Some(old) = saga.alarm.replace(WallTime(0)) {
                     self.alarms.remove(&(old, *id));
@@ -56,7 +62,7 @@ impl Engine {
         }
     }
 
-    /// A saga and its plan. `None` if it is paused.
+    /// The saga `id` and its plan. `None` if the saga is unknown, or if its plan is missing or has changed.
     pub(super) fn planned(&self, id: SagaId) -> Option<(&Arc<Workflow>, &Plan)> {
         let saga = self.sagas.get(&id)?;
         Some((&saga.state, saga.plan.as_ref()?.get(&self.config)?))
@@ -111,11 +117,13 @@ impl Engine {
         self.alarms.extend(alarm.map(|at| (at, id)));
     }
 
-    /// Wakes the sagas whose alarm is due, and forgets those whose retention has passed.
+    /// Handles the alarms that are due: advances open sagas, and forgets ended ones whose retention period is
+    /// over.
     pub(super) fn ring_alarms(&mut self, now: WallTime, cx: &mut impl Context<Self>) {
         for _ in 0..ALARMS_PER_STEP {
             let Some(&(at, id)) = self.alarms.first().filter(|(at, _)| *at <= now) else { return };
-            // The alarm of an ended saga is early if it was set while the clock was behind.
+            // Check the retention period again before we forget an ended saga. If the alarm was computed
+            // while the clock was behind, it fires too early.
             let is_retained = |ended_at| self.clock.end_of(ended_at, self.config.retention) > now;
             if self.sagas.get(&id).is_some_and(|saga| saga.state.ended_at.is_none_or(is_retained)) {
                 self.advance(id, cx);
@@ -135,10 +143,14 @@ impl Engine {
                 saga.queued.remove(step);
             }
             if !self.is_call_due(id, step) {
-                // The saga has moved on, or the clock has gone back into the step's backoff: then it needs an alarm.
+                // The step is no longer due. Either the saga changed while the step was queued, or the clock
+                // went back so that the step's backoff is running again. In that case `advance` sets a new
+                // alarm.
                 self.advance(id, cx);
                 continue;
             }
+            // Record the call before we make it: `notify` holds the call back until this record is durable.
+            // After a crash we therefore know which steps may have had an effect.
             self.record(id, Event::Called(step), cx);
             self.lanes.begin(lane, waiting, now);
             let Some(saga) = self.sagas.get(&id).map(|saga| Arc::clone(&saga.state)) else { continue };
@@ -149,14 +161,16 @@ impl Engine {
 
     fn is_call_due(&self, id: SagaId, step: StepId) -> bool {
         self.planned(id).is_some_and(|(saga, plan)| {
-            // The alarm of a deadline may be late, because one step rings only some alarms.
+            // Check the deadline here too. `ring_alarms` handles only `ALARMS_PER_STEP` alarms at a time, so
+            // the deadline may have passed without the compensation having started.
             let is_in_time = saga.deadline(plan, self.clock).is_none_or(|deadline| deadline > self.clock.now);
             let mut steps = saga.due(plan, &self.config, self.clock);
             is_in_time && steps.any(|(other, due)| other == step && matches!(due, Due::Call))
         })
     }
 
-    /// Ends the calls that have outlasted a graceful stop, so that the next run counts no restart for them.
+    /// Gives up on the calls that are still running when the time for a graceful stop is over. If they stayed
+    /// recorded as running, the next start would take that for a crash and count a restart against each.
     pub(super) fn withdraw_running_calls(&mut self, cx: &mut impl Context<Self>) {
         for (id, step) in self.lanes.running().collect::<Vec<_>>() {
             self.lanes.end((id, step), self.clock.now);
@@ -180,6 +194,8 @@ impl Engine {
         cx: &mut impl Context<Self>,
     ) {
         let Some((saga, plan)) = self.planned(id) else { return };
+        // Accept only the answer to the step's current call. A late answer to an earlier call, for example
+        // one from before a restart, must not finish this one.
         let current = saga.step(step).filter(|step| step.calls == number).and_then(|step| step.running);
         let (Some(action), Some(defined)) = (current, plan.definition.step(step)) else { return };
         let failed = |reason: &str| {
@@ -214,8 +230,9 @@ impl Engine {
             }
         };
         self.lanes.end((id, step), now);
-        // A deadline that has passed must start the compensation before this answer completes the saga. Without an alarm, nothing
-        // in the saga depends on the time.
+        // The saga's deadline may have passed without its alarm having been handled. Advance the saga first,
+        // so that the compensation starts before this answer can complete the saga. A saga without an alarm
+        // has no deadline to miss.
         if self.sagas.get(&id).is_some_and(|saga| saga.alarm.is_some()) {
             self.advance(id, cx);
         }
@@ -226,7 +243,8 @@ impl Engine {
         self.advance(id, cx);
     }
 
-    /// Ends a call that counts as no attempt.
+    /// Finishes a call without counting it as a failed attempt, and pauses the saga or marks the step as
+    /// stuck if `withdrawal` requires it.
     fn withdraw(
         &mut self,
         (id, step): (SagaId, StepId),
@@ -234,7 +252,8 @@ impl Engine {
         cx: &mut impl Context<Self>,
     ) {
         if self.sagas.get(&id).is_some_and(|saga| self.config.room_for_errors(&saga.state).is_none()) {
-            // No entry can hold a copy of this saga, so the call ends as in a restart.
+            // A withdrawal is recorded as a copy of the whole saga, but this saga is too large for a log
+            // entry (see `room.rs`). Record the call as interrupted instead, which counts as a restart.
             return self.record(id, Event::Interrupted(step), cx);
         }
         let Some(&PlanStep { kind, is_at_most_once, .. }) =
@@ -247,6 +266,8 @@ impl Engine {
         let runs_forward = saga.progress.cause.is_none();
         let has_begun =
             !matches!(withdrawal, Withdrawal::NotBegun(_) | Withdrawal::Unreadable { has_begun: false, .. });
+        // A step that runs at most once has used up its only call if the function began. Count a failed
+        // attempt after all, so that it is not called again.
         if is_at_most_once && has_begun && runs_forward {
             saga.apply(&Event::Progress(Progress::AttemptFailed(step, 1)));
         }
@@ -268,7 +289,9 @@ impl Engine {
             Withdrawal::Unstorable(reason) => {
                 saga.withdraw_call(step, &reason, has_begun);
                 if runs_forward && kind == Kind::Compensatable && self.level < ADAPTIVE_LEVEL {
-                    // An engine of level 0 does not expect such a step to be stuck: it would cancel the saga after its end.
+                    // An older release may still become leader, and it does not expect a compensatable step
+                    // to be stuck. If an operator gave the step up, that release would still let the ended
+                    // saga be cancelled. Pause instead.
                     saga.is_paused = true;
                 } else if runs_forward {
                     saga.apply(&Event::Progress(Progress::Stuck(step)));
@@ -277,13 +300,14 @@ impl Engine {
             }
         };
         let notice = needs_operator.then(|| Notice::Settled(Arc::clone(&retained.state)));
-        // One record, so that no crash separates the end of the call from its consequence.
+        // Persist all these changes as one copy of the saga. With separate events, a crash could keep the end
+        // of the call but lose, for example, that the step is stuck.
         self.copy(id, cx);
         notice.into_iter().for_each(|notice| cx.notify(notice));
     }
 }
 
-/// Why a call counts as no attempt.
+/// The reasons for which a call finishes without counting as a failed attempt.
 enum Withdrawal {
     NotBegun(Arc<str>),
     Stopped,
@@ -292,7 +316,8 @@ enum Withdrawal {
     Unstorable(Arc<str>),
 }
 
-/// Spreads the retries of sagas that failed together (Fibonacci hashing). Unlike a choice, it adds no states to a check.
+/// A pseudo-random number for the backoff, so that sagas that failed together do not all retry together. It
+/// is a hash (Fibonacci hashing) and not a random choice, which a model checker would have to branch on.
 fn jitter(saga: SagaId, number: u32) -> u32 {
     let mixed = (saga.0 ^ (u64::from(number) << 20)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     u32::try_from(mixed >> 32).unwrap_or(0)

@@ -1,4 +1,5 @@
-//! What failed calls leave for operators: the error of each step, and the number of sagas that retry it.
+//! Information about failed calls for operators: the error message of each step, and the number of sagas that
+//! are retrying it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -10,20 +11,23 @@ use super::{Config, Engine, Event, MAX_NAME_BYTES, Plan, Retained, Workflow};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId, StepSet};
 
-/// Stands between the error of a step and that of its compensation.
+/// Separates a step's own error from the error of its compensation, when both are stored in one message.
 const SEPARATOR: &str = "; its compensation: ";
-/// The stored error of a step that has answered "not yet", because no event can remove an error. Reports omit it.
+/// The error message that we store for a step that has answered "not yet". The events that record a pause
+/// cannot clear the error, so we store this marker, and reports leave it out.
 pub const NOT_YET: &str = "(not yet)";
 
 impl Engine {
-    /// Ends a call of an earlier run.
+    /// Records that a call was cut off by a restart or a change of leader.
     pub(super) fn interrupt(&mut self, id: SagaId, step: StepId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let error = saga.state.error_after(step, INTERRUPTED);
         if *error == *INTERRUPTED || self.config.room_for_errors(&saga.state).is_none() {
             return self.record(id, Event::Interrupted(step), cx);
         }
-        // The event would replace the error that has caused the compensation.
+        // An undo was interrupted, and the step's error says why the saga is being compensated. Replaying
+        // `Event::Interrupted` would overwrite that error, so persist a copy of the saga that keeps both
+        // messages.
         let state = Arc::make_mut(&mut saga.state);
         state.apply(&Event::Interrupted(step));
         state.change(step, |step| step.error = Some(error));
@@ -44,7 +48,8 @@ impl Retained {
         }
     }
 
-    /// Counts the saga in the lanes of the steps that it retries, and in no others.
+    /// Updates the metric `Lane::retrying` in each lane, so that it includes this saga exactly if the saga is
+    /// retrying that lane's step.
     pub(super) fn count_retries(&mut self, config: &Config, lanes: &mut Lanes) {
         let plan = self.plan.as_ref().and_then(|plan| plan.get(config));
         let retried = plan.map_or(StepSet::EMPTY, |plan| self.state.retried_steps(plan));
@@ -52,7 +57,8 @@ impl Retained {
         if before == retried {
             return;
         }
-        // The items of a step share its lane, and their saga counts once.
+        // All items of a step share one lane. Collect the lanes in a set, so that the saga counts once even
+        // if it retries several items.
         let lanes_of = |steps: StepSet| -> BTreeSet<LaneId> {
             steps.iter().filter_map(|step| LaneId::of(config, &self.state, step)).collect()
         };
@@ -62,10 +68,11 @@ impl Retained {
 }
 
 impl Workflow {
-    /// The error of a step whose running call ends for `reason`.
+    /// The error message to store for step `id` when its running call fails with `reason`.
     ///
-    /// The error of a step without a result explains why its saga is compensated, so a failing compensation only adds to it. Both
-    /// share one text, which every release reads alike.
+    /// Normally that is just `reason`. But if the step never succeeded and its undo now fails, the existing
+    /// message explains why the saga is being compensated, so we append `reason` to it. Both go into one
+    /// string, because a second field would change the format that older releases read.
     pub(super) fn error_after(&self, id: StepId, reason: &str) -> Arc<str> {
         let reason = shortened(reason, MAX_NAME_BYTES);
         let undoing =
@@ -83,7 +90,8 @@ impl Workflow {
         shortened(&format!("{cause}{SEPARATOR}{reason}"), MAX_NAME_BYTES).into()
     }
 
-    /// The steps that have failed, and will be called again or are running again.
+    /// The steps that have a failed attempt and are still being tried: their next call is scheduled or
+    /// running.
     fn retried_steps(&self, plan: &Plan) -> StepSet {
         if self.is_paused || self.steps.iter().all(|step| step.error.is_none()) {
             return StepSet::EMPTY;
@@ -93,7 +101,7 @@ impl Workflow {
     }
 }
 
-/// The longest beginning of `text` within `max_bytes`.
+/// Truncates `text` to at most `max_bytes`, at a character boundary.
 #[must_use]
 pub fn shortened(text: &str, max_bytes: usize) -> &str {
     (0..=text.len().min(max_bytes)).rev().find_map(|end| text.get(..end)).unwrap_or_default()

@@ -1,7 +1,8 @@
-//! The plan of one run (dynamic fan-out): a step with [`items`](PlanStep::items) becomes one step for each item.
+//! Dynamic fan-out: expands a plan for one saga (a *run*), so that a step with [`items`](PlanStep::items)
+//! becomes one step for each item.
 //!
-//! The steps of `reserve` are named `reserve[0]`, `reserve[1]` and so on. A saga stores its names and its fingerprint, so recovery
-//! builds the same plan again without reading the input.
+//! A step `reserve` expands to `reserve[0]`, `reserve[1]` and so on. The saga stores these names, so recovery
+//! can count the items and rebuild the same plan without decoding the input.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,7 +31,8 @@ impl Plan {
             return Err(Refusal::TooManySteps { steps: total });
         }
 
-        // A step may depend on a later one, so all ids are assigned first.
+        // Assign the ids of all expanded steps first, because a step may depend on one that comes later in
+        // the list.
         let mut items = items.iter().copied();
         let counts: Vec<_> = self.steps().iter().map(|step| step.items.and_then(|_| items.next())).collect();
         let mut unused = (0..).map(StepId);
@@ -48,7 +50,8 @@ impl Plan {
             }
             match count {
                 None => steps.push(step),
-                // A step that does nothing retains the order of its neighbours.
+                // With no items, insert a zero-length sleep as a placeholder. The steps that depend on this
+                // one then still wait for its dependencies.
                 Some(0) => steps.push(PlanStep {
                     condition: step.condition,
                     ..PlanStep::new(&step.name, step.kind, Work::Sleep(Duration::ZERO), step.after)
@@ -67,7 +70,8 @@ impl Plan {
             .map_err(|_| Refusal::UnknownPlan)
     }
 
-    /// The step of this plan from which the step `name` of a run stems, and its item.
+    /// Maps the name of an expanded step, such as `reserve[2]`, to the step of this plan that it came from
+    /// and the number of its item. A step without items has no number.
     #[must_use]
     pub fn origin_of(&self, name: &str) -> Option<(StepId, Option<usize>)> {
         (0..).map(StepId).zip(self.steps()).find_map(|(id, step)| {
@@ -75,7 +79,8 @@ impl Plan {
         })
     }
 
-    /// The numbers of items in a stored run. Empty if all runs have the same steps.
+    /// Counts the items of each step that has `items`, from the step names that a saga has stored. Empty if
+    /// this plan has no such step.
     pub(super) fn items_in(&self, run: &Outline) -> Vec<u32> {
         let count =
             |step: &PlanStep| run.steps.iter().map(|name| u32::from(step.item_in(name).is_some())).sum();
@@ -88,7 +93,8 @@ impl PlanStep {
         format!("{}[{item}]", self.name).into()
     }
 
-    /// The item of this step that `name` stands for.
+    /// If `name` is an expansion of this step, such as `reserve[2]` of `reserve`, returns the number of the
+    /// item.
     pub(super) fn item_in(&self, name: &str) -> Option<usize> {
         self.items?;
         name.strip_prefix(&*self.name)?.strip_prefix('[')?.strip_suffix(']')?.parse().ok()

@@ -1,17 +1,24 @@
 //! Bulkheads and fair scheduling: decides which waiting step is called next.
 //!
-//! Each step of a plan has a *lane*: a queue of the sagas that wait to call it, with limits of its own. Lanes take turns. By default a
-//! lane takes a place only while it holds fewer than are free. So a hung service occupies half of the places, and a second one half
-//! of the rest. One place is reserved for each lane without a call, so that many hung services stop no other one.
+//! Each step of a plan has a *lane*: a queue of the sagas that are waiting to call that step, with its own
+//! limits on concurrency and rate. Lanes are served round robin, and share the engine's `max_calls` slots. By
+//! default a lane gets another slot only while it holds fewer slots than are still free. So a hung service
+//! can occupy half of the slots, a second one half of the rest, and so on. In addition, we reserve one slot
+//! for each lane without a running call, up to half of all slots, so that many hung services cannot starve a
+//! healthy one.
 //!
-//! Under overload, a queue in strict order would call each step just before its saga's deadline. Each call would then need a
-//! compensation, and no saga would complete. So a first call is *late* once it has queued for half of the time that its saga had left.
-//! Once a saga of the lane has missed its deadline, late calls go behind all others, until the lane is empty. Before that the order is
-//! strict, so a batch that fits its deadline completes, also beside new sagas.
+//! Under overload, a FIFO queue would call each step just before its saga's deadline. Every such call would
+//! then have to be compensated, and no saga would complete. So we consider a step's first call *late* once it
+//! has been queued for half of the time that its saga had left. When a saga in a lane misses its deadline,
+//! the lane counts as overloaded until it is empty again, and serves late calls only if no others are
+//! waiting. Until then the lane is strictly FIFO, so a batch that can meet its deadline completes even while
+//! new sagas arrive.
 //!
-//! A *suspect* is a step that was running at several restarts, and may have caused them. Few suspects run at once, so that the
-//! others do not reach the limit of restarts with the one that crashes. That exclusion ends after a *probation*, or one slow
-//! suspect would hold up all others.
+//! A *suspect* is a step that has been interrupted by at least half of `max_restarts` restarts, and so may be
+//! what crashes the process. We run only a few suspects at a time. Otherwise the innocent ones would be
+//! interrupted by every crash, and reach `max_restarts` together with the culprit. A running suspect counts
+//! against that limit only for a fixed time, its *probation*, so that one slow suspect cannot hold up all
+//! others.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -20,17 +27,20 @@ use core::time::Duration;
 use super::{CallRate, Config, WallTime, Work, Workflow};
 use crate::saga::{Cause, SagaId, StepId};
 
-/// The most suspects that run at once. One more restart moves only these towards running alone.
+/// The most suspects (steps that may be crashing the process) on probation at a time. The next crash then
+/// counts a restart against only these, and not against the suspects that are still queued.
 const SUSPECTS_AT_ONCE: usize = 32;
-/// A suspect with no more restarts left than this runs without other suspects.
+/// A suspect that is within this many restarts of `max_restarts` runs without any other suspect on probation.
 const RESTARTS_ALONE: u16 = 2;
+/// How long a running suspect counts against the limit on concurrent suspects.
 const PROBATION: Duration = Duration::from_secs(10);
-/// The probation of a suspect that the next restart would fail.
+/// Replaces `PROBATION` for a suspect that would reach `max_restarts` with the next restart.
 const LAST_PROBATION: Duration = Duration::from_secs(60);
 
 type Key = (SagaId, StepId);
 
-/// Names a lane by its step in the latest version that has it. All versions share the lane, because they call the same service.
+/// Identifies a lane, the queue for one step, by that step in the latest version of the plan that has it. All
+/// versions share the lane, because they call the same service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LaneId {
     /// The index of the plan in the configuration.
@@ -65,14 +75,16 @@ impl LaneId {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Lanes {
     lanes: BTreeMap<LaneId, Lane>,
-    /// The lanes in which a step waits. The one that was served last is at the back.
+    /// The round-robin order of the lanes that have a step waiting. The lane that was served last is at the
+    /// back.
     turns: VecDeque<LaneId>,
-    /// The calls without an answer.
+    /// The calls that are running, each with its lane.
     running: BTreeMap<Key, LaneId>,
-    /// The number of lanes that have such a call.
+    /// The number of lanes with at least one running call.
     busy_lanes: usize,
     probations: BTreeMap<Key, Probation>,
-    /// Whether the steps that run at most once wait, with their compensations.
+    /// Whether we make no new calls in the lanes of at-most-once steps, not even compensations. Set before a
+    /// leadership transfer, which must not interrupt such a call.
     pub(super) holds_single_calls: bool,
 }
 
@@ -80,36 +92,43 @@ pub(super) struct Lanes {
 struct Lane {
     concurrency: Option<usize>,
     rate: Option<CallRate>,
-    /// The waiting steps, in the order of their arrival. An entry may be outdated.
+    /// The waiting steps, in the order of their arrival. A saga may have moved on since it was queued, so
+    /// `call_ready_steps` checks each entry again.
     ready: VecDeque<Waiting>,
-    /// The steps that were late when they reached the front of `ready`.
+    /// The steps that we took from the front of `ready` under overload, because they were too close to their
+    /// deadline. They are called only when `ready` is empty.
     late: VecDeque<Waiting>,
-    /// Whether one of its sagas has missed its deadline since the lane was last empty.
+    /// Whether a saga in this lane has missed its deadline since the lane was last empty. If so, late calls
+    /// go last.
     is_overloaded: bool,
     suspects: VecDeque<Waiting>,
     calls: usize,
-    /// Whether its step runs at most once in any version.
+    /// Whether any version of the plan declares this lane's step as at-most-once.
     is_at_most_once: bool,
-    /// Whether its new calls wait for a hand-over.
+    /// Whether we make no new calls in this lane, because the leader is preparing to transfer its leadership.
     is_held: bool,
-    /// The number of sagas that retry its step.
+    /// For metrics: the number of sagas in which this lane's step has failed and is being retried.
     retrying: usize,
-    /// The times of the last calls: as many as the rate allows in one period.
+    /// For the rate limit: the times at which the latest calls began, at most `rate.calls` of them.
     recent: VecDeque<WallTime>,
-    /// The calls that may still wait for the disk or for a thread. They count against the rate, because all may begin at once.
+    /// The calls that we have issued, but whose function is not yet known to have begun. They may be waiting
+    /// for an fsync or a thread, and could then all begin at the same moment, so each counts against the rate
+    /// until we know its time.
     undated: BTreeSet<Key>,
 }
 
-/// A step that waits for a place.
+/// A step that is queued in a lane, waiting to be called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Waiting {
     pub(super) key: Key,
-    /// For a suspect, the restarts until it fails.
+    /// Set if the step is a suspect (see the module header): how many more restarts it takes to reach
+    /// `max_restarts`.
     restarts_left: Option<u16>,
     urgency: Option<Urgency>,
 }
 
-/// When a waiting step becomes late, and when its saga gives it up.
+/// For a queued call of a saga with a deadline: from when other calls may overtake it under overload
+/// (`late_at`), and when the saga is compensated instead (`deadline`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Urgency {
     pub(super) late_at: WallTime,
@@ -118,7 +137,7 @@ pub(super) struct Urgency {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Probation {
-    /// The most suspects that may run meanwhile.
+    /// The most suspects, including this one, that may be on probation until `ends_at`.
     limit: usize,
     ends_at: WallTime,
 }
@@ -129,7 +148,9 @@ impl Lanes {
         for (at, plan) in config.plans.iter().enumerate() {
             for (step, defined) in (0..).map(StepId).zip(plan.steps()) {
                 let id = LaneId { plan: at, step };
-                // The items of an old version need its lane, even if the latest version has that step only once.
+                // This step gets a lane if its plain name or the name of an item (`name[0]`) resolves to it.
+                // So an old version in which the step has items keeps its own lane, even if the latest
+                // version has the step without items.
                 let names = [Arc::clone(&defined.name), defined.name_of(0)];
                 if names.iter().any(|name| LaneId::named(config, &plan.outline.name, name) == Some(id)) {
                     lanes.insert(
@@ -158,7 +179,7 @@ impl Lanes {
         self.lanes.entry(id).and_modify(|lane| lane.retrying = lane.retrying.saturating_add_signed(sagas));
     }
 
-    /// Withholds the new calls of exactly these lanes.
+    /// Stops new calls in the lanes in `held`, and allows them again in all other lanes.
     pub(super) fn hold(&mut self, held: &[LaneId]) {
         for (id, lane) in &mut self.lanes {
             lane.is_held = held.contains(id);
@@ -181,7 +202,7 @@ impl Lanes {
         self.lanes.values().any(|lane| lane.is_held && lane.calls > 0 && lane.is_at_most_once)
     }
 
-    /// The calls without an answer.
+    /// The saga and the step of each call that has not been answered yet.
     pub(super) fn running(&self) -> impl ExactSizeIterator<Item = Key> {
         self.running.keys().copied()
     }
@@ -204,7 +225,9 @@ impl Lanes {
             lane.is_overloaded = false;
             self.turns.push_back(id);
         }
-        // A call may also leave the queue in time, but too late for the steps after it. Its compensation then arrives here.
+        // A call may leave this queue in time, but too late for the saga's later steps. We notice that only
+        // when the saga has missed its deadline and queues its compensation here, so that counts as overload
+        // too.
         lane.is_overloaded |= saga.progress.cause == Some(Cause::DeadlineExceeded);
         match waiting.restarts_left {
             Some(_) => lane.suspects.push_back(waiting),
@@ -212,7 +235,7 @@ impl Lanes {
         }
     }
 
-    /// Removes the step of a saga that leaves the table.
+    /// Takes a queued step out of its lane, because its saga is being archived or forgotten.
     pub(super) fn remove(&mut self, config: &Config, saga: &Workflow, step: StepId) {
         let Some(id) = LaneId::of(config, saga, step) else { return };
         let Some(lane) = self.lanes.get_mut(&id) else { return };
@@ -228,7 +251,8 @@ impl Lanes {
         }
     }
 
-    /// Removes the next step that all limits allow. If it is called, [`begin`](Self::begin) follows.
+    /// Dequeues the next step that all limits allow us to call, taking the lanes in turn. If the caller does
+    /// call it, it must report that with [`begin`](Self::begin).
     pub(super) fn pop(&mut self, max_calls: usize, now: WallTime) -> Option<(LaneId, Waiting)> {
         self.probations.retain(|_, probation| probation.ends_at > now);
         let free = max_calls.checked_sub(self.running.len()).filter(|free| *free > 0)?;
@@ -242,7 +266,8 @@ impl Lanes {
             if lane.is_held || self.holds_single_calls && lane.is_at_most_once {
                 return None;
             }
-            // The limit also holds for later lanes. Otherwise their suspects could keep this one from ever running alone.
+            // Apply this suspect's limit to the remaining lanes too, even if it cannot start now. Otherwise
+            // they could keep starting suspects, and one that must run alone would starve.
             if let Some(probation) = lane.suspects.front().and_then(|first| first.probation(now)) {
                 max_suspects = max_suspects.min(probation.limit);
             }
@@ -269,7 +294,8 @@ impl Lanes {
         }
     }
 
-    /// The call has begun by `now`.
+    /// Notes that the function of a call has begun, at the latest at `now`. The rate limit counts the call
+    /// from that time.
     pub(super) fn date(&mut self, key: Key, now: WallTime) {
         let Some(lane) = self.running.get(&key).and_then(|id| self.lanes.get_mut(id)) else { return };
         if lane.undated.remove(&key) {
@@ -289,14 +315,16 @@ impl Lanes {
         }
     }
 
-    /// The next time at which a waiting step may be called without an answer to another call.
+    /// The next time at which a queued step may become callable just because time passes: a rate limit allows
+    /// another call, or a suspect's probation ends.
     pub(super) fn next_opening(&self, now: WallTime) -> Option<WallTime> {
         let rates = self.turns.iter().filter_map(|id| self.lanes.get(id)?.opens_at());
         let probations = self.probations.values().map(|probation| probation.ends_at);
         rates.chain(probations.filter(|_| !self.turns.is_empty())).filter(|at| *at > now).min()
     }
 
-    /// The clock was set back to `now`.
+    /// Adjusts the rate limits and probations after the clock was set back to `now`, so that they do not wait
+    /// for times that are now far in the future.
     pub(super) fn set_back(&mut self, now: WallTime) {
         for called_at in self.lanes.values_mut().flat_map(|lane| &mut lane.recent) {
             *called_at = now.min(*called_at);
@@ -312,7 +340,8 @@ impl Lane {
         self.ready.is_empty() && self.late.is_empty() && self.suspects.is_empty()
     }
 
-    /// Removes the oldest step. Under overload, that is a late one only if no other waits.
+    /// Dequeues the oldest step. If the lane is overloaded, steps that are past their `late_at` move to
+    /// `late`, and are returned only when no other step is waiting.
     fn pop(&mut self, now: WallTime) -> Option<Waiting> {
         while let Some(first) = self.ready.pop_front() {
             self.is_overloaded |= first.urgency.is_some_and(|it| it.deadline <= now);
@@ -328,7 +357,8 @@ impl Lane {
         self.calls < self.concurrency.unwrap_or(share) && self.opens_at().is_none_or(|at| at <= now)
     }
 
-    /// The time from which the rate allows the next call.
+    /// The earliest time at which the rate limit allows another call. `None` if the limit is not reached. If
+    /// it is taken up by calls that have not begun yet, we cannot know that time, and return the maximum.
     fn opens_at(&self) -> Option<WallTime> {
         let rate = self.rate?;
         let counted = self.recent.len() + self.undated.len();
@@ -338,7 +368,8 @@ impl Lane {
 }
 
 impl Waiting {
-    /// The probation of a suspect that is called at `now`.
+    /// If this step is a suspect, the limit that calling it at `now` puts on other suspects, and for how
+    /// long. The closer it is to `max_restarts`, the stricter the limit.
     fn probation(self, now: WallTime) -> Option<Probation> {
         let left = self.restarts_left?;
         let limit = if left <= RESTARTS_ALONE { 1 } else { SUSPECTS_AT_ONCE };

@@ -35,7 +35,7 @@ pub enum Work {
 pub struct PlanStep {
     /// Its name, unique in the plan.
     pub name: Arc<str>,
-    /// Its place relative to the pivot.
+    /// Whether it is compensatable, the pivot, or retriable.
     pub kind: Kind,
     /// What it does.
     pub work: Work,
@@ -87,7 +87,8 @@ impl PlanStep {
         }
     }
 
-    /// What enters the fingerprint besides the kind and the dependencies.
+    /// Encodes the kind of work and the condition as a `TaskId`, so that they become part of the definition's
+    /// fingerprint. Durations are left out, so they may change while sagas are running.
     fn task(&self) -> TaskId {
         let work = match self.work {
             Work::Call => 0,
@@ -142,7 +143,7 @@ impl StepCondition {
         Self { step, true_results, runs_if: true }
     }
 
-    /// Whether the step runs, once the earlier step has this result.
+    /// Whether the step runs, given the `result` of the earlier step that the condition tests.
     pub(super) fn allows(&self, result: Option<&Arc<[u8]>>) -> bool {
         result.is_some_and(|result| self.true_results.contains(result)) == self.runs_if
     }
@@ -153,7 +154,7 @@ impl StepCondition {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub enum ItemOrder {
-    /// They run at once.
+    /// They run concurrently.
     Parallel,
     /// Each waits for the previous one, and is compensated before it.
     Sequential,
@@ -241,7 +242,8 @@ impl Plan {
             require!(is_distinct, "items", "of {name:?} would have the name of another step: rename one");
         }
         if let Some(StepCondition { step: tested, .. }) = step.condition {
-            // The result of a parallel step would be there in some runs only.
+            // A condition must test a step that this one depends on. The result of a parallel step may or may
+            // not be there yet, so the decision would depend on timing.
             let is_known =
                 self.depends_on(id, tested) && self.step(tested).is_some_and(|tested| tested.items.is_none());
             require!(

@@ -1,7 +1,10 @@
-//! Polling: a step answers "not yet", and is called again after a pause or a wake.
+//! Polling: a step answers "not yet", and is called again after a *pause*. The application can cut the pause
+//! short with a *wake* (`Command::wake`).
 //!
-//! Both are recorded as events that every release applies alike, so they need no level. A pause is a backoff without a failed attempt.
-//! A wake moves its end to [`WOKEN`]. Each call clears that time, so a running step that has one was woken during its call.
+//! Neither has an event type of its own. We record them with events that older releases already understand,
+//! so polling works during a rolling upgrade. A pause is stored like a backoff, in the step's `wakes_at`, but
+//! without a failed attempt. A wake sets `wakes_at` to [`WOKEN`]. Each call clears `wakes_at`, so if a
+//! running step has it set, the step was woken during that call.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,10 +16,12 @@ use crate::id::RequestId;
 use crate::machine::Context;
 use crate::saga::{Event as Progress, SagaId, StepId};
 
-/// The name of the signal that carries a wake. It is too long for a step, so no release can take it for a real signal.
+/// A wake travels as a `Command::Signal` with this reserved step name. The name is longer than any step's may
+/// be, so an older release cannot mistake it for a real signal.
 pub(super) const WAKE_SIGNAL: &[u8] = &[b'*'; MAX_NAME_BYTES + 1];
 
-/// This time has passed on every clock, also on that of the next leader.
+/// The `wakes_at` of a step that was woken. This time is in the past on every clock, including that of a
+/// future leader.
 const WOKEN: WallTime = WallTime(0);
 
 impl Command {
@@ -32,7 +37,7 @@ impl Command {
 }
 
 impl Engine {
-    /// Ends a call that has answered "not yet".
+    /// Finishes a call that has answered "not yet", and schedules the step's next call after `pause`.
     pub(super) fn begin_pause(
         &mut self,
         (id, step): (SagaId, StepId),
@@ -41,30 +46,37 @@ impl Engine {
     ) {
         let Some((saga, plan)) = self.planned(id) else { return };
         let (Some(state), Some(defined)) = (saga.step(step), plan.step(step)) else { return };
-        // No limit of attempts ends a busy loop. And a pause beyond the longest backoff would count as the sign of a wrong clock.
+        // Clamp the pause. Polling uses up no attempts, so a zero pause would be an endless busy loop. And
+        // `due_for_call` would take a pause above `max_backoff` as recorded under a wrong clock, and skip it.
         let pause = pause.max(defined.policy.backoff).min(defined.policy.max_backoff);
         let is_woken = state.wakes_at.is_some();
-        // The compensation may have started during this call of the step, and must not wait for its pause.
+        // If the saga started to compensate while this call was running, don't make the undo wait for the
+        // pause.
         let has_turned = state.running != Some(saga.progress.direction());
         let ends_at = if is_woken || has_turned { WOKEN } else { self.clock.now.after(pause) };
-        // A crash may retain only the first events. In this order, that costs at most a restart, as any crash during the call does.
+        // A crash may tear this record and keep only the first few events. They are ordered so that any
+        // prefix costs the step at most one restart, like any other crash during the call, and never a failed
+        // attempt.
         let events = [
-            // Ends the call with an unknown outcome.
+            // Finishes the running call, and notes that it may have had an effect.
             Event::Interrupted(step),
-            // Without a running call, this only replaces the error.
+            // No call is running any more, so this counts no failed attempt. It only sets the step's error to
+            // `NOT_YET`.
             Event::Failed(step, saga.error_after(step, NOT_YET), ends_at),
-            // Resets the attempts and the restarts.
+            // Resets the step's counts of failed attempts and restarts.
             Event::Progress(Progress::Unstuck(step)),
             Event::WaitsUntil(step, ends_at),
         ];
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         let saga = Arc::make_mut(&mut saga.state);
         events.iter().for_each(|event| saga.apply(event));
-        // A copy of the saga would be one entry, but repeat all its values in each round.
+        // We could instead append the saga's whole state as one entry, but that would write its input and all
+        // results again on every poll.
         self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
     }
 
-    /// The event that wakes the step `name`, if it has a pause or may begin one.
+    /// The event that wakes the step `name`, if the step is pausing, or is running and may yet answer "not
+    /// yet". Otherwise there is nothing to wake, and this returns `Ok(None)`.
     pub(super) fn wake(&self, id: SagaId, name: &[u8]) -> Result<Option<Event>, Refusal> {
         let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         let step = str::from_utf8(name).ok().and_then(|name| saga.step_named(name));
@@ -73,7 +85,8 @@ impl Engine {
         if !saga.progress.steps_to_call(&plan.definition).contains(step) || state.wakes_at == Some(WOKEN) {
             return Ok(None);
         }
-        // If wakes ended a backoff, they could use up all attempts during a short outage.
+        // `wakes_at` also holds the end of a backoff after a failure. A wake must not cut that short, or
+        // frequent wakes could use up all attempts during a brief outage.
         let has_pause = state.wakes_at.is_some() && saga.progress.failed_attempts.get(step) == 0;
         Ok((has_pause || state.running.is_some()).then_some(Event::WaitsUntil(step, WOKEN)))
     }

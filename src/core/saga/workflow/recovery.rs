@@ -13,7 +13,8 @@ use crate::id::CellId;
 use crate::machine::Context;
 use crate::saga::{Canonicalized, EPOCH, Event as Progress, MAX_STEPS, SagaId};
 
-/// The cell of [`Cell::IdFloor`] and [`Cell::Floors`]. Orchestrators use the cells below it.
+/// The cell that holds [`Cell::IdFloor`] or [`Cell::Floors`]. We leave cells 1 and 2 to `Orchestrator`, so
+/// that recovery can recognize an orchestrator's store.
 const ID_FLOOR: CellId = CellId(3);
 /// The cell of [`Cell::Time`].
 const TIME: CellId = CellId(4);
@@ -37,7 +38,8 @@ pub enum Cell {
         /// The next index of the archive when this cell was written.
         next_block: u64,
     },
-    /// A late time at which a wait began. It shows a later run that the clock was set back.
+    /// The wall-clock time at which a recent sleep or wait for a signal began. After a restart, an earlier
+    /// reading shows that the clock was set back.
     Time(WallTime),
 }
 
@@ -75,16 +77,22 @@ impl Engine {
         }
         state.apply(&event);
         if let Some(pivot) = uncalled_pivot {
-            // One record, because recovery refuses a compensation with a pending pivot.
+            // The compensation starts while the pivot is pending but was never called. Mark the pivot as
+            // undone in the same log entry. If a crash separated the two, recovery would reject the saga as
+            // compensating past its pivot.
             state.apply(&Event::Progress(Progress::Undone(pivot)));
             if self.config.room_for_errors(state).is_none() {
-                // Only Raft limits entries, and it commits a record as a whole.
+                // The saga is too large to be copied into one entry, so append both events in one record.
+                // That is atomic here, because entries are limited only on Raft, which commits a record as a
+                // whole.
                 let events = [event, Event::Progress(Progress::Undone(pivot))];
                 return self.journal.append_events(events.map(|event| Entry::Event(id, event)), cx);
             }
             self.copy(id, cx);
         } else if let Some(step) = skipped_signal.filter(|_| self.config.room_for_errors(state).is_some()) {
-            // One record, so that no crash leaves a skipped step with a result. Every release reads a copy alike, so it needs no level.
+            // The event skips a step whose signal has already arrived. Persist the skip and the removal of
+            // the signal as one copy of the saga, so that a crash cannot leave a skipped step with a result.
+            // Older releases can read a copy too.
             state.discard_signal(step);
             self.copy(id, cx);
         } else {
@@ -92,14 +100,18 @@ impl Engine {
         }
     }
 
-    /// Appends the current state of a saga again: for compaction, or for a change that has no event.
+    /// Appends the whole state of a saga to the journal, which supersedes its earlier entries. We do this for
+    /// compaction, and for changes that no single event can express.
     pub(super) fn copy(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get_mut(&id) else { return };
         self.config.fit_errors(&mut saga.state);
         saga.log_index = self.journal.append(id, Some(saga.log_index), Entry::Saga(saga.state.durable()), cx);
     }
 
-    /// Without the charge, each small saga would pay for copies of the large ones that wait.
+    /// Copies a saga so that compaction can discard its earlier entries, unless it is too large for an entry.
+    ///
+    /// We charge the journal for the saga's size, which slows compaction down after a large copy. Otherwise a
+    /// stream of small sagas would make it rewrite the large waiting ones again and again.
     pub(super) fn copy_for_compaction(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         if self.sagas.get(&id).is_some_and(|saga| self.config.room_for_errors(&saga.state).is_none()) {
             return;
@@ -111,7 +123,8 @@ impl Engine {
 
     pub(super) fn forget(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.remove(id) else { return };
-        // Before the removal: without this record, a later saga could get the same id.
+        // Persist a floor above this id before we remove the saga. Otherwise, after a restart, a new saga
+        // could get the same id.
         if id >= self.id_floor {
             self.persist_floors(cx);
         }
@@ -119,7 +132,7 @@ impl Engine {
         self.journal.append_event(Entry::Forgotten(id), cx);
     }
 
-    /// Removes a saga from the table and from its indices, without a record.
+    /// Removes a saga from `sagas` and from the in-memory indices, without writing a record.
     pub(super) fn remove(&mut self, id: SagaId) -> Option<Retained> {
         let saga = self.sagas.remove(&id)?;
         self.keys.remove(&saga.state.key);
@@ -135,8 +148,10 @@ impl Engine {
         Some(saga)
     }
 
-    /// Records the time before a wait of the saga `id` begins, unless a record has about that time already. The end of the wait does
-    /// not show it, because a release may change the length.
+    /// Persists the current time when saga `id` begins a sleep or a wait for a signal, so that we notice
+    /// after a restart if the clock was set back. We cannot derive this time from the recorded end of the
+    /// wait, because a new release may change the wait's length. We skip the write if a time within
+    /// `TOLERANCE` is already on disk.
     pub(super) fn record_time(&mut self, id: SagaId, cx: &mut impl Context<Self>) {
         let Some(saga) = self.sagas.get(&id).filter(|_| !self.may_be_downgraded()) else { return };
         if self.clock.now > self.recorded_time.max(saga.state.started_at).after(TOLERANCE) {
@@ -154,7 +169,11 @@ impl Engine {
         cx.persist(Record::Put { cell: ID_FLOOR, value });
     }
 
-    /// Restores one entry. `orphans` collects the sagas whose first entry was discarded: a later one must restate or forget them.
+    /// Replays one entry of the journal during recovery.
+    ///
+    /// Compaction may have discarded the first `Entry::Saga` of a saga but kept some of its events. `orphans`
+    /// collects such sagas. A later entry must hold the saga's whole state or forget the saga; otherwise the
+    /// journal is inconsistent.
     fn restore(
         &mut self,
         index: u64,
@@ -167,7 +186,8 @@ impl Engine {
                 let id = state.id;
                 let plan = self.run_plans.of(&self.config, &state);
                 if let Some(plan) = plan.as_ref().and_then(|plan| plan.get(&self.config)) {
-                    // Equal names, which all sagas of the plan then share.
+                    // The decoded outline equals the plan's. Use the plan's `Arc`, so that all its sagas
+                    // share one copy of the names.
                     Arc::make_mut(&mut state).outline = Arc::clone(&plan.outline);
                 }
                 orphans.remove(&id);

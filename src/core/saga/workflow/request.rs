@@ -1,4 +1,5 @@
-//! Handles the commands of applications and operators. Every reply waits for the records before it.
+//! Handles the commands of applications and operators. Every reply is held back until the records written
+//! before it are durable.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,7 +20,9 @@ impl Engine {
         let Some(saga) = archived.filter(|saga| !self.sagas.contains_key(&saga.id)) else {
             return self.execute(command, cx);
         };
-        // An archived saga returns to the table for one command, and so gets the same reply. No command changes an ended saga.
+        // The command names an archived saga. Put the saga back into `sagas` for the duration of the command,
+        // so that the normal code produces the reply. That writes no records, because no command changes an
+        // ended saga.
         let id = saga.id;
         let plan = self.run_plans.of(&self.config, &saga);
         self.keys.insert(Arc::clone(&saga.key), id);
@@ -97,7 +100,8 @@ impl Engine {
 
     fn list(&self, filter: Filter, after: SagaId, limit: usize) -> Vec<Arc<Workflow>> {
         let later = (Bound::Excluded(after), Bound::Unbounded);
-        // Few of many sagas are stuck, so a search of the table would stall the engine.
+        // Use the `troubled` index for sagas that need an operator. They are few among many, so scanning all
+        // sagas for them would stall the engine.
         let mut sagas = if filter == Filter::NeedsOperator {
             page(self.troubled.range(later).filter_map(|id| self.sagas.get(id)), filter, limit)
         } else {
@@ -123,7 +127,9 @@ impl Engine {
         })
     }
 
-    /// Whether the saga is paused, and has no call running. A step that is stuck anyway is given up alone.
+    /// Whether giving up step `name` should end the whole saga (`abandon`): the saga has no plan, or is
+    /// paused with no call running. If that step is stuck in a saga that has its plan, only the step is given
+    /// up, as usual.
     fn is_at_rest(&self, key: &str, name: &str) -> bool {
         self.keys.get(key).is_some_and(|id| {
             self.planned(*id).is_none_or(|(saga, _)| {
@@ -134,7 +140,8 @@ impl Engine {
         })
     }
 
-    /// Gives a stuck step new attempts, and ends a pause for an unreadable value.
+    /// Handles an operator's `Remedy::Retry`: gives a stuck step new attempts, and resumes the saga if a
+    /// function's answer has paused it.
     fn retry(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
         let outcome = self.change(key, cx, |engine, saga| engine.resolve(saga, name, Remedy::Retry));
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
@@ -147,12 +154,14 @@ impl Engine {
         Ok(id)
     }
 
-    /// Ends a paused saga as given up. It has no call running, and its effects are known without a plan.
+    /// Ends a paused saga as given up, without compensating it. This needs no plan, because the saga's state
+    /// already shows which steps may have an effect.
     fn abandon(&mut self, key: &str, name: &str, cx: &mut impl Context<Self>) -> Result<SagaId, Refusal> {
         let saga = self.keys.get(key).and_then(|id| self.sagas.get_mut(id)).ok_or(Refusal::UnknownKey)?;
         let (id, step) = (saga.state.id, saga.state.step_named(name).ok_or(Refusal::UnknownStep)?);
         let (given_up, has_ended) = (saga.state.given_up, saga.state.ended_at.is_some());
-        // The repetition of a command that gave up one step must not give up the others.
+        // The step was given up before, so this may be a retry of that command. It must not end the whole
+        // saga just because the saga has become paused since.
         if given_up.contains(step) && (has_ended || given_up.len() < saga.state.steps.len()) {
             return Ok(id);
         }
@@ -168,7 +177,8 @@ impl Engine {
         Arc::make_mut(&mut saga.state).abandon(step, self.clock.now);
         saga.plan = None;
         let ended = Arc::clone(&saga.state);
-        // One record, so that a crash leaves the saga either paused or ended.
+        // Persist the change as one copy of the saga, so that after a crash it is either still paused or
+        // fully ended.
         self.copy(id, cx);
         cx.notify(Notice::Settled(ended));
         self.advance(id, cx);
@@ -207,7 +217,8 @@ impl Engine {
         Ok(id)
     }
 
-    /// Records the event that `decide` returns for the saga of `key`; none if the command is a repetition.
+    /// Runs a command on the saga with this `key`, and records the event that `decide` returns. `decide`
+    /// returns `Ok(None)` if there is nothing to change, for example because the command is a duplicate.
     fn change(
         &mut self,
         key: &str,
@@ -215,7 +226,8 @@ impl Engine {
         decide: impl FnOnce(&Self, SagaId) -> Result<Option<Event>, Refusal>,
     ) -> Result<SagaId, Refusal> {
         let id = *self.keys.get(key).ok_or(Refusal::UnknownKey)?;
-        // A deadline that has passed comes first, even if its alarm is late.
+        // Apply any deadline that has passed first, even if its alarm has not been handled yet. Otherwise a
+        // late signal could beat its deadline.
         self.advance(id, cx);
         if let Some(event) = decide(self, id)? {
             self.record(id, event, cx);
@@ -228,7 +240,8 @@ impl Engine {
         let (saga, plan) = self.planned(id).ok_or(Refusal::UnknownPlan)?;
         match saga.progress.cause {
             Some(_) => Ok(None),
-            // A saga whose compensatable step was given up has ended before its pivot.
+            // Check for the end explicitly. A saga in which an operator gave up a compensatable step ends
+            // before its pivot, so `can_compensate` would still be true.
             None if saga.ended_at.is_some() => Err(Refusal::PastPivot),
             None if saga.can_compensate(plan) => Ok(Some(Event::compensate(Cause::Cancelled))),
             None => Err(Refusal::PastPivot),
@@ -275,7 +288,8 @@ impl Engine {
         }))
     }
 
-    /// Checks that `value` fits into `saga`, or into a new one.
+    /// Checks that adding `value` to `saga` stays within `max_saga_bytes` and the size of a log entry. If
+    /// `saga` is `None`, `value` is the input of a new saga, and only `max_saga_bytes` is checked.
     pub(super) fn check_size(&self, saga: Option<&Workflow>, value: &[u8]) -> Result<(), Refusal> {
         if let Some(saga) = saga {
             self.config.check_room((&saga.key, &saga.outline), Some(saga.size_bytes()), value)?;

@@ -1,7 +1,9 @@
 //! Serializes inputs and results as byte strings.
 //!
-//! serde would visit each byte of an `Arc<[u8]>`, and every record is encoded and checked several times. A burst of large values
-//! would then outlast the timeouts of a leader. Postcard and JSON write both forms alike.
+//! By default, serde treats an `Arc<[u8]>` as a sequence and visits each byte. Every record is encoded and
+//! checked several times, so a burst of large values could stall a leader for longer than its timeouts.
+//! Postcard and JSON encode a byte string and a sequence of bytes identically, so this does not change the
+//! stored format.
 
 use alloc::sync::Arc;
 
@@ -9,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::saga::SagaState;
 
-/// Serializes a field that contains a value. Use it as `#[serde(with = "serial")]`.
+/// Serializes a field that contains an input, a result or a signal. Use it as `#[serde(with = "serial")]`.
 pub(super) fn serialize<T: HasValue, S: Serializer>(field: &T, out: S) -> Result<S::Ok, S::Error> {
     field.clone().wrap().serialize(out)
 }
@@ -18,9 +20,9 @@ pub(super) fn deserialize<'de, T: HasValue, D: Deserializer<'de>>(source: D) -> 
     T::Wrapped::deserialize(source).map(T::unwrap)
 }
 
-/// A type that contains a value.
+/// A type that contains an input, a result or a signal as an `Arc<[u8]>`.
 pub(super) trait HasValue: Clone {
-    /// The same type with a [`ByteString`].
+    /// The same type, with the `Arc<[u8]>` wrapped in a [`ByteString`].
     type Wrapped: Serialize + for<'de> Deserialize<'de>;
 
     fn wrap(self) -> Self::Wrapped;
@@ -79,7 +81,7 @@ fn map_input<A, B>(state: SagaState<A>, map: impl FnOnce(A) -> B) -> SagaState<B
     }
 }
 
-/// A value that serde handles in one piece.
+/// Bytes that serde handles as one byte string, and not one byte at a time.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct ByteString(#[serde(with = "crate::serial::bytes")] Arc<[u8]>);

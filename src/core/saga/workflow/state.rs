@@ -8,7 +8,8 @@ use alloc::{format, vec};
 use super::{Plan, WallTime};
 use crate::saga::{Action, Cause, Event as Progress, SagaId, SagaState, StepId, StepSet};
 
-/// The error of a step after [`Event::Interrupted`].
+/// The error message that we store for a step whose call was cut off by a crash or a change of leader
+/// ([`Event::Interrupted`]).
 pub(super) const INTERRUPTED: &str = "the process stopped, or lost its leadership, during the call";
 
 /// The names of a plan. Each saga stores them, so that it can be reported after its plan was removed.
@@ -48,7 +49,8 @@ pub struct Workflow {
     pub started_at: WallTime,
     /// The time of its end.
     pub ended_at: Option<WallTime>,
-    /// Whether an unreadable value has paused it. Not durable: the next run may be able to read the value.
+    /// Whether the saga is paused because a function could not read a stored value or made a programming
+    /// error. This is not persisted, because a restart may bring a release that fixes the problem.
     #[cfg_attr(feature = "serde", serde(skip))]
     #[cfg_attr(feature = "arbitrary", arbitrary(default))]
     pub(crate) is_paused: bool,
@@ -195,7 +197,7 @@ impl Workflow {
     /// The [key](super::Call::call_key) of the calls of a step, or of its compensation.
     #[must_use]
     pub fn call_key(&self, step: StepId, action: Action) -> String {
-        // The key of a step has three parts, so no step has a key with this fourth one.
+        // Only a compensation's key has the fourth part `-c`, so it cannot collide with the key of any step.
         let suffix = if action == Action::Undo { "-c" } else { "" };
         format!("{:016x}-{}-{}{suffix}", self.nonce, self.id.0, step.0)
     }
@@ -229,7 +231,9 @@ impl Workflow {
                     (step.running, step.result, step.may_have_effect) =
                         (None, Some(Arc::clone(result)), true);
                 });
-                // During compensation the step stays pending: otherwise the steps after it would count as called.
+                // If the compensation started during the call, keep the result but don't mark the step as
+                // done. Otherwise the steps that depend on it would count as pending, as if they might have
+                // been called.
                 if direction == Action::Do {
                     self.apply_progress(Progress::Done(*id));
                 }
@@ -257,7 +261,9 @@ impl Workflow {
             Event::Signalled(id, value) => self.change(*id, |step| step.result = Some(Arc::clone(value))),
             Event::GivenUp(id) => {
                 self.given_up.insert(*id);
-                // A compensation makes way for the earlier ones. Any other step stays stuck, and so blocks the later ones.
+                // If the operator gave up an undo, treat the step as undone, so that the earlier steps are
+                // still compensated. A forward step stays in `progress.stuck`, so the steps that depend on it
+                // never run.
                 if direction == Action::Undo {
                     self.progress.apply(Progress::Undone(*id));
                 }
@@ -266,7 +272,8 @@ impl Workflow {
         }
     }
 
-    /// Ends a call without counting an attempt or a restart.
+    /// Finishes the step's running call without counting a failed attempt or a restart. If the function
+    /// `has_begun`, the step may have had an effect.
     pub(super) fn withdraw_call(&mut self, id: StepId, reason: &str, has_begun: bool) {
         let reason = self.error_after(id, reason);
         self.change(id, |step| {
@@ -276,12 +283,12 @@ impl Workflow {
         });
     }
 
-    /// Removes the early signal of a step that is skipped.
+    /// Discards a signal that arrived before its step's turn, because the step is now being skipped.
     pub(super) fn discard_signal(&mut self, id: StepId) {
         self.change(id, |step| step.result = None);
     }
 
-    /// The durable part of this state.
+    /// This state as recovery would restore it, that is, with `is_paused` cleared.
     pub(super) fn durable(self: &Arc<Self>) -> Arc<Self> {
         if self.is_paused {
             Arc::new(Self { is_paused: false, ..Self::clone(self) })
@@ -290,7 +297,8 @@ impl Workflow {
         }
     }
 
-    /// Ends the saga where it is. It no longer matches any plan, so the return of its own cannot revive it.
+    /// Ends a paused saga as given up, without compensating anything. We clear the fingerprint, so that the
+    /// saga matches no plan and cannot resume even if its plan is deployed again.
     pub(super) fn abandon(&mut self, step: StepId, now: WallTime) {
         self.given_up = self.given_up.union(self.progress.stuck).union(StepSet::of(step));
         (self.ended_at, self.progress.fingerprint) = (Some(now), 0);
@@ -313,7 +321,9 @@ impl Workflow {
         }
     }
 
-    /// Ends a call whose outcome is unknown. Returns whether it went in the saga's current direction.
+    /// Finishes the step's running call with an unknown outcome, so the step may have had an effect. Returns
+    /// `false` if no call was running, or if the call was a `Do` and the saga has started to compensate
+    /// since. Such a call must not count against the undo's attempts or restarts.
     fn end_in_doubt(&mut self, id: StepId) -> bool {
         let action = self.step(id).and_then(|step| step.running);
         self.change(id, |step| (step.running, step.may_have_effect) = (None, true));

@@ -1,4 +1,9 @@
-//! What a replica asks of its engine when the leadership moves. These methods record nothing: the next request acts on them.
+//! Support for a change of leader, used by `saga_on_raft/gateway`. Before a leadership transfer, the gateway
+//! tells the engine to *hold* new calls, so that running ones can finish. After an election, it tells the
+//! engine to *spare* calls that the election interrupted, so that they do not count towards `max_restarts`.
+//!
+//! The gateway calls these methods outside a request, so they write no records. The engine acts on them at
+//! the next request. A *single call* is the call of a step that runs at most once.
 #![cfg_attr(not(all(feature = "raft", feature = "wire")), allow(dead_code, reason = "only a replica asks"))]
 
 use alloc::sync::Arc;
@@ -8,27 +13,30 @@ use super::{Drain, Engine, WallTime};
 use crate::machine::Context;
 use crate::saga::{Action, SagaId, StepId};
 
-/// A step that stalls its node causes elections itself. After this many calls its restarts count again, so that it ends.
+/// Once a step has been called more often than this, elections count towards its `max_restarts` like crashes.
+/// A step that stalls its node causes elections itself, and would otherwise be retried for ever.
 const SPARED_CALLS_MAX: u32 = 1000;
 
-/// A call that has ended with its leadership, and not with its process.
+/// A call that was interrupted because its node lost the leadership, and not because the process crashed.
 pub(crate) type SurvivedCall = (SagaId, StepId, Action);
 
-/// The calls that an engine withholds before a hand-over.
+/// Which calls the engine holds back while the leader prepares to transfer its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold<'a> {
     Nothing,
-    /// New calls in these lanes.
+    /// Make no new calls in these lanes (the queues of individual steps).
     Lanes(&'a [LaneId]),
-    /// New calls of steps that run at most once. The lanes that were held remain so.
+    /// Make no new calls of steps that run at most once. Lanes that were held before stay held.
     SingleCalls,
     NewCalls,
-    /// The running calls too: they end as those that outlast a graceful stop.
+    /// Make no new calls, and stop waiting for the running ones. As after the time limit of a graceful stop,
+    /// their outcome is unknown, but they count as no restart.
     AllCalls,
 }
 
 impl Engine {
-    /// Replaces any earlier hold, and any drain.
+    /// Sets which calls are held back. This replaces the previous setting, and any `Command::Drain` in
+    /// progress.
     pub(crate) fn hold(&mut self, hold: Hold<'_>) {
         match hold {
             Hold::Lanes(lanes) => self.lanes.hold(lanes),
@@ -43,7 +51,8 @@ impl Engine {
         };
     }
 
-    /// Whether a call runs that no successor may repeat.
+    /// Whether an at-most-once step is running. A new leader could not retry it, so its outcome would remain
+    /// unknown.
     pub(crate) fn runs_single_call(&self) -> bool {
         self.lanes.running().any(|(id, step)| {
             let action = self.sagas.get(&id).and_then(|saga| saga.state.step(step)?.running);
@@ -59,20 +68,22 @@ impl Engine {
         self.lanes.runs_call_in(lane)
     }
 
-    /// Whether a call runs in a [held lane](Hold::Lanes).
+    /// Whether a call is still running in a lane in which [`Hold::Lanes`] has stopped new calls.
     pub(crate) fn runs_held_call(&self) -> bool {
         self.lanes.runs_held_call()
     }
 
-    /// Whether a call runs in a held lane whose step runs at most once.
+    /// Like `runs_held_call`, but only for lanes whose step runs at most once.
     pub(crate) fn runs_held_single_call(&self) -> bool {
         self.lanes.runs_held_single_call()
     }
 
-    /// Whether the running call of `step` follows no failure of its saga in the same lane. All items of a step share one lane.
+    /// Whether the running call of `step` is the saga's first try at it. All items of a step share one lane
+    /// and call the same service, so a failure of another item also makes this `false`.
     pub(crate) fn is_first_attempt(&self, id: SagaId, step: StepId) -> bool {
         let Some((saga, _)) = self.planned(id) else { return false };
-        // An operator's retry resets the failed attempts, but not the calls.
+        // `failed_attempts` is not enough to tell, because an operator's retry resets it. `calls` is never
+        // reset.
         if saga.step(step).is_some_and(|step| step.running == Some(Action::Do) && step.calls > 1) {
             return false;
         }
@@ -81,14 +92,16 @@ impl Engine {
         !attempts.any(|(failed, other)| failed > 0 && LaneId::of(&self.config, saga, other) == lane)
     }
 
-    /// Takes back the restart that each of these calls has counted. Their outcomes stay unknown.
+    /// Notes that `calls` were interrupted by an election and not by a crash. The next request takes back the
+    /// restart that was counted for each of them. Their outcomes remain unknown.
     pub(crate) fn spare(&mut self, calls: &[SurvivedCall]) {
         self.survived.extend_from_slice(calls);
     }
 
     pub(super) fn spare_survived_calls(&mut self, cx: &mut impl Context<Self>) {
         for (id, step, action) in core::mem::take(&mut self.survived) {
-            // Only its restart bars the second call of such a step.
+            // Never take back the restart of an at-most-once step. That count is the only thing that prevents
+            // a second call.
             let is_single = action == Action::Do && self.is_at_most_once(id, step);
             let counts = self.planned(id).is_some_and(|(saga, plan)| {
                 saga.progress.direction() == action
@@ -99,7 +112,8 @@ impl Engine {
             let Some(saga) = self.sagas.get_mut(&id).filter(|_| counts && !is_single) else { continue };
             Arc::make_mut(&mut saga.state)
                 .change(step, |step| step.restarts = step.restarts.saturating_sub(1));
-            // Every release reads a copy alike, so it needs no level.
+            // No event lowers `restarts`, so persist a copy of the whole saga. Older releases can read that
+            // too.
             self.copy(id, cx);
         }
     }
