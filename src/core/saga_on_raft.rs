@@ -50,9 +50,11 @@ pub type OrchestratorOnRaft<D> = OnRaft<Orchestrator<D>>;
 /// A replica of an engine of [workflows](workflow).
 pub type EngineOnRaft = OnRaft<Engine>;
 
-/// The size of a record without the saga's own data.
+/// An allowance for the encoded size of a record, apart from the saga data in it.
 const RECORD_BYTES: usize = 32;
-/// An upper bound for the fixed fields of an orchestrator's saga. Limits follow from it, so it is the same on every platform.
+/// An upper bound for the encoded size of the fixed fields of an orchestrator's saga. It is a constant and
+/// not a `size_of`, because it determines which inputs are rejected, and that must not depend on the
+/// platform.
 const STATE_BYTES: usize = 96;
 
 impl<D: Payload + Data> Replicated for Orchestrator<D> {
@@ -99,7 +101,8 @@ impl Replicated for Engine {
         Arc::make_mut(&mut member.config).max_entry_bytes = max_bytes.saturating_sub(RECORD_BYTES);
     }
 
-    /// The other commands bring no value, or answer one of at most `max_calls` calls.
+    /// Only the commands that bring a new value are rejected while too many bytes are uncommitted. The others
+    /// carry no value, or answer a call, and `max_calls` already bounds the number of those.
     fn adds_work(request: &workflow::Request) -> bool {
         matches!(
             request.command,

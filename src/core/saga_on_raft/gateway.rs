@@ -1,18 +1,21 @@
-//! A replica of an engine that accepts requests at any node, by [forwarding](crate::on_raft::forwarding) them to the leader.
+//! A *gateway* wraps a replica of the workflow engine, so that any node accepts requests. The engine runs
+//! only on the leader, so other nodes [forward](crate::on_raft::forwarding) their requests to it.
 //!
-//! Each node is the *origin* of its own callers' requests. The leader's own requests take the same path, without messages.
+//! The node at which a caller submits a request is its *origin*. Each transmission of the request to a leader
+//! is an *attempt*. The leader's own requests take the same code path, but without messages.
 //!
-//! Replies are immediate effects. The replica releases the engine's notices only once a majority has their records on disk, and all
-//! other replies state nothing durable.
+//! The gateway sends its own messages and notices immediately, without waiting for an fsync. That is safe
+//! because the replica hands us the engine's replies only after a majority has their records on disk, and
+//! nothing else that we send makes a claim about durable state.
 
 // | file | concern |
 // |---|---|
 // | `api.rs` | requests, messages and notices |
 // | `origin.rs` | the requests of this node's callers, and the sagas whose end they wait for |
 // | `leader.rs` | passes attempts to the engine, and its replies back |
-// | `handover.rs` | the leadership moves, on request or because a step keeps failing |
-// | `failing.rs` | which failed calls count towards that |
-// | `survival.rs` | a deposed leader reports that its calls have not crashed it |
+// | `handover.rs` | leadership transfer, on an operator's request or because a step keeps failing |
+// | `failing.rs` | which failed calls count as a step that keeps failing |
+// | `survival.rs` | a deposed leader reports that it is alive, so its interrupted calls did not crash it |
 
 mod api;
 mod failing;
@@ -43,68 +46,85 @@ use leader::Interest;
 
 pub use api::{Config, Failure, Fallback, Message, Notice, Request, SagaCopy, Submission, Timer, Verdict};
 
-/// The precision of deadlines, and the pause after a declined attempt.
+/// The interval of `Timer::Tick`. Timeouts are checked this often, and a request that the leader has declined
+/// is retried at the next tick.
 const TICK: Duration = Duration::from_millis(100);
-/// The wall clock may jump, so a reading is renewed at this age.
+/// We ask the application for the wall-clock time again when our last reading is this old. In between we
+/// extrapolate with the monotonic clock, which misses jumps of the wall clock.
 const CLOCK_AGE: Duration = Duration::from_secs(1);
-/// How long a stopping follower stays after its own signal to stop, and after each sign that its leader drains.
+/// How long a follower that is told to stop keeps running, in case its leader is stopping too and needs a
+/// majority. Each `Message::Draining` from the leader restarts this period.
 const STAY: Duration = Duration::from_millis(500);
 
 type Replica = Managed<EngineOnRaft>;
 type ReplicaNotice = on_raft::Notice<workflow::Request, workflow::Notice>;
 
-/// A replica of an engine, with the tables of an origin and of a leader.
+/// A replica of the workflow engine, plus the state for forwarding requests to the leader and for serving
+/// forwarded requests while it leads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Gateway {
     replica: Replica,
-    /// The replica's notices that are not handled yet. Empty between steps.
+    /// Notices that the replica has emitted and `settle` has yet to handle. Always empty when `Machine::step`
+    /// returns.
     notices: VecDeque<(ReplicaNotice, Release)>,
     engine: Arc<workflow::Config>,
     request_timeout: Duration,
     forwards: bool,
-    /// The last reading of the wall clock, and when it arrived. Requests get the leader's time, whatever the origin's clock shows.
+    /// The application's last reading of the wall clock, and the monotonic time at which it arrived. The
+    /// leader stamps forwarded requests from its own reading, so the clock of the forwarding node does not
+    /// matter.
     clock: Option<(WallTime, Time)>,
     stop: Stop,
-    /// A graceful stop does not end before this time.
+    /// A graceful stop does not finish before this time, so that a stopping leader keeps its majority (see
+    /// `STAY`).
     stays_until: Time,
 
     forwarder: Forwarder<origin::Job>,
     /// The open sagas for which callers of this node wait.
     waits: BTreeMap<SagaId, origin::Wait>,
-    /// The last of them that a tick has visited.
+    /// The saga in `waits` that `renew_waits` checked last. The next call continues after it.
     cursor: SagaId,
-    /// The term of the latest leader, and how many waits were not visited since it leads.
+    /// The term of the latest known leader, and how many `waits` we have yet to check since that leader took
+    /// over. A new leader does not know which sagas we are waiting for.
     resubscribing: (Option<Term>, usize),
 
     deduplicator: Deduplicator,
     last_id: RequestId,
-    /// The attempts that wait for the engine, by the id that they have there. The replica's `max_pending_steps` bounds them.
+    /// On the leader: the requests that we have passed to the engine and that it has not answered, by the id
+    /// that we gave them. The replica's `max_pending_steps` bounds their number.
     served: BTreeMap<RequestId, leader::Served>,
-    /// The origins that wait for the end of each open saga, with their latest attempt.
+    /// On the leader: for each open saga, the nodes to notify when it ends or needs an operator, each with
+    /// the attempt that asked for that.
     subscribers: BTreeMap<SagaId, BTreeMap<NodeId, Attempt>>,
 
     drain_time: Duration,
     handover: Option<handover::Handover>,
     may_yield: bool,
     yielding: Yielding<handover::Callee>,
-    /// The results of each step in the present leadership.
+    /// How the calls of each step have fared since this node became leader. It decides whether a step keeps
+    /// failing.
     results: BTreeMap<handover::Callee, failing::Results>,
-    /// The last yield for each step that has not succeeded here since.
+    /// For each step, when we last gave up the leadership because the step kept failing, and how long to wait
+    /// before doing so again. A success of the step on this node removes the entry.
     yields: BTreeMap<handover::Callee, handover::LastYield>,
-    /// Before this time, a yield does not wait for calls that run at most once.
+    /// Set when a transfer was abandoned because a running call did not finish in time. Until this time, a
+    /// transfer for a failing step does not wait for running calls again (see `yield_wait`).
     waits_again_at: Time,
     survival: survival::Survival,
-    /// Whether the engine needs a tick that it could not get yet.
+    /// Whether `tick_engine` could not send its tick, because the replica was busy or we had no clock
+    /// reading. `on_tick` then tries again.
     owes_tick: bool,
 }
 
-/// How far a graceful stop is.
+/// The progress of a graceful stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stop {
     NotRequested,
-    /// The engine drains, and then the replica retires.
+    /// If we lead, the engine is waiting for its running calls. After that the replica retires, which
+    /// transfers the leadership.
     Begun,
-    /// Only the requests of this node's callers remain.
+    /// The replica has retired. We still wait for the replies to our own callers' requests, and for
+    /// `stays_until`.
     Retired,
     Notified,
 }
@@ -124,7 +144,8 @@ impl Gateway {
         saga.status(self.engine.plan_of(saga).is_some())
     }
 
-    /// Whether a caller that waits for `saga` has to wait on.
+    /// Whether `saga` is still making progress by itself, so that a caller who awaits its end must keep
+    /// waiting. False once it has ended or needs an operator.
     fn is_moving(&self, saga: &Workflow) -> bool {
         matches!(self.status(saga), Status::Running | Status::Compensating)
     }
@@ -157,6 +178,7 @@ impl Gateway {
     fn on_tick(&mut self, cx: &mut impl Context<Self>) {
         cx.set_timer(Timer::Tick, Delay::exactly(TICK));
         if self.clock.is_none_or(|(_, at)| cx.now().since(at) >= CLOCK_AGE) {
+            // Asking for the time says nothing about durable state, so it need not wait for an fsync.
             cx.notify_immediate(Notice::ClockWanted);
         }
         self.expire(cx);
@@ -166,13 +188,17 @@ impl Gateway {
             self.tick_engine(cx);
         }
         if self.stop == Stop::Begun && self.replica().machine().is_some() {
+            // We are a leader that is stopping. Ask the followers to stay up until we have committed the
+            // results of our running calls. This says nothing about durable state, so it need not wait for an
+            // fsync.
             for voter in self.replica().raft().successors(cx.now()) {
                 cx.send_immediate(voter, Message::Draining);
             }
         }
     }
 
-    /// Lets the engine act on what this gateway has asked of it.
+    /// Sends the engine a `Command::Tick`. The engine only acts during a request, so we need this after
+    /// calling `Engine::hold` or `Engine::spare`. If it cannot be sent now, sets `owes_tick`.
     fn tick_engine(&mut self, cx: &mut impl Context<Self>) {
         let replica = self.replica.node();
         let has_engine = replica.machine().is_some();
@@ -187,7 +213,9 @@ impl Gateway {
         }
     }
 
-    /// All nodes may stop at once. If the followers left first, the leader could not record its running steps.
+    /// Delays our own graceful stop by `STAY`, if another node leads. All nodes may be told to stop at the
+    /// same time, and if the followers left first, the leader could not commit the results of its running
+    /// calls.
     fn stay_for_leader(&mut self, now: Time) {
         if self.other_leader().is_some() {
             self.stays_until = now.after(STAY);
@@ -215,7 +243,9 @@ impl Gateway {
         self.step_replica(Input::Message { from, message }, cx);
     }
 
-    /// Sends a message of forwarding. One to this node itself does not wait for the disk, as a loopback would.
+    /// Sends a gateway message without waiting for an fsync, which is safe because the engine's replies reach
+    /// us only after their records are committed. A message to ourselves is handled directly, because a
+    /// loopback message would wait for the disk.
     fn post(&mut self, to: NodeId, message: Message, cx: &mut impl Context<Self>) {
         if to == self.me() {
             self.on_message(to, message, cx);
@@ -246,7 +276,9 @@ impl Gateway {
         }
     }
 
-    /// Handles the replica's notices, and begins the attempts that are possible now.
+    /// Runs after every input, until nothing is left to do: handles the replica's notices, sends queued
+    /// requests to the leader, and advances a leadership transfer. Then checks whether a graceful stop has
+    /// finished.
     fn settle(&mut self, cx: &mut impl Context<Self>) {
         loop {
             if let Some((notice, release)) = self.notices.pop_front() {
@@ -262,6 +294,8 @@ impl Gateway {
         }
         if self.stop == Stop::Retired && self.forwarder.pending() == 0 && cx.now() >= self.stays_until {
             self.stop = Stop::Notified;
+            // The replica has retired, so the engine has no results left to commit here, and this notice need
+            // not wait for an fsync.
             cx.notify_immediate(Notice::Stopped);
         }
     }
@@ -271,9 +305,11 @@ impl Gateway {
 
         match notice {
             _ if self.stop != Stop::Begun => {}
-            // This is the end of an earlier drain, for a hand-over that has failed.
+            // Calls are still running, so a `Drained` notice cannot belong to this stop. It is left over from
+            // a leadership transfer that drained the engine and then failed.
             Inner(_) if self.replica().machine().is_some_and(|engine| engine.running_calls() > 0) => {}
-            // No result of a step remains to be recorded here.
+            // The engine has drained, or does not run here, so we have no results left to commit and can
+            // retire.
             Inner(workflow::Notice::Drained) | NotLeader { .. } | LeadershipLost { .. } => {
                 self.step_replica(Input::Request(on_raft::Request::Retire), cx);
             }
@@ -314,7 +350,7 @@ impl Machine for Gateway {
 
     fn admit_message(&mut self, from: NodeId, origin: Option<Origin>, message: &Message) -> bool {
         match message {
-            // The copy shares the entries.
+            // The clone is cheap, because the log entries in the message are reference-counted.
             Message::Raft(message) => {
                 self.replica.admit_message(from, origin, &on_raft::Message::Raft(message.clone()))
             }

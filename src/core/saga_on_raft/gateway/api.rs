@@ -24,13 +24,15 @@ use crate::saga::{Action, SagaId, StepId};
 #[derive(Clone, Debug)]
 pub struct Config {
     pub member: on_raft::Member<workflow::Member>,
-    /// A random number, drawn for each start.
+    /// A random number, generated anew for each start, so that the leader can distinguish our requests from
+    /// those before a restart.
     pub run: u64,
     /// How long a request waits for a leader, and for the reply of another node.
     pub request_timeout: Duration,
-    /// Whether requests wait for a leader, and go to another node.
+    /// Whether a node that does not lead forwards requests to the leader. Otherwise they fail immediately
+    /// with `Failure::NotLeader`.
     pub forwards: bool,
-    /// How long a hand-over waits for running steps.
+    /// How long a leadership transfer waits for running calls, other than at-most-once calls.
     pub drain_time: Duration,
     /// Whether a leader hands over because a step keeps failing.
     pub may_yield: bool,
@@ -38,33 +40,40 @@ pub struct Config {
 
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Answered by [`Notice::Reply`] or [`Notice::Failed`]. The application bounds the unanswered ones.
+    /// A caller's request, answered by [`Notice::Reply`] or [`Notice::Failed`]. The gateway does not limit
+    /// how many are outstanding, so the application must.
     Submit(Submission),
-    /// For this replica alone: a change of the members, or a command without an id.
+    /// Passed to the local replica and never forwarded: a membership change, or a command without an id, such
+    /// as the answer to a call.
     Replica(on_raft::Request<workflow::Request>),
     /// The answer to [`Notice::ClockWanted`].
     Clock(WallTime),
-    /// Begins a graceful stop with this request to drain. [`Notice::Stopped`] follows.
+    /// Begins a graceful stop. It carries the `Drain` or `DrainWithin` command for the engine.
+    /// [`Notice::Stopped`] follows.
     Stop(workflow::Request),
-    /// As [`on_raft::Request::TransferLeadership`], after the running steps. The id is not 0.
+    /// Like [`on_raft::Request::TransferLeadership`], but lets the running calls finish first. `id` must not
+    /// be 0, which is reserved for transfers that the leader starts by itself.
     HandOver { id: RequestId, to: NodeId },
 }
 
-/// The request of a caller. Its command has an id.
+/// A caller's request for the leader's engine. Its command must have a request id; otherwise it is dropped.
 #[derive(Clone, Debug)]
 pub struct Submission {
     pub request: workflow::Request,
-    /// Whether [`Notice::WaitEnded`] follows a reply whose saga runs or compensates.
+    /// Whether the caller also waits for the saga to end. If the reply shows that the saga is still running
+    /// or compensating, [`Notice::WaitEnded`] follows later.
     pub awaits: bool,
     pub fallback: Fallback,
 }
 
-/// The command for a group at level 0, which reads only values in postcard. A node learns the level only from a leader.
+/// What to send instead of a submitted command if the group turns out to be at feature level 0, where values
+/// must be encoded with postcard. A node may not know the level when a caller submits, because it learns it
+/// from a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Fallback {
     Same,
     Other(Box<Command>),
-    /// The value has no such form.
+    /// The value cannot be encoded with postcard, so the command cannot be sent at level 0.
     Missing,
 }
 
@@ -76,7 +85,8 @@ pub enum Timer {
 
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// Any notice of the replica that is no reply to a submission.
+    /// A notice of the replica, passed through. Replies to a `Submission` arrive as `Reply` or `Failed`
+    /// instead.
     Replica(on_raft::Notice<workflow::Request, workflow::Notice>),
     /// The reply of the leader's engine.
     Reply(workflow::Notice),
@@ -90,11 +100,13 @@ pub enum Notice {
         saga: Option<Arc<Workflow>>,
     },
     ClockWanted,
-    /// The running steps are recorded, the leadership is handed over, and each submission is answered.
+    /// The graceful stop has finished: the results of running calls are recorded, the leadership is
+    /// transferred, and every submission is answered.
     Stopped,
 }
 
-/// Why a submission has no reply of an engine. Only after `Unknown` may it have an effect.
+/// Why a submission got no reply from the engine. After `Unknown` the request may have taken effect; after
+/// the others it has not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     NotLeader(Option<NodeId>),
@@ -102,7 +114,8 @@ pub enum Failure {
     Unknown,
 }
 
-/// The first three variants have the bytes of [`on_raft::Message`], which earlier releases exchange.
+/// A message between gateways. The first three variants must encode exactly like [`on_raft::Message`],
+/// because older releases without a gateway exchange that type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     Raft(raft::Message<ChangeOf<Engine>>),
@@ -122,14 +135,17 @@ pub enum Message {
         attempt: Attempt,
         saga: SagaCopy,
     },
-    /// Renews the subscription to an awaited saga. The reply has the saga only if the wait is over.
+    /// Asks the leader again to notify us when an awaited saga ends. The reply is `Verdict::Moving` while the
+    /// saga runs or compensates, and carries the saga otherwise.
     Renew {
         attempt: Attempt,
         key: Arc<str>,
     },
-    /// The leader stops, and needs a majority until it has recorded its running steps. Repeated at each tick.
+    /// The leader is stopping, and asks followers that are stopping too to stay up until it has committed the
+    /// results of its running calls. Repeated at each tick.
     Draining,
-    /// For the leader of `term`: the sender has outlived its leadership of the term `lost`, which has interrupted these calls.
+    /// Tells the leader of `term` that the sender is still alive after losing its leadership of term `lost`.
+    /// So `calls` were interrupted by an election and not by a crash (see `survival.rs`).
     Survived {
         term: raft::Term,
         lost: raft::Term,
@@ -137,7 +153,7 @@ pub enum Message {
     },
 }
 
-/// The leader's reply to an attempt.
+/// The leader's reply to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verdict {
     Accepted(SagaCopy),
@@ -148,11 +164,13 @@ pub enum Verdict {
         sagas: Vec<SagaCopy>,
         is_cut: bool,
     },
-    /// The attempt has not run, because no engine accepts requests at this node.
+    /// The request was not executed, because this node does not lead or is giving up its leadership. The
+    /// sender may safely retry it.
     Declined,
-    /// The attempt has not run, because too much waits for its commit.
+    /// The request was not executed, because too many records are waiting to be committed.
     Busy,
-    /// The leadership has ended after the engine's step.
+    /// The engine executed the request, but the leadership was lost before the reply could be released. The
+    /// next leader may or may not commit its records.
     Interrupted,
     /// The saga of a [`Message::Renew`] still runs or compensates.
     Moving(SagaId),
@@ -162,7 +180,8 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SagaCopy {
     pub saga: Arc<Workflow>,
-    /// A pause is not durable, so the bytes of a saga lack it.
+    /// Sent separately, because `Workflow::is_paused` is not persisted and so is skipped when a saga is
+    /// serialized.
     pub is_paused: bool,
 }
 

@@ -1,22 +1,26 @@
-//! Which failed calls count towards a [yield](super::handover).
+//! Decides when a step counts as *failing* on this leader. The leader may then [yield](super::handover), that
+//! is, transfer its leadership, in case another node can reach the step's service.
 //!
-//! One saga can fail on every node, because of its own input. So **only several different sagas make a step a failing one**. A success
-//! shows that this leader reaches the service, so a saga that had failed before it does not count afterwards.
+//! One saga can fail on every node because of its own input, and moving the leadership would not help it. So
+//! **a step is failing only if it has failed in several different sagas**. A success shows that this leader
+//! can reach the service, so it resets the count, and sagas that had failed before it do not count
+//! afterwards.
 //!
-//! After a success, only the first failure of a saga adds it. So the rule needs no list of the sagas that had failed before.
+//! To avoid keeping a list of those sagas, we count only a saga's very first failure at the step once there
+//! has been a success.
 
 use alloc::collections::BTreeSet;
 
 use crate::saga::SagaId;
 
-/// So many different sagas make a step a failing one.
+/// The number of different sagas in which a step must fail before we suspect this node and not the sagas.
 const SEVERAL: usize = 3;
 
-/// The results of one step, or of its compensation, in the present leadership.
+/// How the calls of one step, or of its compensation, have fared since this node became leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Results {
     has_succeeded: bool,
-    /// The sagas that count, up to [`SEVERAL`].
+    /// The sagas whose failures count, since the last success. We stop adding at [`SEVERAL`].
     failed: BTreeSet<SagaId>,
 }
 
@@ -26,14 +30,19 @@ impl Results {
         self.failed.clear();
     }
 
-    /// Until its first success, a leader counts each saga. Otherwise a second node without a route would retain the leadership.
+    /// Notes that the step failed in `saga`. `is_first` says that the saga had not failed at this step
+    /// before.
+    ///
+    /// Until the step has succeeded once under this leader, we also count sagas that had failed before,
+    /// perhaps under the previous leader. Otherwise a new leader that cannot reach the service either would
+    /// see only retries, and would never yield.
     pub(super) fn note_failure(&mut self, saga: SagaId, is_first: bool) {
         if (is_first || !self.has_succeeded) && !self.is_failing() {
             self.failed.insert(saga);
         }
     }
 
-    /// Whether more than a lone saga has failed.
+    /// Whether the step has failed in at least two sagas, so that the cause may not be one saga's input.
     pub(super) fn is_doubtful(&self) -> bool {
         self.failed.len() > 1
     }

@@ -1,7 +1,11 @@
-//! Leadership transfer that waits for the running steps: on request, or because the leader [yields](crate::on_raft::yielding).
+//! A *hand-over* is a leadership transfer that first lets the running calls finish. It happens on an
+//! operator's request (an *order*), or because the leader [yields](crate::on_raft::yielding): a step keeps
+//! failing here, and may work from another node.
 //!
-//! **A hand-over never interrupts a call that runs at most once.** Other calls get the time of a graceful stop. After that their
-//! outcome is unknown, which costs no attempt and no restart.
+//! **A hand-over never interrupts a step that runs at most once**, because the next leader could not retry
+//! it. If such a call takes too long, we abandon the hand-over. Other calls get as much time as in a graceful
+//! stop. After that their outcome is unknown and the next leader retries them, which counts neither as a
+//! failed attempt nor as a restart.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,26 +22,32 @@ use crate::saga::workflow::{Engine, Returned};
 use crate::saga::{Action, SagaId, StepId};
 use crate::time::Time;
 
-/// How long the calls of a step must only fail before the leader yields. It begins when a second saga fails.
+/// How long a step must keep failing, without any success, before the leader gives up its leadership. The
+/// time counts from the failure of a second saga.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-/// The longest pause between two yields of one replica for one step.
+/// The cap for the backoff between two leadership transfers that this node makes for the same failing step.
 const PAUSE_MAX: Duration = PAUSE.saturating_mul(16);
-/// How long a yield waits for the calls of failing steps, and again for those that run at most once.
-/// It exceeds the default timeout of a step.
+/// How long a transfer for a failing step waits for that step's running calls, and then again for running
+/// at-most-once calls. It is longer than the default timeout of a step, so that hung calls normally time out
+/// first.
 const YIELD_WAIT: Duration = Duration::from_secs(90);
-/// The same for an operator, who waits for the reply.
+/// How long a transfer that an operator has requested waits for running at-most-once calls. It is shorter
+/// than `YIELD_WAIT`, because the operator is waiting for the reply.
 const ORDER_WAIT: Duration = Duration::from_secs(30);
-/// How long the last replies may delay the transfer. Raft brings their records to the successor in any case.
+/// How long we delay the transfer for the engine's last records to commit, so that we can still send their
+/// replies. The records are safe either way, because Raft replicates them to the new leader before it
+/// transfers.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
 
-/// A step, or its compensation.
+/// Identifies the function that a call runs: a step (by its lane, the queue that all sagas share), and
+/// whether it is done or undone.
 pub(super) type Callee = (LaneId, Action);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Handover {
     motive: Motive,
     stage: Stage,
-    /// The end of the stage's time.
+    /// The time limit of the current `stage`.
     until: Time,
 }
 
@@ -49,17 +59,23 @@ enum Motive {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Stage {
-    /// The calls of the failing steps finish. They may hang until their timeout, so no other step waits for them.
+    /// Make no new calls of the failing steps, and wait for their running ones. These may hang until they
+    /// time out, so all other steps continue meanwhile.
     FailingCalls,
-    /// The calls that run at most once finish. That may take long, so all other steps continue.
+    /// Make no new calls of at-most-once steps, and wait for their running ones. That may take long, so other
+    /// steps still continue.
     SingleCalls,
+    /// Make no new calls at all, and wait up to `drain_time` for the running ones.
     OtherCalls,
-    /// From here on, new requests wait for the successor.
+    /// Wait for the engine's last records to commit. From this stage on we decline new requests, so they are
+    /// retried at the next leader.
     Commits,
     Transfer,
 }
 
-/// A service may be down for all replicas. The pause then doubles with each yield, or a long step of another saga would never finish.
+/// The backoff between leadership transfers for one failing step. The step's service may be down for all
+/// replicas, so we double the pause with each transfer. Otherwise the transfers could keep interrupting a
+/// long step of another saga, which would never finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LastYield {
     term: Term,
@@ -70,7 +86,8 @@ pub(super) struct LastYield {
 impl LastYield {
     fn after(last: Option<&Self>, term: Term, now: Time) -> Self {
         let pause = match last {
-            // The last transfer has failed.
+            // We still lead in the same term, so the last transfer failed and we are trying another node.
+            // Don't double the pause for that.
             Some(last) if last.term == term && now < last.paused_until => last.pause,
             Some(last) if now < last.paused_until.after(PAUSE_MAX) => {
                 PAUSE_MAX.min(last.pause.saturating_mul(2))
@@ -92,7 +109,9 @@ impl Handover {
 }
 
 impl Gateway {
-    /// Begins to yield once `callee` has only failed for too long, in [several sagas](super::failing). The engine has not had this result yet.
+    /// Notes the result of a call, before the engine receives it. Starts a leadership transfer if `callee`
+    /// has failed in [several sagas](super::failing) and has had no success for `PATIENCE`. A success can
+    /// also call off a transfer in its early stages.
     pub(super) fn note_result(
         &mut self,
         (saga, step): (SagaId, StepId),
@@ -104,7 +123,8 @@ impl Gateway {
         let has_failed = match returned {
             Returned::Failed(_) => true,
             Returned::Done(_) | Returned::Refused(_) | Returned::Unstorable(_) => false,
-            // A step that polls may have no other success for days. Its rare failures must not add up meanwhile.
+            // Count "not yet" as a success. A polling step may have no other success for days, and its
+            // occasional failures must not add up to a leadership transfer.
             Returned::NotYet(_) => false,
             Returned::Unreadable { .. } | Returned::NotBegun(_) | Returned::Mistaken(_) => return,
         };
@@ -131,8 +151,9 @@ impl Gateway {
         }
     }
 
-    /// Holds the step of `callee`. One hung service may serve several steps, so it also holds the other failing ones that have running calls.
-    /// A failing compensation holds nothing: its step may work.
+    /// Starts a leadership transfer because `callee` keeps failing, and stops new calls of that step. One
+    /// hung service may be behind several steps, so we also stop the other failing steps that have calls
+    /// running. We never stop a step because its compensation fails, since the step itself may work.
     fn begin_yield(&mut self, callee: Callee, now: Time) {
         let Some(engine) = self.replica.node().machine() else { return };
         let failing =
@@ -145,7 +166,9 @@ impl Gateway {
         self.hold(Hold::Lanes(&lanes));
     }
 
-    /// One very long call must not hold up all others of its kind again and again.
+    /// How long a transfer for a failing step may wait for running calls. This is zero for a while after such
+    /// a wait has timed out. Otherwise one very long call would make us hold back new calls for `YIELD_WAIT`
+    /// again and again.
     fn yield_wait(&self, now: Time) -> Duration {
         if now < self.waits_again_at { Duration::ZERO } else { YIELD_WAIT }
     }
@@ -159,7 +182,8 @@ impl Gateway {
         } else if is_other_voter && self.replica().machine().is_some() {
             self.await_single_calls(Motive::Order { id, to }, cx.now().after(ORDER_WAIT));
         } else {
-            // No step is affected, and Raft knows the answer.
+            // We run no engine, or `to` is not another voter, so there are no calls to wait for. Let Raft
+            // answer the request.
             self.step_replica(Input::Request(on_raft::Request::TransferLeadership { id, to }), cx);
         }
     }
@@ -169,7 +193,8 @@ impl Gateway {
         self.hold(Hold::SingleCalls);
     }
 
-    /// Ends the current stage if it is over, and returns whether it was.
+    /// Moves the leadership transfer on if the calls or commits that its stage waits for have finished, or if
+    /// the stage has timed out. Returns whether anything changed.
     pub(super) fn continue_handover(&mut self, cx: &mut impl Context<Self>) -> bool {
         let Some(handover) = self.handover else { return false };
         let Some(engine) = self.replica().machine() else { return false };
@@ -220,7 +245,8 @@ impl Gateway {
         self.step_replica(Input::Request(on_raft::Request::TransferLeadership { id: handover.id(), to }), cx);
     }
 
-    /// Ends a hand-over with its leadership, or when Raft refuses the transfer.
+    /// Cleans up after a leadership transfer when we lose the leadership, for whatever reason, or when Raft
+    /// rejects the transfer. In the second case we resume calling steps.
     pub(super) fn follow_handover(&mut self, notice: &ReplicaNotice, cx: &mut impl Context<Self>) {
         match *notice {
             Notice::LeadershipLost { .. } => {
@@ -235,7 +261,9 @@ impl Gateway {
         }
     }
 
-    /// Leaves the engine as it is. Raft answers an order that has reached it.
+    /// Drops the leadership transfer in progress, without resuming the calls that it holds back. An operator
+    /// who requested it gets `reason`, unless we have already passed the request to Raft, which then replies
+    /// itself.
     pub(super) fn abandon_handover(&mut self, reason: Refusal) {
         if let Some(Handover { motive: Motive::Order { id, .. }, stage, .. }) = self.handover.take()
             && stage < Stage::Transfer
@@ -245,6 +273,7 @@ impl Gateway {
     }
 
     fn refuse_order(&mut self, id: RequestId, reason: Refusal) {
+        // The refusal says nothing about durable state, so it need not wait for an fsync.
         self.notices.push_back((Notice::Refused { id, reason }, Release::Immediate));
     }
 
@@ -262,7 +291,9 @@ impl Gateway {
 
     fn successor(&self, callee: Callee, now: Time) -> Option<NodeId> {
         let raft = self.replica().raft();
-        // During its own pause, the ring allows only the rest of a round of failed transfers.
+        // Don't transfer while the backoff for this step is running. The exception is the shorter pause of
+        // `self.yielding` right after a transfer: `target` then returns a node only if that transfer failed
+        // and other nodes remain to be tried.
         if self.yields.get(&callee).is_some_and(|last| now < last.paused_until)
             && !self.yielding.has_yielded(now)
         {
@@ -271,7 +302,8 @@ impl Gateway {
         self.yielding.target(raft.term(), &raft.successors(now), now)
     }
 
-    /// Raft transfers the leadership to a higher priority at once. That too must wait for a call that runs at most once.
+    /// Hides a follower's higher priority from Raft while an at-most-once call is running. Raft would
+    /// transfer the leadership to that follower immediately, and the call's outcome would remain unknown.
     pub(super) fn defer_priority<C>(&self, mut message: raft::Message<C>) -> raft::Message<C> {
         if let raft::Message::HeartbeatReply { priority, .. } = &mut message
             && *priority > self.replica().raft().config().priority

@@ -1,4 +1,5 @@
-//! The leader's side: passes attempts to the engine, and its replies back to their origins.
+//! The gateway as a leader: passes forwarded requests to the engine, and sends each reply back to the node
+//! that the request came from, its *origin*.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use crate::wire::encoded_bytes;
 /// The most sagas in one page of a list for another node.
 const PAGE_SAGAS: usize = 256;
 
-/// An attempt that waits for the engine.
+/// A request that we have passed to the engine, with what we need to route the reply back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Served {
     origin: NodeId,
@@ -24,7 +25,8 @@ pub(super) struct Served {
     interest: Interest,
 }
 
-/// What an origin wants to learn about a saga.
+/// What the requesting node wants to learn about a saga: its current state, a later notification when it ends
+/// or needs an operator, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Interest {
     State,
@@ -41,6 +43,8 @@ impl Gateway {
         interest: Interest,
         cx: &mut impl Context<Self>,
     ) {
+        // Drop a forwarded attempt that we may have seen before. Otherwise we could run one copy and decline
+        // the other, and the origin would retry a write that has already run.
         let is_own = origin == self.me();
         let is_member = self.replica().raft().membership().get(origin).is_some();
         if !(is_own || (is_member && self.deduplicator.admit(origin, attempt))) {
@@ -49,7 +53,7 @@ impl Gateway {
         let Some((reading, at)) = self.clock.filter(|_| self.is_serving()) else {
             return self.post(origin, Message::Reply { attempt, verdict: Verdict::Declined }, cx);
         };
-        // Each origin counts its ids by itself.
+        // Request ids are unique only per node, so replace the id with one of ours before the engine sees it.
         let Some(id) = id_of(&mut command) else { return };
         self.last_id = RequestId(self.last_id.0.wrapping_add(1));
         *id = self.last_id;
@@ -61,7 +65,8 @@ impl Gateway {
         self.step_replica(Input::Request(on_raft::Request::Inner(request)), cx);
     }
 
-    /// Whether the engine runs here, and Raft accepts its records.
+    /// Whether we can serve requests: the engine runs on this node, and we are not retiring or about to
+    /// transfer the leadership.
     pub(super) fn is_serving(&self) -> bool {
         if self.handover.is_some_and(Handover::declines_requests) {
             return false;
@@ -70,7 +75,8 @@ impl Gateway {
         replica.machine().is_some() && !replica.is_retiring() && replica.raft().transfer_target().is_none()
     }
 
-    /// Handles a notice of the replica. Returns it, unless it is a reply.
+    /// Handles a notice of the replica. A reply to a request is sent to the requesting node. Any other notice
+    /// is returned, to be passed on to the application.
     pub(super) fn on_notice(
         &mut self,
         notice: ReplicaNotice,
@@ -97,6 +103,8 @@ impl Gateway {
             Notice::LeadershipLost { .. } => {
                 self.subscribers.clear();
                 self.unsubscribe_waits();
+                // A later leader may still commit the records of these requests, so we must not report them
+                // as declined. Their outcome is unknown.
                 for Served { origin, attempt, .. } in take(&mut self.served).into_values() {
                     self.post(origin, Message::Reply { attempt, verdict: Verdict::Interrupted }, cx);
                 }
@@ -122,7 +130,9 @@ impl Gateway {
         SagaCopy { is_paused: self.status(&saga) == Status::Paused, saga }
     }
 
-    /// Cuts a list for another node to the size of a command. Each saga fits into one, and each command into a message.
+    /// Builds the reply to a `Command::List`. For another node, we truncate the list to `max_command_bytes`,
+    /// so that it fits into a message. We always include the first saga, which fits because every saga fits
+    /// into a command.
     fn page(&self, origin: NodeId, listed: Vec<Arc<Workflow>>) -> Verdict {
         let mut sagas: Vec<_> = listed.into_iter().map(|saga| self.copy(saga)).collect();
         if origin == self.me() {
@@ -140,7 +150,8 @@ impl Gateway {
     }
 }
 
-/// `None` for the commands that only the engine's own node may send.
+/// The request id in `command`. `None` for commands without one, such as answers to calls, which must never
+/// be forwarded from another node.
 const fn id_of(command: &mut Command) -> Option<&mut RequestId> {
     match command {
         Command::Start { id, .. }

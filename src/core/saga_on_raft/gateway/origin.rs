@@ -1,7 +1,10 @@
-//! The origin's side: the requests of this node's callers, and the sagas whose end they wait for.
+//! The gateway as an *origin*: forwards the requests of this node's callers to the leader, and tracks the
+//! sagas whose end they are waiting for.
 //!
-//! A reply to a waiting caller subscribes this node to the saga. The leader's news may be lost, and a new leader has no subscribers.
-//! So the origin also reads each awaited saga again, which renews the subscription.
+//! When the leader replies to a caller that wants to await a saga, it also *subscribes* this node to the
+//! saga, and sends `Message::Settled` when the saga ends or needs an operator. That message may be lost, and
+//! a new leader knows nothing of earlier subscriptions. So we periodically *renew* each wait: we ask for the
+//! saga's state again, which also subscribes us again.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,19 +22,21 @@ use crate::time::Time;
 use crate::versions::FORWARDING_LEVEL;
 use crate::wire::encoded_bytes;
 
-/// The most waits that one tick visits. This bounds the load of their renewal.
+/// The most awaited sagas that one call of `renew_waits` checks. This bounds the load that renewals put on
+/// the leader.
 const WAITS_PER_TICK: usize = 64;
-/// Renewals run ahead of the ticks only while fewer requests are pending. So they leave a part of the window to callers.
+/// After a change of leader, `resubscribe` renews waits only while fewer requests than this are pending. That
+/// leaves part of the forwarding window free for the requests of callers.
 const RESUBSCRIBING_PENDING_MAX: usize = 128;
 
-/// A request on its way.
+/// A request that is queued for the leader or in flight to it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Job {
     purpose: Purpose,
     command: Command,
     fallback: Fallback,
     awaits: bool,
-    /// The earlier pages of a list.
+    /// For a `Command::List` that takes several round trips, the sagas received so far.
     listed: Vec<Arc<Workflow>>,
 }
 
@@ -45,20 +50,23 @@ enum Purpose {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Wait {
     key: Arc<str>,
-    /// The attempt of the latest caller. News for an earlier one may be older than that call: a saga that was stuck, but is retried.
+    /// The number of the attempt with which the latest caller began to wait. We ignore reports for earlier
+    /// attempts, because they may be outdated: the saga may have been stuck then, but retried before this
+    /// caller asked.
     since: u64,
-    /// The term and the time of the subscription.
+    /// The term and the time in which a leader last confirmed that it will notify us about this saga.
     subscribed: Option<(Term, Time)>,
     is_renewing: bool,
 }
 
-/// Where requests go now.
+/// What to do with queued requests at the moment.
 #[derive(Clone, Copy)]
 enum Route {
     To(Target),
-    /// They wait for a leader.
+    /// Keep them queued, because we do not know the leader or the group's feature level yet.
     Wait,
-    /// They fail, because this node or its group does not forward.
+    /// Fail them with `NotLeader`, because forwarding is turned off here or the group's feature level is too
+    /// low for it.
     Refuse,
 }
 
@@ -81,7 +89,8 @@ impl Gateway {
     fn route(&self) -> Route {
         let replica = self.replica();
         let term = replica.raft().term();
-        // The first record of a new group is its level.
+        // We know the group's feature level once we have applied all that earlier leaders committed, and at
+        // least one record. In a new group, the first record sets the level.
         let knows_level = replica.is_current() && !replica.committed().is_empty();
         match self.other_leader() {
             None if self.is_serving() && knows_level => Route::To(Target { leader: self.me(), term }),
@@ -100,7 +109,8 @@ impl Gateway {
         self.replica().raft().leader().filter(|leader| *leader != self.me())
     }
 
-    /// Sends or refuses the next request. Returns whether there was one.
+    /// Takes the next queued request, and sends it to the leader or fails it. Returns `false` if no request
+    /// can be handled now.
     pub(super) fn dispatch(&mut self, cx: &mut impl Context<Self>) -> bool {
         match self.route() {
             Route::To(target) => self.ask(target, cx),
@@ -129,12 +139,15 @@ impl Gateway {
                 self.post(target.leader, Message::Renew { attempt, key }, cx);
             }
             Some(command) if fits => self.post(target.leader, Message::Ask { attempt, command, awaits }, cx),
-            // The transport might drop it, and the engine would refuse it.
+            // The request is larger than a Raft command. Reject it here: the engine would reject it anyway,
+            // and the transport might drop so large a message, which would leave the caller without a reply.
             Some(_) => {
                 let refusal = Refusal::TooLarge { bytes, limit: self.engine.max_saga_bytes };
                 self.on_verdict(attempt, Verdict::Refused(refusal), cx);
             }
-            // The application knows the level by now, so a repetition gets the error of the encoding.
+            // The group is at level 0, which needs postcard, but the value cannot be encoded that way. Answer
+            // `Busy`. The driver knows the level by now, so when the caller retries, it gets the actual
+            // encoding error.
             None => self.on_verdict(attempt, Verdict::Busy, cx),
         }
         true
@@ -149,7 +162,8 @@ impl Gateway {
         let Some(job) = job else { return };
         let reply = match (job.purpose, verdict) {
             (_, Verdict::Busy) => return self.fail(&job, Failure::Busy, cx),
-            // During a deployment, the leader may be the last node that gets a new definition.
+            // We have this plan but the leader does not. During a rolling deployment the leader may be
+            // upgraded last, so report an error that the caller will retry.
             (_, Verdict::Refused(Refusal::UnknownPlan)) if self.could_start(&job.command) => {
                 return self.fail(&job, Failure::Busy, cx);
             }
@@ -171,11 +185,13 @@ impl Gateway {
                 return;
             }
             (Purpose::Renewal(id), Verdict::Accepted(copy)) if copy.saga.id == id => {
-                // If this news is too old for the latest caller, the wait is renewed again.
+                // The saga has ended or needs an operator. `on_news` ignores this reply if another caller
+                // began to wait after we asked, so clear `is_renewing` to allow a further renewal.
                 self.waits.entry(id).and_modify(|wait| wait.is_renewing = false);
                 return self.on_news(attempt, copy.into_saga(), cx);
             }
-            // A write was interrupted, or the retention of an awaited saga has passed.
+            // Either the leader was deposed during a write, so its outcome is unknown. Or a renewal did not
+            // find the awaited saga, because its retention period is over.
             _ => return self.fail(&job, Failure::Unknown, cx),
         };
         if let workflow::Notice::Accepted { saga, .. } | workflow::Notice::Conflict { saga, .. } = &reply
@@ -184,10 +200,12 @@ impl Gateway {
         {
             self.begin_wait(saga, attempt, cx.now());
         }
+        // The leader replied only after its records were committed, so there is no fsync to wait for here.
         cx.notify_immediate(Notice::Reply(reply));
     }
 
-    /// Whether `command` starts a saga whose plan this follower has.
+    /// Whether `command` starts a saga with a plan that is configured on this node, while another node runs
+    /// the engine.
     fn could_start(&self, command: &Command) -> bool {
         let (Command::Start { name, version, .. } | Command::StartWithItems { name, version, .. }) = command
         else {
@@ -214,10 +232,13 @@ impl Gateway {
         if continues {
             self.enqueue(job, cx.now());
         } else {
+            // The leader reports only committed state, so there is no fsync to wait for here.
             cx.notify_immediate(Notice::Reply(workflow::Notice::Listed { id, sagas: job.listed }));
         }
     }
 
+    /// Reports that `job` got no reply from an engine. These notices say nothing about our durable state, so
+    /// they need not wait for an fsync.
     fn fail(&mut self, job: &Job, failure: Failure, cx: &mut impl Context<Self>) {
         match (job.purpose, failure) {
             (Purpose::Caller(id), _) => cx.notify_immediate(Notice::Failed { id, failure }),
@@ -225,7 +246,7 @@ impl Gateway {
                 self.waits.entry(id).and_modify(|wait| wait.is_renewing = false);
             }
             (Purpose::Renewal(id), Failure::Unknown) => self.end_wait(id, None, cx),
-            // No other wait would reach a leader either.
+            // We cannot reach a leader, so renewing the other waits would fail too. End them all.
             (Purpose::Renewal(_), Failure::NotLeader(_)) => {
                 for id in take(&mut self.waits).into_keys() {
                     cx.notify_immediate(Notice::WaitEnded { id, saga: None });
@@ -234,7 +255,7 @@ impl Gateway {
         }
     }
 
-    /// Fails the requests whose time is over.
+    /// Fails the requests that have timed out.
     pub(super) fn expire(&mut self, cx: &mut impl Context<Self>) {
         let target = self.target();
         let is_congested = target.is_some() && self.forwarder.is_window_full();
@@ -255,7 +276,8 @@ impl Gateway {
         wait.subscribed = Some((attempt.term, now));
     }
 
-    /// A leader has reported the state that `saga` had at some time after `attempt` began.
+    /// Handles a leader's report about an awaited saga, and ends the wait if the saga has ended or needs an
+    /// operator. The report shows the state at some time after `attempt` was sent.
     pub(super) fn on_news(&mut self, attempt: Attempt, saga: Arc<Workflow>, cx: &mut impl Context<Self>) {
         let is_fresh = self.waits.get(&saga.id).is_some_and(|wait| attempt.number >= wait.since);
         if is_fresh && self.forwarder.is_own(attempt) && !self.is_moving(&saga) {
@@ -265,17 +287,23 @@ impl Gateway {
 
     fn end_wait(&mut self, id: SagaId, saga: Option<Arc<Workflow>>, cx: &mut impl Context<Self>) {
         if self.waits.remove(&id).is_some() {
+            // `saga` comes from the leader, which reports only committed state, so there is no fsync to wait
+            // for.
             cx.notify_immediate(Notice::WaitEnded { id, saga });
         }
     }
 
-    /// The engine of this node has ended. Another one may begin in the same term.
+    /// Marks all waits as needing renewal, because this node's engine has stopped and dropped its
+    /// subscribers. We cannot rely on a new term to trigger that, because a new engine may start in the same
+    /// term.
     pub(super) fn unsubscribe_waits(&mut self) {
         self.waits.values_mut().for_each(|wait| wait.subscribed = None);
         self.resubscribing.0 = None;
     }
 
-    /// A new leader has no subscribers, so all waits are visited once, as fast as it answers. Returns whether this has visited any.
+    /// After a change of leader, renews all waits without waiting for ticks, because the new leader does not
+    /// know about them. Each call checks one batch, unless too many requests are pending. Returns whether it
+    /// checked a batch.
     pub(super) fn resubscribe(&mut self, now: Time) -> bool {
         let Some(Target { term, .. }) = self.target() else { return false };
         let (latest, unvisited) = &mut self.resubscribing;
@@ -290,9 +318,11 @@ impl Gateway {
         true
     }
 
-    /// Visits the next waits, and reads their sagas again where news may be missing.
+    /// Checks the next `WAITS_PER_TICK` awaited sagas, round robin. Asks the leader again about each one for
+    /// which we may have missed a `Message::Settled`.
     pub(super) fn renew_waits(&mut self, now: Time) {
-        // A stop does not wait for the end of a saga.
+        // A graceful stop waits for pending requests, but not for sagas to end. So don't create more
+        // requests.
         if self.stop != Stop::NotRequested {
             return;
         }

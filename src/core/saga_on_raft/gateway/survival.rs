@@ -1,9 +1,12 @@
-//! Tells elections from crashes.
+//! Keeps elections from counting as crashes against a step's `max_restarts`.
 //!
-//! A new leader counts a restart for each call without an answer, because that call may have killed its process. A deposed leader
-//! that lives on knows better. It reports those calls, and the leader takes their restarts back.
+//! A new leader counts a restart for each call that has no recorded answer, because that call may have
+//! crashed the previous leader. A deposed leader that is still alive knows that it did not. So it sends the
+//! new leader a *report* with those calls, and the new leader takes their restarts back.
 //!
-//! **A report counts at most once**: it goes to the leader of one term, which remembers it. If it is lost, the restarts remain.
+//! **A report is applied at most once**, because a duplicate could take back the restart of a real crash. It
+//! is addressed to the leader of one term, which remembers that it has applied it. If the report is lost, the
+//! restarts remain.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -22,23 +25,27 @@ use crate::saga::workflow::{self, Command};
 use crate::saga::{SagaId, StepId};
 use crate::time::Time;
 
-/// A process that is about to die may lose its leadership first. So it must live this much longer.
+/// How long a deposed leader must stay alive before it reports that its calls did not crash it. A process
+/// that is about to die may stall and lose its leadership first.
 const PROOF: Duration = Duration::from_secs(5);
-/// A report has no reply, so it is sent at this many ticks.
+/// Reports are not acknowledged, so we send each one this many times, once per tick.
 const COPIES: u8 = 20;
-/// The most calls in a report. They take less than the smallest command of a driver.
+/// The most calls in one report. This keeps the message below the smallest `max_command_bytes` that the
+/// driver allows, so that the transport can carry it.
 const CALLS_MAX: usize = 4096;
-/// The most reports that wait.
+/// The most reports that we queue for sending. Further ones are dropped.
 const REPORTS_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Survival {
-    /// The committed calls of this node's engine that have no answer, each with its number.
+    /// The calls that this node's engine has made and that have not been answered, each with its call number.
     calls: BTreeMap<(SagaId, StepId), (u32, Callee)>,
-    /// The calls whose answer may be uncommitted, each with the index of that answer.
+    /// The calls that were answered, but whose answer may not be committed yet, each with the Raft index of
+    /// that answer. If we lose the leadership now, the next leader may still see them as running.
     answered: VecDeque<(Index, SurvivedCall)>,
     reports: VecDeque<Report>,
-    /// The latest leadership of each member whose report this node has accepted.
+    /// On the leader: for each node, the `lost` term of the latest report that we have applied. Used to
+    /// ignore duplicates.
     accepted: BTreeMap<NodeId, Term>,
 }
 
@@ -47,7 +54,8 @@ struct Report {
     lost: Term,
     calls: Vec<SurvivedCall>,
     due_at: Time,
-    /// The term of its first copy.
+    /// The term in which we first sent this report. All retransmissions carry the same term, so that no
+    /// second leader applies it.
     term: Option<Term>,
     copies: u8,
 }
@@ -90,14 +98,16 @@ impl Gateway {
         }
     }
 
-    /// Forgets the calls for which no successor counts a restart.
+    /// Stops tracking the calls whose end is recorded, because a later leader will not count a restart for
+    /// them.
     pub(super) fn forget_ended_calls(&mut self) {
         let replica = self.replica.node();
         let Some(engine) = replica.machine() else { return };
         let committed =
             self.survival.answered.partition_point(|(index, _)| *index <= replica.raft().commit());
         self.survival.answered.drain(..committed);
-        // A drain ends its calls without an answer.
+        // When a drain times out, the engine finishes its calls without any answer passing through
+        // `follow_answer`. So clear `calls` whenever the engine has none running.
         if engine.running_calls() == 0 {
             self.survival.calls.clear();
         }
@@ -130,7 +140,8 @@ impl Gateway {
         self.survival.accepted.retain(|node, _| members.get(*node).is_some());
         let is_new = self.survival.accepted.get(&from).is_none_or(|latest| *latest < lost);
         let is_valid = members.get(from).is_some() && calls.len() <= CALLS_MAX;
-        // An engine that has missed its tick still holds the last report.
+        // If we owe the engine a tick, it has not processed the previous report yet. Ignore this one, which
+        // is retransmitted, so that reports do not pile up in the engine.
         let has_room = self.is_serving() && !self.owes_tick;
         if let Some(engine) = self.replica.machine_mut().filter(|_| is_new && is_valid && has_room) {
             engine.spare(calls);
