@@ -39,19 +39,20 @@
 //!
 //! # Duties of your functions
 //! - **Deduplicate by [`Step::call_key`].** A function is called again after a failure, a timeout or a crash.
-//! - **A compensation without a result must bar [`Step::idempotency_key`]** at the other system. The step's request may still be
-//!   on its way, or running on a deposed leader. Within one process, no two calls for a key overlap.
+//! - **A compensation that receives no result must make the other system reject [`Step::idempotency_key`]
+//!   from then on.** The step's request may still be in flight, or running on a deposed leader, and could
+//!   take effect after the compensation. Within one process, no two calls for a key overlap.
 //!
 #![cfg_attr(feature = "manual", doc = "[`docs/guides/sagas.md`]: crate::manual::sagas")]
 
 // | file | concern |
 // |---|---|
-// | `definition.rs` | a saga, and its functions without their types |
+// | `definition.rs` | builds a saga from functions, and erases their types |
 // | `step.rs` | what a function receives and returns |
 // | `report.rs`, `error.rs` | what a caller receives |
 // | `setup.rs` | the configuration; opens the store, and starts the node |
-// | `replica.rs` | the same for a replicated store, and the notices of its replica |
-// | `encoded.rs`, `json.rs` | the values in requests |
+// | `replica.rs` | configures and starts a replicated store, and handles the notices of its replica |
+// | `encoded.rs`, `json.rs` | encodes the inputs, signals and results in requests |
 // | `statistics.rs`, `failures.rs` | metrics, and the first error of a step |
 // | `stopped.rs` | reads the store of a stopped node |
 // | `router.rs` | passes notices to the callers and the workers |
@@ -118,7 +119,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
 #[derive(Clone)]
 pub struct Sagas(Arc<Node>, #[allow(dead_code, reason = "it acts when it is dropped")] Option<Arc<Owner>>);
 
-/// Stops the node when it is dropped. The handles of [`Step::sagas`] have none.
+/// Stops the node when the last handle that shares it is dropped. The handles from [`Step::sagas`] have no
+/// `Owner`, so a step does not keep its node running.
 struct Owner {
     node: Arc<Node>,
 }
@@ -140,7 +142,8 @@ impl Drop for Owner {
 }
 
 impl Node {
-    /// Returns the first handle, and lets the steps begin.
+    /// Wraps the started node in its first handle. Step functions need the node for `Step::sagas`, so they
+    /// can begin to run only now.
     fn into_handle(self) -> Sagas {
         let node = Arc::new(self);
         node.workers.attach(Arc::downgrade(&node));
@@ -148,7 +151,8 @@ impl Node {
         Sagas(node, Some(owner))
     }
 
-    /// Begins a clean stop, which has a ticket until the engine has drained.
+    /// Begins a graceful stop. We take a `Ticket`, which keeps the event loop running, and hold it until the
+    /// engine reports that its running calls have finished.
     fn shutdown(&self) {
         let drain = self.running.drain();
         if let Some(ticket) = drain.accept() {
@@ -165,7 +169,8 @@ impl Node {
         drain.begin();
     }
 
-    /// The reply to a write. If it is dropped, a clean stop reports a write that may be lost.
+    /// Creates the reply for a write. A graceful stop waits for the write. If the caller has dropped the
+    /// reply and so would never see an error, the stop reports the write in case it may have been lost.
     fn reported(&self) -> (Promise<Report, Error>, Reply<Report>) {
         let is_lost = |error: &Error| {
             matches!(error, Error::Unknown | Error::Busy | Error::Stopped | Error::NotLeader { .. })
@@ -221,7 +226,8 @@ impl Sagas {
             Ok(input) => input,
             Err(error) => return Reply::failed(error),
         };
-        // A stop does not wait for the end of a saga.
+        // A graceful stop waits for `reported` replies. It must not wait for a whole saga to end, so use a
+        // plain reply if the caller awaits that.
         let (promise, reply) = if awaits { Reply::new() } else { self.0.reported() };
         let sent = Some(Sent {
             name: Arc::clone(&name),
@@ -469,17 +475,19 @@ impl RunningNode for Sagas {
     }
 }
 
-/// Adds the time to a command.
+/// Makes a request from `command` and the current wall-clock time, which the engine cannot read by itself.
 fn stamped(runtime: &crate::driver::runtime::Runtime, command: Command) -> Request {
     Request { now: WallTime(0).after(runtime.wall_time()), command }
 }
 
-/// Equal values may have different bytes: those of a hashed container do, and those in another format.
+/// Whether two encoded values of type `I` are equal. Comparing the bytes is not enough, because a hash map
+/// encodes in any order and the two may use different encodings.
 fn are_equal<I: Value + PartialEq>(sent: &[u8], stored: &[u8]) -> bool {
     use crate::wire::Encoding;
 
     let Ok(sent) = Encoding::decode::<I>(sent) else { return false };
-    // A NaN differs from itself, but its bytes in the stored format do not.
+    // `PartialEq` fails for a value that contains a NaN. So also accept `sent` if it has exactly the stored
+    // bytes when encoded with postcard.
     Encoding::decode::<I>(stored).is_ok_and(|stored| stored == sent)
         || Encoding::Postcard.encode(&sent).is_ok_and(|bytes| bytes == stored)
 }

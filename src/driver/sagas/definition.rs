@@ -17,7 +17,8 @@ use crate::saga::{Kind, Policy, StepId, Version};
 use crate::time::Delay;
 use crate::wire::Encoding;
 
-/// From the tenth attempt on, each pause lasts 15 s or more. So these attempts take at least 72 minutes.
+/// The default number of attempts to do a step, and to undo it. From the tenth attempt on, each backoff lasts
+/// at least 15 s, so the attempts take at least 72 minutes and outlast an outage of an hour.
 const ATTEMPTS: u16 = 300;
 
 /// The definition of a saga with the input `I`: steps that run in the order in which they are added.
@@ -54,7 +55,8 @@ pub(super) struct DefinedStep {
     pub(super) complete: super::json::Complete,
 }
 
-/// Receives the input of a saga.
+/// The user's function that computes the number of items of a `for_each` step from the saga's input, with the
+/// input's type erased.
 type CountItems = Arc<dyn Fn(&dyn Any) -> usize + Send + Sync>;
 
 type PlanParts<'a> = (&'a str, Version, Option<Duration>, Vec<PlanStep>);
@@ -63,7 +65,7 @@ pub(super) type Outcome = Result<Returned, Failure>;
 #[cfg(feature = "driver-tokio")]
 type Task = core::pin::Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-/// A function of the user that decodes its arguments and encodes its result.
+/// A user's function with its types erased: a wrapper decodes its arguments and encodes its result.
 #[derive(Clone)]
 pub(super) enum Function {
     Blocking(Arc<dyn Fn(Invocation) -> Outcome + Send + Sync>),
@@ -377,24 +379,28 @@ impl Defined {
     }
 }
 
-/// All definitions of a node, in the order of the plans in `config`.
+/// All saga definitions that are registered on this node, and how to encode their values. `definitions[i]`
+/// belongs to `config.plans[i]`.
 pub(super) struct Catalog {
     pub(super) config: Arc<Config>,
     pub(super) definitions: Vec<Defined>,
     pub(super) encoding: Encoding,
-    /// The most bytes that the names in one value may take.
+    /// The most bytes that the names of fields and variants may add to one encoded value. Beyond that, the
+    /// value is stored without names.
     pub(super) name_bytes: usize,
     pub(super) format: Mutex<Format>,
-    /// False while a stopped store is read. A missing definition then pauses nothing.
+    /// False when we only list the store of a stopped node. A saga whose definition is not registered is then
+    /// not reported as paused.
     pub(super) runs_sagas: bool,
 }
 
-/// The format of new values. A group uses [`Encoding::Adaptive`] only from level 1 on.
+/// The encoding to use for new values. A replicated store may use [`Encoding::Adaptive`] only once all
+/// members support it, which is feature level 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Format {
-    /// This replica has neither led, nor seen level 1.
+    /// We do not know the group's feature level yet: we have neither been leader nor seen level 1 activated.
     Unknown,
-    /// A member may run a release that reads only postcard.
+    /// The group is at level 0, so a member may run a release that reads only postcard.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "only a group has members"))]
     Postcard,
     Configured,
@@ -405,7 +411,8 @@ impl Catalog {
         self.definitions.get(self.config.plan_of(saga)?)
     }
 
-    /// The registered plan of a call. The engine has compared it with the saga.
+    /// The definition and the plan of the saga that `call` belongs to. Matching the name and version is
+    /// enough, because the engine has already checked the fingerprint.
     pub(super) fn plan_of(&self, Call { saga, .. }: &Call) -> Option<(&Defined, &Plan)> {
         let mut all = self.definitions.iter().zip(&self.config.plans);
         all.find(|(defined, _)| defined.name == saga.outline.name && defined.version == saga.progress.version)
@@ -443,13 +450,16 @@ impl Catalog {
         *format = to.max(*format);
     }
 
-    /// The answer of a function that has succeeded.
+    /// Encodes the result of a successful function as the answer to its call. If encoding fails, the answer
+    /// is `Unstorable` and not `Failed`, so that the step is not run again.
     fn returned<T: Value>(&self, result: &T) -> Returned {
         self.encode(result)
             .map_or_else(|error| Returned::Unstorable(error.to_string().into()), Returned::Done)
     }
 
-    /// The definitions whose step `name` has another type than `T`. Only the engine knows which one a key runs.
+    /// The registered definitions in which the result of step `name` has a type other than `T`. We do not
+    /// know here which definition a saga's key refers to, so we send this list along, and the engine rejects
+    /// the command if the saga runs one of them.
     pub(super) fn unfit<T: Value>(&self, name: &str) -> Vec<(Arc<str>, Version)> {
         let differs = |(defined, plan): &(&Defined, &Plan)| {
             let step = plan.origin_of(name).and_then(|(origin, _)| defined.step(origin));
@@ -459,7 +469,8 @@ impl Catalog {
         unfit.map(|(defined, _)| (Arc::clone(&defined.name), defined.version)).collect()
     }
 
-    /// The result of the step `name`. Its type is checked as long as the saga's definition is registered.
+    /// Decodes the result of the step `name`, if it has one. If the saga's definition is registered, also
+    /// checks that `T` is the step's type.
     pub(super) fn result<T: Value>(&self, saga: &Workflow, name: &str) -> Result<Option<T>, Error> {
         let step = saga.step_named(name).ok_or_else(|| Error::NoResult { step: name.to_owned() })?;
         let defined = self.step_named(saga, name);
@@ -474,13 +485,15 @@ impl Catalog {
         for item in (0..).map(|item: usize| format!("{name}[{item}]")) {
             let Some(step) = saga.step_named(&item) else { break };
             let Some(bytes) = saga.step(step).and_then(|state| state.result.as_ref()) else {
-                // All items have the same condition.
+                // This item has no result. All items of a step share its condition, so if this one was
+                // skipped, they all were.
                 let is_skipped = self.config.skipped_steps(saga).contains(step);
                 return if is_skipped { Ok(Vec::new()) } else { Err(Error::NoResult { step: item }) };
             };
             results.push(decode(&item, defined.map(|step| step.result), bytes)?);
         }
-        // A run without items has one idle step of this name.
+        // Distinguish a step with zero items from a wrong name. With zero items, the saga has a placeholder
+        // step under the plain `name`.
         let has_no_items =
             saga.step_named(name).is_some() && defined.is_none_or(|step| step.plan.items.is_some());
         if results.is_empty() && !has_no_items {
@@ -495,7 +508,8 @@ pub(super) fn name_of(call: &Call) -> &str {
     call.saga.outline.steps.get(usize::from(call.step.0)).map_or("", |name| name)
 }
 
-/// Decodes the value that `name` has stored, whose type is `defined`.
+/// Decodes the stored input or result of the saga or step `name`. `defined` is the type that its definition
+/// declares, if known, and must be `T`.
 pub(super) fn decode<T: Value>(name: &str, defined: Option<TypeId>, bytes: &[u8]) -> Result<T, Error> {
     let found = type_name::<T>();
     if defined.is_some_and(|defined| defined != TypeId::of::<T>()) {

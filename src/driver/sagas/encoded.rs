@@ -1,4 +1,6 @@
-//! The value in a request. A replica may not know the format of its group yet, so it then prepares the request in both formats.
+//! Encodes the value in a request. A replica that has just started may not know yet whether its group needs
+//! postcard (feature level 0) or supports the adaptive encoding. It then prepares the request in both, and
+//! the gateway picks one when it sends the request.
 
 use core::any::type_name;
 use std::sync::Arc;
@@ -19,10 +21,11 @@ pub(super) enum Fallback {
     Missing,
 }
 
-/// An input, a signal or a result.
+/// An encoded input, signal or result.
 pub(super) struct Encoded {
     pub(super) bytes: Arc<[u8]>,
-    /// Set while the format is unknown.
+    /// The same value in postcard, as a fallback. Set only while we do not know which encoding the group
+    /// needs.
     postcard: Option<Result<Vec<u8>, EncodeError>>,
 }
 
@@ -36,7 +39,8 @@ impl Encoded {
         Ok(Self { bytes, postcard: Some(Encoding::Postcard.encode(value)) })
     }
 
-    /// The command with this value, and the one for a group at level 0.
+    /// Builds the command that carries this value, and the fallback to send instead if the group turns out to
+    /// need postcard.
     pub(super) fn commands(self, command: impl Fn(Arc<[u8]>) -> Command) -> (Command, Fallback) {
         let fallback = match self.postcard {
             None => Fallback::Same,

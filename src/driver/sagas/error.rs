@@ -84,7 +84,7 @@ impl Retryable for Error {
     fn may_have_run(&self) -> bool {
         match self {
             Self::Unknown | Self::NeedsOperator(_) => true,
-            // The report of a saga that has run returns these too.
+            // These errors also come from reading a value in a `Report`, whose saga has run.
             Self::NoResult { .. } | Self::WrongType { .. } | Self::Decode { .. } => true,
             #[cfg(feature = "raft")]
             Self::NotRegistered { .. } => false,

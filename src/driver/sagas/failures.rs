@@ -1,4 +1,4 @@
-//! The failed attempts of each step, for monitors and for the log.
+//! Counts the failed attempts of each step for metrics, and picks the errors to log, at a limited rate.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use crate::saga::Action;
 use crate::saga::workflow::{Call, Config, Engine, MAX_NAME_BYTES};
 use crate::time::Time;
 
-/// The least time between two reports about one step.
+/// We log an error for the same step at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The metrics of one step with its items and its compensation, over all versions: see [`Sagas::step_statistics`].
@@ -37,7 +37,8 @@ impl Sagas {
         for (lane, tally) in &lock(&self.0.workers.failures).lanes {
             let Some(saga) = definitions.get(lane.plan) else { continue };
             let Some(step) = saga.step(lane.step) else { continue };
-            // A step that has items in only some versions has two lanes.
+            // Sum by name, because a step that has items in only some versions of its saga has two lanes
+            // (queues), each with its own tally.
             let sum = steps.entry((&saga.name, &step.plan.name)).or_insert_with(|| StepStatistics {
                 saga: saga.name.to_string(),
                 step: step.plan.name.to_string(),
@@ -96,7 +97,8 @@ impl Failures {
         }
     }
 
-    /// Reads the numbers of the engine, and returns the errors to report.
+    /// Updates the number of retrying sagas for each step from `engine`, which is `None` unless this node
+    /// leads. Returns the errors that have not been logged yet.
     pub(super) fn measure(&mut self, engine: Option<&Engine>) -> Vec<FirstError> {
         self.lanes.values_mut().for_each(|tally| tally.retrying = None);
         for (lane, sagas) in engine.into_iter().flat_map(retrying_sagas) {

@@ -4,7 +4,7 @@ use core::any::type_name;
 
 use super::{Error, Refusal, Reply, Report, Sagas, Value};
 
-/// [`complete`] for the type of one step.
+/// A pointer to [`complete`], instantiated with the result type of one step.
 pub(super) type Complete = fn(&Sagas, &str, &str, &str) -> Reply<Report>;
 
 impl Sagas {

@@ -1,4 +1,5 @@
-//! A node of a replicated store: its configuration, its start, and the notices of its gateway.
+//! Configures and starts a node of a replicated store, and handles the notices of its gateway (the replica
+//! with request forwarding, in `saga_on_raft/gateway.rs`).
 
 use core::time::Duration;
 use std::path::Path;
@@ -25,11 +26,12 @@ use crate::saga_on_raft::EngineOnRaft;
 use crate::time::Delay;
 
 impl Setup {
-    /// The id of the engine on the group.
+    /// The node id under which the replicated engine runs. It is the same on all replicas, so any leader can
+    /// recover the engine's records.
     pub(super) const ENGINE: NodeId = NodeId(u64::MAX);
     const ELECTION_TIMEOUT: Delay = Delay::between(Duration::from_secs(1), Duration::from_secs(2));
-    /// An upper bound for the record of a saga without its input and results: 64 steps with their names and errors, and
-    /// the room for the names in its values.
+    /// An upper bound for what a saga's record needs beyond `max_saga_bytes`: up to 64 steps with their names
+    /// and error messages, and the field names in its values.
     const OVERHEAD_BYTES: usize = 64 << 10;
 
     /// Replicates the store on `nodes`, the voters that the cluster is created with, including `me`. The leader runs the steps, and
@@ -77,7 +79,8 @@ impl Setup {
             (config.max_sagas, config.log_entries_per_saga) = (100_000, 4);
         }
         self.nodes.clone_from(&nodes);
-        // A node that joins later learns the address of its leader from the introduction.
+        // Tell peers our address when we connect to them. That is how a node that joins later, and knows only
+        // its own address, learns how to reach the leader.
         if let Some(own) = nodes.get(&me) {
             self.options.introduce_as(own.endpoint.clone());
         }
@@ -113,7 +116,8 @@ impl Setup {
         let own = core::mem::replace(&mut setup.options, node.options);
         setup.options.runtime = own.runtime;
         setup.options.limits = own.limits;
-        // A setup that asks for TLS must never run without it.
+        // If TLS was configured on this setup but not on `node`, keep it. Replacing the options must not
+        // silently turn it off.
         #[cfg(feature = "driver-tls")]
         if setup.options.tls.is_none() {
             setup.options.tls = own.tls;
@@ -201,12 +205,15 @@ impl Setup {
     }
 }
 
-/// Runs inside the event loop of a replica.
+/// Receives the gateway's notices inside the event loop of a replica, and passes most of them on to the
+/// `Router`.
 struct ReplicaRouter {
     router: Router,
-    /// The leaderships gained, less those lost. A loss can overtake the notices of its leadership, even the first.
+    /// The number of `LeadershipGained` notices minus the number of `LeadershipLost` notices; we lead while
+    /// it is positive. It is a signed counter and not a flag, because `LeadershipLost` does not wait for the
+    /// disk and can overtake earlier notices, even the matching `LeadershipGained`.
     leaderships: i64,
-    /// Why this replica takes no part in its group.
+    /// Set if another replica has rejected this one. Callers then get this error instead of `NotLeader`.
     excluded: Option<Error>,
 }
 
@@ -245,9 +252,12 @@ impl ReplicaRouter {
         let router = &mut self.router;
         router.monitor.on_notice(&notice, node);
         match notice {
-            // The gateway decides when a wait or a stop ends.
+            // Only count and report the saga. On a replica, waiting callers are answered by the gateway's
+            // `WaitEnded`, and a stop is finished by its `Stopped`.
             on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),
-            // If a hand-over fails, the calls that it has withdrawn must not hold up their repetitions.
+            // The engine has drained, so cancel the calls that it has stopped waiting for. If the leadership
+            // transfer then fails, it calls those steps again, and the old functions would still hold the
+            // steps' locks.
             on_raft::Notice::Inner(Notice::Drained) => router.workers.cancel_all(),
             on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
                 router.requests.catalog.raise_format(Format::Postcard);
@@ -255,7 +265,8 @@ impl ReplicaRouter {
             }
             on_raft::Notice::LevelActivated { .. } => {
                 router.requests.catalog.raise_format(Format::Configured);
-                // The sagas that have waited for the level continue with the next request.
+                // Sagas that were paused until this feature level became active resume at the engine's next
+                // request, so send it one.
                 drop(node.inbox.request(for_engine(stamped(&router.workers.runtime, Command::Tick))));
             }
             on_raft::Notice::LeadershipGained { .. } => self.leaderships += 1,
@@ -263,7 +274,8 @@ impl ReplicaRouter {
                 reached("sagas: a leadership ends");
                 self.leaderships -= 1;
                 router.workers.cancel_all();
-                // Forwarded requests may be on their way to this node. Their origins repeat them only if it declines them.
+                // Other nodes may have forwarded requests that are still in flight to us. They retry those at
+                // the new leader only if we decline them, so delay a graceful stop briefly to let us reply.
                 node.drain.linger(0);
             }
             on_raft::Notice::Full { request } if request.command != Command::Tick => {
@@ -272,7 +284,8 @@ impl ReplicaRouter {
             on_raft::Notice::NotRegistered { peer, reason } => {
                 self.excluded = Some(Error::NotRegistered { peer, reason });
             }
-            // The other replica was at fault, and has been corrected.
+            // We know a leader now, so we take part in the group after all. The replica that rejected us must
+            // have been the misconfigured one.
             on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
             on_raft::Notice::UnreadableRecord => {
                 event!(warn, "a record of the engine does not read back as written");
@@ -282,7 +295,7 @@ impl ReplicaRouter {
     }
 }
 
-/// Addresses the engine of this node, if it has one.
+/// Wraps a request so that the gateway passes it to this node's own engine, without forwarding it.
 const fn for_engine(request: Request) -> gateway::Request {
     gateway::Request::Replica(on_raft::Request::Inner(request))
 }

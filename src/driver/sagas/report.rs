@@ -184,7 +184,8 @@ impl Report {
     }
 }
 
-/// The answer "not yet" is stored as an error, but is none.
+/// The step's error message. The engine stores the marker `NOT_YET` in the same field for a polling step,
+/// which is not an error, so we hide it.
 fn error_of(state: &StepState) -> Option<&str> {
     state.error.as_deref().filter(|error| *error != NOT_YET)
 }

@@ -1,4 +1,5 @@
-//! Passes the notices of an engine on: replies to the callers that wait for them, and calls to the workers.
+//! Dispatches the engine's notices: replies go to the callers that are waiting for them, and calls of steps
+//! go to the workers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,9 +20,10 @@ use crate::id::RequestId;
 use crate::saga::SagaId;
 use crate::saga::workflow::{Command, Engine, Notice, Request, Workflow};
 
-/// What a caller waits for.
+/// The kind of reply that a caller is waiting for, with the promise to complete.
 pub(super) enum Expect {
-    /// A saga; if it `awaits`, one that has ended.
+    /// A report about one saga. If `awaits` is set, we complete the promise only when the saga has ended or
+    /// needs an operator.
     Saga {
         promise: Promise<Report, Error>,
         awaits: bool,
@@ -30,9 +32,10 @@ pub(super) enum Expect {
     List(Promise<Vec<Report>, Error>),
 }
 
-/// The value in a request: for errors, and for the comparison with one that is stored.
+/// The value that a request carried. We keep it to build error messages, and to compare it with the stored
+/// value if the engine reports a conflict.
 pub(super) struct Sent {
-    /// The saga for an input, otherwise the step.
+    /// The name of the saga if the value is an input, and otherwise the name of the step.
     pub(super) name: Arc<str>,
     /// The name of its type.
     pub(super) found: &'static str,
@@ -40,7 +43,8 @@ pub(super) struct Sent {
     pub(super) role: Role,
 }
 
-/// What a value is for, and how two of its type are compared.
+/// Whether a value is an input, a signal or an operator's result. The first two carry a function that decodes
+/// two values of the type and compares them.
 pub(super) enum Role {
     Input(fn(&[u8], &[u8]) -> bool),
     Signal(fn(&[u8], &[u8]) -> bool),
@@ -48,7 +52,9 @@ pub(super) enum Role {
 }
 
 impl Sent {
-    /// The error for a value whose bytes differ from the stored ones. `None` if the values are equal.
+    /// The engine has reported a conflict, because our bytes differ from the stored ones. Returns the error
+    /// for the caller, or `None` if the decoded values are equal after all, so that the request is just a
+    /// duplicate.
     fn conflict(&self, report: &Report) -> Option<Error> {
         let saga = report.state();
         let (stored, are_equal, error) = match self.role {
@@ -83,10 +89,11 @@ impl Expect {
     }
 }
 
-/// The requests without a reply.
+/// The callers' requests that are waiting for a reply. Shared between the handles and the event loop.
 pub(super) struct Requests {
     pub(super) catalog: Arc<Catalog>,
-    /// Delays a clean stop until the engine has drained.
+    /// Held during a graceful stop, to keep the event loop running until the engine's running calls have
+    /// finished.
     draining: Mutex<Option<Ticket>>,
     callers: Mutex<Callers<Expect>>,
     pub(super) statistics: Mutex<SagaStatistics>,
@@ -102,20 +109,22 @@ impl Requests {
         }
     }
 
-    /// Refuses all further requests, and holds `ticket` until the engine has drained.
+    /// Begins a graceful stop: rejects all further requests, and keeps `ticket`, which delays the stop, until
+    /// `end_drain`.
     pub(super) fn close(&self, ticket: Ticket) {
         lock(&self.callers).refuse();
         let earlier = lock(&self.draining).replace(ticket);
         drop(earlier);
     }
 
-    /// Lets a clean stop proceed.
+    /// Drops the ticket that `close` took, so that the graceful stop can finish.
     pub(super) fn end_drain(&self) {
         let ticket = lock(&self.draining).take();
         drop(ticket);
     }
 
-    /// Returns the id for a request, or fails it if the table is full.
+    /// Registers a caller and returns the id for its request. If too many requests are outstanding or the
+    /// node is stopping, fails the caller with `Busy` or `Stopped` and returns `None`.
     pub(super) fn register(&self, expect: Expect) -> Option<RequestId> {
         let inserted = lock(&self.callers).insert(expect);
         inserted.map_err(|(expect, reason)| expect.fail(reason.pick(Error::Busy, Error::Stopped))).ok()
@@ -132,7 +141,8 @@ impl Requests {
     }
 }
 
-/// Runs inside the event loop, and is dropped when the node stops.
+/// Receives the engine's notices inside the event loop. It is dropped when the node stops, which fails all
+/// waiting callers.
 pub(super) struct Router {
     pub(super) requests: Arc<Requests>,
     pub(super) workers: Arc<Workers>,
@@ -157,7 +167,8 @@ impl Router {
         }
     }
 
-    /// `for_engine` makes a request to the engine into one to the node's machine.
+    /// Handles one notice of the engine. `for_engine` wraps a request for the engine in the request type of
+    /// the node's machine, which is either the engine itself or a replica's gateway.
     #[warn(clippy::wildcard_enum_match_arm)]
     pub(super) fn route<M: Driven>(
         &mut self,
@@ -184,7 +195,7 @@ impl Router {
                 self.workers.answer_to(|| {
                     let inbox = Arc::clone(&node.inbox);
                     let runtime = self.workers.runtime.clone();
-                    // Fails only if the node has stopped.
+                    // Ignore the error: the inbox is unbounded, so this fails only if the node has stopped.
                     Box::new(move |answer| drop(inbox.request(for_engine(stamped(&runtime, answer)))))
                 });
                 self.workers.submit(call);
@@ -196,7 +207,8 @@ impl Router {
         }
     }
 
-    /// Counts a saga that the engine of this node has ended, or reports that it needs an operator.
+    /// Handles `Notice::Settled` for monitoring: counts a saga that has ended, or warns that it is stuck or
+    /// paused.
     pub(super) fn announce(&self, saga: Arc<Workflow>) {
         let report = self.report(saga);
         let status = report.status();
@@ -212,7 +224,8 @@ impl Router {
         }
     }
 
-    /// Answers the callers that wait for a saga. `None` if its state is unknown.
+    /// Answers the callers that are waiting for saga `id` to end. If `saga` is `None`, we could not learn its
+    /// state, and they get `Error::Unknown`.
     pub(super) fn wake(&mut self, id: SagaId, saga: Option<Arc<Workflow>>) {
         let report = saga.map(|saga| self.report(saga));
         for promise in self.waiters.remove(&id).unwrap_or_default() {
@@ -262,7 +275,8 @@ impl Router {
         }
     }
 
-    /// The engine is gone: no reply will arrive, and no call counts.
+    /// Called when the node stops. Cancels all calls of steps, and fails all waiting callers with
+    /// `Error::Unknown`, because no reply will arrive any more.
     fn abandon_all(&mut self) {
         self.workers.cancel_all();
         let pending = lock(&self.requests.callers).take_all();

@@ -33,13 +33,15 @@ use crate::wire::Encoding;
 
 pub(super) type Disk<V, E> = WalStore<V, E>;
 
-/// The owner of a store that is not replicated. No other kind of store has it, so a wrong directory is refused.
+/// The identity that is written into a store that is not replicated. No other kind of store uses it, so
+/// opening a directory that holds something else fails.
 const LOCAL: Identity = Identity { cluster: ClusterId(u64::from_be_bytes(*b"\0\0\0sagas")), node: NodeId(0) };
 
 /// The most bytes that the names of fields and variants may add to a value.
 const NAME_BYTES: usize = 16 << 10;
 
-/// The free space that a store in one directory needs to repeat interrupted calls. It holds some blocks of the archive.
+/// The free disk space that a store without replicas needs before it retries calls that a crash interrupted
+/// (see `require_room`). It is enough for several blocks of the archive.
 const MIN_FREE_BYTES: u64 = 1 << 20;
 
 /// Everything that [`Sagas`] needs to start.
@@ -202,17 +204,21 @@ impl Setup {
         self.launch(directory.as_ref(), IfMissing::Create)
     }
 
-    /// Has no type parameter, so the engine and its driver are compiled here and not in each program.
+    /// Opens the store and starts the node. It is deliberately not generic, so that the engine and the driver
+    /// are compiled once in this crate and not again in each user's crate.
     fn launch(mut self, directory: &Path, if_missing: IfMissing) -> Result<Sagas, StartError> {
         let identity = self.options.identity;
         let catalog = Arc::new(self.catalog().map_err(StartError::Options)?);
         let workers = Workers::start(Arc::clone(&catalog), &self.options.runtime)?;
-        // The table of requests and `max_calls` bound the inbox, which must never refuse the answer to a call.
+        // Make the event loop's inbox unbounded, because it must never reject the answer to a call. It cannot
+        // grow without limit: `Requests` enforces the configured limit on callers, and `max_calls` bounds the
+        // answers.
         let max_requests = core::mem::replace(&mut self.options.limits.requests, usize::MAX).max(1);
         let config = Arc::clone(&catalog.config);
         let requests = Arc::new(Requests::new(catalog, max_requests));
         let router = Router::new(Arc::clone(&requests), Arc::clone(&workers), &self.options);
-        // The rest is for the last commit, and for the transfer of the leadership.
+        // Running steps get four fifths of the stop timeout. The rest is for committing their results and
+        // transferring the leadership.
         let drain_time = self.options.limits.stop_timeout / 5 * 4;
         #[cfg(feature = "raft")]
         if let Some(member) = self.replica(&config, max_requests).map_err(StartError::Options)? {
@@ -247,7 +253,8 @@ impl Setup {
         config.cluster = self.options.identity.cluster;
         config.plans = self.definitions.iter().map(Defined::plan).collect::<Result<_, _>>()?;
         crate::internal::saga::set_adaptive_values(&mut config);
-        // A store without a group has no level. It remains readable for earlier releases as long as it has no archive.
+        // A store without replicas has no feature level to negotiate. So apply `max_level` by turning the
+        // archive off, which keeps the store readable for older releases.
         #[cfg(feature = "raft")]
         if self.raft.is_none() && self.max_level < ARCHIVE_LEVEL {
             config.sagas_per_block = 0;
@@ -271,8 +278,9 @@ impl Setup {
         })
     }
 
-    /// The most bytes for the names in one value. They do not count against `max_saga_bytes`, but a saga must fit into one command
-    /// of Raft with the names in its input and in all results.
+    /// The most bytes that field and variant names may add to one value. Names do not count against
+    /// `max_saga_bytes`, but a whole saga must still fit into one Raft command. So on a replica we divide the
+    /// spare space among the input and up to `MAX_STEPS` results.
     fn name_bytes(&self) -> usize {
         let wanted = self.config.max_saga_bytes.min(NAME_BYTES);
         #[cfg(feature = "raft")]
@@ -284,8 +292,9 @@ impl Setup {
     }
 }
 
-/// On a full disk, small records may still fit into the store's files. Each start would count a restart for the interrupted calls,
-/// and then fail. So a supervisor would use up their `max_restarts` within seconds.
+/// Refuses to start if calls were interrupted and the disk is almost full. Small records may still fit into
+/// the store's existing files, so each start would record a restart for those calls and then fail on a larger
+/// write. A supervisor that restarts the process would use up `max_restarts` within seconds.
 fn require_room(engine: &Engine, free_bytes: Option<u64>) -> Result<(), StoreError> {
     let Some(free_bytes) = free_bytes.filter(|bytes| *bytes < MIN_FREE_BYTES) else { return Ok(()) };
     if engine.sagas().flat_map(|saga| &saga.steps).all(|step| step.running.is_none()) {
@@ -297,7 +306,7 @@ fn require_room(engine: &Engine, free_bytes: Option<u64>) -> Result<(), StoreErr
     Err(StoreError::Io { doing: "resuming interrupted steps", cause })
 }
 
-/// The driver of an engine, or of a replica of one.
+/// The handle of the running event loop, whose machine is either a plain engine or a replica's gateway.
 pub(super) enum Running {
     Local(Handle<Engine>),
     #[cfg(feature = "raft")]
@@ -305,7 +314,8 @@ pub(super) enum Running {
 }
 
 impl Running {
-    /// Sends the request of a caller, who `awaits` the end of its saga or not.
+    /// Sends a caller's request to the event loop. Only a replica uses `awaits`, which says that the caller
+    /// also waits for the saga to end, and `fallback`.
     #[cfg_attr(
         not(feature = "raft"),
         allow(unused_variables, clippy::needless_pass_by_value, reason = "only a gateway needs them")
@@ -320,7 +330,8 @@ impl Running {
         }
     }
 
-    /// Begins a graceful stop with this request to drain.
+    /// Begins a graceful stop. `drain` is the command that tells the engine to make no new calls and to
+    /// finish the running ones.
     pub(super) fn stop(&self, drain: Request) -> Result<(), Error> {
         match self {
             Self::Local(handle) => send(handle, drain),

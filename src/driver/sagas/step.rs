@@ -17,7 +17,7 @@ pub struct Step<I> {
     invocation: Invocation,
 }
 
-/// A call before its input is decoded.
+/// Everything that a user's function needs for one call, before the saga's input is decoded into a `Step`.
 pub(super) struct Invocation {
     pub(super) call: Call,
     pub(super) catalog: Arc<Catalog>,
@@ -25,20 +25,24 @@ pub(super) struct Invocation {
     pub(super) node: Weak<Node>,
 }
 
-/// The errors that a function has received for values of its saga. Another call would receive them again.
+/// The errors that a function got while reading its saga's input and results. A retry would get the same
+/// errors, so if they make the function fail, we pause the saga instead of using up attempts.
 #[derive(Default)]
 pub(super) struct FailedReads {
-    /// The answer to the call if the function does not succeed: set once a stored value was unreadable.
+    /// Set once a stored value could not be decoded. Unless the function succeeds anyway, this becomes the
+    /// answer to the call.
     unreadable: OnceLock<Returned>,
-    /// The errors for wrong names and wrong types.
+    /// The errors from asking for a result under a wrong step name or with a wrong type.
     mistakes: Mutex<Vec<Error>>,
 }
 
 impl FailedReads {
-    /// The answer of a function that has not succeeded.
+    /// Turns the `Failure` of a function into the answer for the engine, taking the function's failed reads
+    /// into account.
     pub(super) fn answer(&self, Failure { reason, kind }: Failure) -> Returned {
-        // A function may handle a missing result, and then fail for another reason. Only the text shows which error it has passed
-        // on, through a type of its own or through `unwrap`.
+        // A function may handle a failed read and then fail for an unrelated reason, which should be retried.
+        // So we blame a read only if its error text appears in `reason`. We cannot match on the type, because
+        // the function may have wrapped the error or panicked in `unwrap`.
         let is_cause =
             |error: &Error| reason.contains(&error.to_string()) || reason.contains(&format!("{error:?}"));
         if let Some(unreadable) = self.unreadable.get() {
@@ -62,7 +66,8 @@ impl FailedReads {
 }
 
 impl Invocation {
-    /// Checks that the step waits for `name`. The result of a parallel step would be there in some runs only.
+    /// Checks that the running step depends on the step `name`, so that it may read its result. The result of
+    /// a parallel step may or may not be there yet, depending on timing.
     fn require_earlier(&self, name: &str) -> Result<(), Error> {
         let is_earlier = || {
             let (defined, plan) = self.catalog.plan_of(&self.call)?;
@@ -82,7 +87,8 @@ impl Invocation {
         error
     }
 
-    /// Remembers the error of a read, whatever the function then does with it.
+    /// Passes `read` through, and notes its error in `reads`, because the user's function may swallow or wrap
+    /// it. `has_begun` says whether that function is already running, and so may have had an effect.
     fn watch<T>(&self, read: Result<T, Error>, has_begun: bool) -> Result<T, Error> {
         if let Err(error @ Error::Decode { .. }) = &read {
             self.reads
@@ -112,8 +118,10 @@ impl<I: Value> Step<I> {
         self.invocation.call.call_key()
     }
 
-    /// The [call key](Self::call_key) of the step, also in its compensation: the key that a compensation looks up or bars. No other
-    /// step has it: not in another store, and not when the saga's key is used again. It has at most 40 characters.
+    /// The [call key](Self::call_key) of the step, also during its compensation. A compensation uses it to
+    /// look up the step's request at the other system, or to have that request rejected if it arrives later.
+    /// No other step has this key: not in another store, and not when the saga's key is used again. It has at
+    /// most 40 characters.
     #[must_use]
     pub fn idempotency_key(&self) -> String {
         self.invocation.call.idempotency_key()
@@ -127,8 +135,9 @@ impl<I: Value> Step<I> {
 
     /// A weak handle of the node that runs this step, for example to start a child saga. Neither it nor its clones keep the node running.
     ///
-    /// A function that waits in [`Sagas::run`] or [`Sagas::wait`] holds its place, and its timeout applies. So for a slow child, read its
-    /// report and answer [`Failure::not_yet`]. Never call [`Sagas::join`] in a step: it waits for that step.
+    /// A function that waits in [`Sagas::run`] or [`Sagas::wait`] keeps occupying one of the slots for
+    /// concurrent calls, and its timeout applies. So for a slow child, read its report and answer
+    /// [`Failure::not_yet`]. Never call [`Sagas::join`] in a step: it waits for that step.
     ///
     /// # Errors
     /// [`Error::Stopped`], if the node has no handle left. During a stop, each request fails with that error too.
@@ -231,8 +240,9 @@ impl Failure {
         Self { reason: reason.to_string().into(), kind: FailureKind::Refused }
     }
 
-    /// The function waits for something: call it again after `pause`, or after a [wake](Sagas::wake). Meanwhile it holds no thread and
-    /// no place. This is no failed attempt: the step regains all its attempts and restarts.
+    /// The function waits for something: call it again after `pause`, or after a [wake](Sagas::wake).
+    /// Meanwhile it occupies no thread and does not count as a running call. This is not a failed attempt:
+    /// the step regains all its attempts and restarts.
     ///
     /// **The next call may come early**, so check the condition in each one. The pause is at least the [policy's](super::Saga::policy)
     /// `backoff`, and at most its `max_backoff`: 100 ms and 30 s by default. Each round writes a few small events.

@@ -39,7 +39,7 @@ fn list(catalog: Catalog, directory: &Path, filter: Filter) -> Result<Vec<Report
     if filter == Filter::All {
         sagas.extend(engine.archived_sagas());
         sagas.sort_by_key(|saga| saga.id);
-        // A crash may have interrupted a move to the archive.
+        // A crash during archiving can leave a saga in both the journal and the archive.
         sagas.dedup_by_key(|saga| saga.id);
     } else {
         sagas.retain(|saga| saga.ended_at.is_none());
@@ -54,7 +54,8 @@ fn read_engine(mut config: Config, directory: &Path) -> Result<Engine, StartErro
     let owner = store.identity();
     config.cluster = owner.cluster;
     let config = Arc::new(config);
-    // The first cell of a replica is Raft's, and has another type.
+    // Detect the store of a replica by its first cell, which belongs to Raft and does not decode as an
+    // engine's `Cell`. The engine's records must then be extracted from the Raft log.
     #[cfg(feature = "raft")]
     if crate::durable::DurableState::cell(&store, crate::durable::IDENTITY).is_err() {
         drop(store);

@@ -26,25 +26,30 @@ pub(super) struct Workers {
     /// The runtime of asynchronous functions.
     #[cfg(feature = "driver-tokio")]
     tokio: Option<Runtime>,
-    /// Each step has threads of its own, because a hung function keeps its thread after its timeout.
+    /// One thread pool for each step. A hung function keeps its thread even after its timeout, so with a
+    /// shared pool it could starve the other steps.
     pools: BTreeMap<LaneId, Arc<Pool>>,
     answers: OnceLock<Answers>,
     state: Mutex<State>,
     pub(super) failures: Mutex<Failures>,
-    /// Changes when the timeouts need an earlier check, when the node stops, and when a function ends after that.
+    /// Wakes `watch` and `join`. Signalled when a new call has an earlier timeout than the others, when the
+    /// node stops, and when a function finishes after the stop.
     news: Monitor<()>,
 }
 
 #[derive(Default)]
 struct State {
     table: CallTable,
-    /// `None` until the node has a handle.
+    /// The node, which step functions can obtain through `Step::sagas`. `None` until `attach` is called at
+    /// the end of startup.
     node: Option<Weak<Node>>,
-    /// The calls that wait for that handle, at most one for each step. The event loop resumes its sagas before the start returns.
+    /// The calls that arrived before `node` was set, because the event loop resumes sagas while startup is
+    /// still in progress. `attach` starts them.
     early_calls: Vec<Call>,
-    /// The asynchronous functions of open calls. Aborting one may drop its future, so do that without the lock.
+    /// Abort handles for the asynchronous functions of unanswered calls. Aborting may drop the future on the
+    /// spot, and its `Turn` locks this state, so release the lock first.
     tasks: BTreeMap<(SagaId, StepId), Abort>,
-    /// When the timeouts are checked next.
+    /// The time at which `watch` next checks for calls that have timed out.
     next_watch: Option<Time>,
     is_stopped: bool,
 }
@@ -70,7 +75,7 @@ impl Workers {
         Ok(workers)
     }
 
-    /// Sets the node that the functions receive, and starts those that have waited for it.
+    /// Sets the node that step functions can access, and starts the calls that were waiting for it.
     pub(super) fn attach(self: &Arc<Self>, node: Weak<Node>) {
         let mut state = lock(&self.state);
         state.node = Some(node);
@@ -79,7 +84,7 @@ impl Workers {
         early_calls.into_iter().for_each(|call| self.run(call));
     }
 
-    /// Sets the receiver of answers, once.
+    /// Sets the function that sends answers to the engine, unless it is set already.
     pub(super) fn answer_to(&self, answers: impl FnOnce() -> Answers) {
         self.answers.get_or_init(answers);
     }
@@ -113,7 +118,8 @@ impl Workers {
         }
     }
 
-    /// Starts the function of a call that has its step's lock.
+    /// Starts the user's function for `call`. The call must hold its step's lock in the `CallTable`, which
+    /// keeps two functions of the step from overlapping.
     fn run(self: &Arc<Self>, call: Call) {
         let mut turn = Turn { workers: Arc::clone(self), call: call.clone(), result: None };
         let step = self.catalog.step_of(&call);
@@ -158,7 +164,7 @@ impl Workers {
         }
     }
 
-    /// Fails the calls whose timeout has passed, until the node stops.
+    /// The background task that fails calls when they time out. It runs until the node stops.
     async fn watch(self: Arc<Self>) {
         while let Some(until) = self.expire() {
             let has_news = self.news.until(|()| {
@@ -170,7 +176,9 @@ impl Workers {
         }
     }
 
-    /// Returns the time of the next check, or `None` once the node has stopped.
+    /// Answers the calls that have timed out, and aborts their asynchronous functions. Returns `None` once
+    /// the node has stopped. Otherwise returns the time of the next timeout, which is `Some(None)` if no call
+    /// is open.
     fn expire(&self) -> Option<Option<Time>> {
         let mut state = lock(&self.state);
         let late = state.table.expire(self.runtime.now());
@@ -184,7 +192,8 @@ impl Workers {
         next
     }
 
-    /// Only a rate needs the time at which a function begins.
+    /// Tells the engine that the function of `call` has begun. The engine needs that only for rate limits, so
+    /// we skip it for steps without one.
     fn report_begin(&self, call: &Call) {
         let lane = LaneId::of(&self.catalog.config, &call.saga, call.step);
         let rate = lane.and_then(|lane| self.catalog.definitions.get(lane.plan)?.step(lane.step)?.plan.rate);
@@ -203,7 +212,8 @@ impl Workers {
         }
     }
 
-    /// Drops all calls without an answer.
+    /// Cancels all unanswered calls, because the engine no longer waits for them. Asynchronous functions are
+    /// aborted. Blocking ones run on, and their results are discarded.
     pub(super) fn cancel_all(&self) {
         let mut state = lock(&self.state);
         state.table.cancel_all();
@@ -232,7 +242,9 @@ impl Workers {
     }
 }
 
-/// The lock of a step. Dropping it answers the call, and starts the one that waits.
+/// A guard for the step's lock in the `CallTable`, held while the function is queued or running. Dropping it,
+/// even if the function never ran, releases the lock, and either answers the call or starts the next call for
+/// that step.
 struct Turn {
     workers: Arc<Workers>,
     call: Call,
@@ -240,8 +252,11 @@ struct Turn {
 }
 
 impl Turn {
-    /// The argument of the function, if the call is still open. The function's thread allocates it, because that thread frees it:
-    /// memory that crosses threads makes them contend for the allocator.
+    /// Returns the argument for the user's function, or `None` if the call has timed out or was cancelled
+    /// while it was queued.
+    ///
+    /// We allocate the argument here, on the thread that will also free it, because memory that is freed by
+    /// another thread causes contention in the allocator.
     fn begin(&self) -> Option<Invocation> {
         let now = self.workers.runtime.now();
         let mut state = lock(&self.workers.state);
@@ -283,12 +298,14 @@ impl Drop for Turn {
     }
 }
 
-/// A pool starts its threads on demand, so one that is never used costs none.
+/// Creates a thread pool for each step. Pools start their threads on demand, so an unused one costs no
+/// threads.
 fn pools(catalog: &Catalog, runtime: &Runtime) -> BTreeMap<LaneId, Arc<Pool>> {
     let mut pools = BTreeMap::new();
     for (plan, defined) in catalog.definitions.iter().enumerate() {
         for (step, defined) in (0..).map(StepId).zip(&defined.steps) {
-            // More than the step's share of the calls, so a few hung functions do not stop it.
+            // Without a `concurrency`, allow more threads than the step can have calls. Functions that hang
+            // beyond their timeout keep their threads, and a few of those should not block new calls.
             let threads = defined.plan.concurrency.unwrap_or(catalog.config.max_calls.saturating_add(1));
             pools.insert(LaneId { plan, step }, Pool::new(runtime, "saga-step", threads));
         }

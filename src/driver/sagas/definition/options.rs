@@ -1,4 +1,4 @@
-//! The limits, conditions and items of the step that was added last.
+//! Builder methods that configure the most recently added step: its limits, its condition and its items.
 
 use core::any::TypeId;
 use core::time::Duration;
@@ -15,9 +15,10 @@ impl<I: Value> Saga<I> {
     /// By default a step has a share of [`max_calls`](crate::saga::workflow::Config::max_calls), which also bounds this limit.
     ///
     /// # Waiting
-    /// Each step has its own queue and its own threads, which its items, its compensation and all versions share. Waiting for a
-    /// place, for the rate or for a thread is no attempt, and the timeout starts when the function begins. But a call may also
-    /// wait for a blocking function that has timed out in the same step of the same saga. That wait counts as an attempt.
+    /// Each step has its own queue and its own threads, which its items, its compensation and all versions
+    /// share. Waiting for a free slot, for the rate or for a thread is not an attempt, and the timeout starts
+    /// when the function begins. But a call may also wait for a blocking function that has timed out in the
+    /// same step of the same saga. That wait counts as an attempt.
     ///
     /// Hung blocking functions may occupy all threads of a step. A further call then waits up to 2 s for a thread, and returns to
     /// the queue if it gets none. During each such wait, the engine must assume that the function is running. That matters for a
@@ -46,8 +47,9 @@ impl<I: Value> Saga<I> {
         self.change_last("at_most_once", |step| step.is_at_most_once = true)
     }
 
-    /// Declares that another system may have called the pivot, which was added last, before its sagas were imported. Once the steps
-    /// before it are done, such a saga can no longer be cancelled and ignores its deadline, even while the pivot waits for a place.
+    /// Declares that another system may have called the pivot, which was added last, before its sagas were
+    /// imported. Once the steps before it are done, such a saga can no longer be cancelled and ignores its
+    /// deadline, even while the pivot is still queued.
     ///
     /// An import that replays the earlier steps can still be compensated during the replay. So give such sagas no deadline, and
     /// do not cancel them, as `examples/order_saga` shows.
@@ -93,7 +95,8 @@ impl<I: Value> Saga<I> {
         self.with_items(ItemOrder::Sequential, count)
     }
 
-    /// The number of items of each step that has items.
+    /// Computes the number of items for each `for_each` step from the saga's `input`, in the order of the
+    /// steps.
     pub(in crate::driver::sagas) fn items(&self, input: &I) -> Vec<u32> {
         let counts = self.defined.steps.iter().filter_map(|step| step.count_items.as_ref());
         counts.map(|count| u32::try_from(count(input)).unwrap_or(u32::MAX)).collect()
@@ -116,7 +119,8 @@ impl<I: Value> Saga<I> {
             return self
                 .with_mistake(format!("test {name:?} as a second condition: compute both in one step"));
         }
-        // The adaptive encoding writes a `bool` as the self-describing one does.
+        // The engine compares the stored result with these bytes, so list `true` in every encoding.
+        // `Encoding::Adaptive` needs no entry, because it writes a `bool` exactly as `SelfDescribing` does.
         let encoded = [Encoding::Postcard, Encoding::SelfDescribing].map(|encoding| encoding.encode(&true));
         let mut condition =
             StepCondition::new(tested, encoded.into_iter().flatten().map(Arc::from).collect());
