@@ -7,9 +7,10 @@
 //! application has not carried out, and answers that are not durable. So a step may have its effect without any record
 //! of it. In some worlds, applications survive the crash of their participant.
 //!
-//! Log indices grow only with facts and attempts, and both are finite. So only some worlds use canonical logs: those in
-//! which operators may retry steps without limit, and those with much concurrency. In all other worlds, canonical logs
-//! leave fewer states but take longer overall.
+//! Some worlds rewrite each log to a *canonical log*, with one entry for each saga, so that the checker can
+//! merge states whose logs restore the same state. That is necessary where operators may retry steps without
+//! limit, because the log would grow for ever, and it pays off in worlds with much concurrency. Elsewhere the
+//! logs are finite anyway, and the rewriting costs more time than it saves.
 
 // | file | concern |
 // |---|---|

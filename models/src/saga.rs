@@ -1,5 +1,6 @@
-//! Model checking of orchestrated sagas: the properties of the orchestrator and of services, and the worlds in which
-//! they are checked.
+//! Model checking of orchestrated sagas: the properties of the orchestrator and of services, and the worlds
+//! in which they are checked. A *world* is one small configuration, with bounds on crashes and other faults,
+//! that the checker explores exhaustively.
 
 // | file | concern |
 // |---|---|

@@ -1,6 +1,7 @@
-//! State-space reduction: participants with a [canonical log](crate::canonical_log). Properties look only at the state
-//! of each saga, and the length of a log matters only for compaction. No world that uses canonical logs reaches the
-//! limit for that.
+//! State-space reduction: rewrites each participant's log to a [canonical log](crate::canonical_log), so that
+//! participants whose logs restore the same state count as equal. That is sound because the properties look
+//! only at the state of each saga. It changes the length of the log, which matters only for compaction, and
+//! no world that uses canonical logs reaches the length at which compaction starts.
 
 use quorate::durable::IDENTITY;
 use quorate::id::NodeId;

@@ -1,5 +1,5 @@
-//! Fuzz target: a whole world of choreographed sagas, driven by bytes. For a single participant see
-//! [`crate::saga::fuzz`].
+//! Fuzz target: a whole world of choreographed sagas, in which the fuzzer's bytes choose each next action.
+//! For a single participant see [`crate::saga::fuzz`].
 
 use arbitrary::{Result as Drawn, Unstructured};
 use quorate::saga::Kind::{Compensatable, Pivot, Retriable};

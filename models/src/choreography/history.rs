@@ -1,5 +1,5 @@
-//! Ghost state for the properties of choreographed sagas: the effects at the applications, the durable outcome of each
-//! step at its participant, and the reported ends.
+//! Ghost state for the properties of choreographed sagas, which the checker keeps and no node can see: the
+//! effects at the applications, the durable outcome of each step at its participant, and the reported ends.
 
 use quorate::id::NodeId;
 use quorate::saga::choreography::{Answer, GlobalSagaId};

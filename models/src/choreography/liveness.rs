@@ -10,13 +10,16 @@ use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
-/// Holds even if no application ever answers.
+/// Holds even if no application ever answers, because calls time out and attempts are limited. It assumes
+/// that crashes stop eventually.
 pub const ENDS_OR_STUCK: &str =
     "all participants learn a saga's end, or an operator is notified of a stuck step";
-/// Holds if applications answer and operators retry stuck steps.
+/// Assumes that crashes stop eventually, that applications eventually give final answers, and that operators
+/// keep retrying stuck steps.
 pub const ENDS: &str =
     "all participants learn a saga's end if applications answer and operators retry stuck steps";
-/// Requires also that the initiator's application sends `Forget` for ended sagas.
+/// Makes the same assumptions as `ENDS`, and also that the initiator's application sends `Forget` for ended
+/// sagas.
 pub const FORGOTTEN: &str = "the initiator eventually forgets an ended saga";
 
 impl Liveness<Self> for ChoreographySpec {
@@ -50,12 +53,13 @@ impl Liveness<Self> for ChoreographySpec {
     }
 }
 
-/// Neither crashes nor requests.
+/// The actions that may recur for ever under `ENDS_OR_STUCK`: everything except crashes and requests.
 const fn without_crashes_and_requests(action: &ActionOf<ChoreographySpec>) -> bool {
     !matches!(action, Action::Crash(..) | Action::Request(..))
 }
 
-/// No crashes. Only requests that report a final result, by which an operator retries a step, or that forget a saga.
+/// The actions that may recur for ever under `ENDS` and `FORGOTTEN`: no crashes, and only requests that
+/// report a final result, retry a stuck step or forget a saga.
 const fn with_answers_and_retries(action: &ActionOf<ChoreographySpec>) -> bool {
     match action {
         Action::Crash(..) => false,

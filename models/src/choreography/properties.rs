@@ -1,4 +1,7 @@
-//! Safety properties of choreographed sagas, and the events to which each applies. `observe.rs` checks them.
+//! Safety properties of choreographed sagas. `observe.rs` checks them.
+//!
+//! Each constant is the name of a property and states its claim. The *premise* that `all` attaches to it
+//! describes the situation in which the claim says something, and the checks must reach that situation.
 
 use quorate::ledger::Output;
 use quorate::saga::choreography::{Event as Fact, Message, Notice, Publication, Request, Timer};
@@ -11,44 +14,50 @@ use crate::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property};
 use quorate_check::world::World;
 
-/// Checked by each participant on its own state.
+/// `Participant::check` succeeds in every state.
 pub const INVARIANTS: &str = "a node's own invariants";
-/// "Due" is judged by the durable records of the participants that did the dependencies, and of the one that calls.
+/// Only records on disk count: each dependency must be recorded as done both by the participant that ran it
+/// and by the participant that makes the call.
 pub const DUE: &str = "a step is called only after all its dependencies are durably done";
-/// Covers steps that are durably done or without effect.
+/// A step is not called again once it is durably recorded as done, nor undone again once it is recorded as
+/// without effect.
 pub const NOT_RETRIED: &str = "a step with a durable outcome is not retried";
 /// Failed attempts are durable, so a restart does not reset the count.
 pub const ATTEMPT_LIMIT: &str = "the attempt limit of a step holds across restarts";
-/// Durable facts about a compensation stop all forward steps.
+/// Once a participant has recorded that the saga is being compensated, it only undoes steps.
 pub const NO_STEP_WHILE_COMPENSATING: &str =
     "a participant that durably knows of a compensation starts no step";
 /// A participant never guesses an unknown outcome.
 pub const REPORTED_OUTCOMES: &str = "a participant persists only step outcomes that its application reported";
-/// Steps that never began need no compensation.
+/// No undo is requested for a step whose dependencies were never done, and which therefore cannot have begun.
 pub const EXPOSED: &str = "only steps that may have an effect are undone";
 /// Compensation runs in the reverse order of the dependencies.
 pub const REVERSE_ORDER: &str = "a step is undone only after its dependents have no effect";
 /// Only compensatable steps are undone, and only while the pivot has no effect.
 pub const PIVOT: &str = "nothing is undone past the pivot";
-/// "All": every application has carried out its step.
+/// When a saga is reported as completed, every step has been carried out by its participant's application.
 pub const ALL_EFFECTS: &str = "a completed saga has all of its effects";
-/// "None": no step has an effect, and no call in flight can still cause one.
+/// When a saga is reported as compensated, no step has an effect, and no call in flight can still cause one.
 pub const NO_EFFECTS: &str = "a compensated saga has none of its effects";
-/// Includes notices repeated after a restart.
+/// No two notices disagree on how a saga ended, including those that are repeated after a restart.
 pub const ONE_OUTCOME: &str = "all participants are notified of the same outcome";
-/// Checked when the notice of acceptance is released.
+/// When `Notice::Accepted` is released, the record of the request is on disk.
 pub const ACCEPTED: &str = "an accepted request is durable";
-/// Applies to messages, ends and low watermarks.
+/// The facts in a message, a reported end and a reported low watermark are all on the sender's disk, so a
+/// crash cannot retract them.
 pub const DURABLE_FACTS: &str = "a participant reports only durable facts";
-/// Otherwise a participant could never learn the end.
+/// If the initiator forgot a saga earlier, nobody would be left to tell a lagging participant how it ended.
 pub const FORGOTTEN_LAST: &str = "a saga is forgotten only after all its participants know its end";
-/// No late event may begin it again.
+/// Once a participant has forgotten a saga, a late event must not make it join the saga again or call its
+/// steps.
 pub const FORGOTTEN: &str = "a forgotten saga calls no step and never begins again";
-/// The timer starts with the saga or with the node, lasts for the deadline, and runs until a cancellation is pointless.
+/// The initiator sets the deadline's timer when the saga begins or the node restarts, for the full deadline,
+/// and keeps it running for as long as a cancellation could still take effect.
 pub(super) const DEADLINE: &str = "an initiator requests a cancellation when the deadline passes";
-/// A participant has the outcomes of its steps, and each end that it has reported.
+/// After a crash, a participant still has the outcomes of its own steps, and every end that it has reported.
 pub(super) const PROMISES_SURVIVE: &str = "a recovered node has what it promised";
-/// Late, repeated and reordered messages of correct nodes are valid.
+/// All nodes in the model are correct, so however late, duplicated or reordered their messages are, none may
+/// cause `Notice::Rejected`.
 pub const NEVER_REJECTED: &str = "valid messages are never rejected";
 
 /// All safety properties that apply to this world.

@@ -1,6 +1,6 @@
-//! Deterministic simulation of choreographed sagas: long runs with random graphs over a few participants, many sagas of
-//! every initiator at once and applications that fail for a while. After the faults, probe sagas show whether the
-//! system has recovered.
+//! Deterministic simulation of choreographed sagas: long runs with random graphs over a few participants,
+//! many concurrent sagas from every initiator, and applications that fail for a while. After the faults have
+//! stopped, we begin further sagas, the *probes*, to check that the system has recovered.
 
 use std::time::Duration;
 

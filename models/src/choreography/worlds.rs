@@ -1,4 +1,6 @@
-//! The portfolio of choreographed sagas: several small worlds, each explored exhaustively.
+//! The worlds of choreographed sagas. Each is a small configuration that is explored exhaustively, and allows
+//! only the faults and requests that it needs to exercise one part of the protocol. `by_level` gives a bound
+//! for the quick, standard and deep levels of checking.
 
 use quorate::saga::Kind::{Compensatable, Pivot, Retriable};
 
@@ -35,7 +37,8 @@ pub fn protocol() -> Protocol {
         .simulated(ChoreographySpec::sampled)
 }
 
-/// One saga. Steps up to the pivot may be refused, and no attempt times out.
+/// The baseline that most worlds modify: one saga, in which steps up to the pivot may be refused and no
+/// attempt times out.
 const WITH_REFUSALS: AllowedRequests = AllowedRequests {
     sagas: 1,
     initiators: 1,
@@ -48,14 +51,16 @@ const WITH_REFUSALS: AllowedRequests = AllowedRequests {
     forgets: false,
 };
 
-/// Participants that run one saga of this plan, with refusals.
+/// A model in which `nodes` participants run one saga of `plan`, with `WITH_REFUSALS`. The check must reach
+/// each outcome in `expect`.
 fn saga(nodes: u64, plan: Plan, expect: &[Expect]) -> ChoreographySpec {
     let spec = ChoreographySpec::new(nodes, vec![plan]);
     ChoreographySpec { allowed_requests: WITH_REFUSALS, expect: expect.to_vec(), ..spec }
 }
 
-/// Two branches at two participants, and a pivot. At the standard level, a third participant is the initiator; at the
-/// deep level, it also has a step before both branches.
+/// Two parallel branches on different participants join before a pivot, so one branch can be refused while
+/// the other is running. At the standard level, a third participant is the initiator and runs the pivot. At
+/// the deep level, it also runs a step before both branches.
 fn diamond(level: Level) -> (ChoreographySpec, Limits) {
     let (nodes, plan) = match level {
         Level::Quick => {
@@ -74,18 +79,24 @@ fn diamond(level: Level) -> (ChoreographySpec, Limits) {
     (ChoreographySpec { canonical_logs: true, ..spec }, Limits::faults(2, 1, by_level(level, 1, 0, 1)))
 }
 
+/// A chain across three participants, to check that they undo their steps in reverse order without a
+/// coordinator.
 fn order(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (2, Compensatable, &[0]), (0, Pivot, &[1])]);
     let spec = saga(3, plan, &[Completed, Compensated]);
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 1, 1)))
 }
 
+/// A participant has steps both before and after another participant's pivot, to check that nothing is undone
+/// once the pivot is done.
 fn after_the_pivot(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (2, Pivot, &[0]), (1, Retriable, &[1])]);
     let spec = saga(3, plan, &[Completed, Compensated]);
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), 1))
 }
 
+/// The initiator runs no step, so it cannot know how far the saga is when it cancels. The request races with
+/// the pivot, and both outcomes must be reachable.
 fn cancels(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (2, Pivot, &[0])]);
     let spec = saga(3, plan, &[Completed, CancelledInTime, CancelledTooLate]);
@@ -94,6 +105,8 @@ fn cancels(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 0, 1, 2), by_level(level, 0, 1, 1)))
 }
 
+/// The initiator's deadline and a cancellation race with a pivot on another participant, and the deadline
+/// must survive crashes.
 fn deadline(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(0, Compensatable, &[]), (1, Pivot, &[0])]).with_deadline();
     let mut spec = saga(2, plan, &[Completed, CancelledInTime, CancelledTooLate]);
@@ -101,6 +114,8 @@ fn deadline(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), 1))
 }
 
+/// Calls may time out with an unknown outcome. A compensatable step must then be undone, and the pivot must
+/// get stuck.
 fn unknown(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(0, Compensatable, &[]), (1, Compensatable, &[0]), (0, Pivot, &[1])]);
     let mut spec = saga(2, plan, &[Completed, Compensated, Stuck]);
@@ -108,6 +123,7 @@ fn unknown(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 1, 1)))
 }
 
+/// Two attempts for each step, with probes, to check retries and the limit on attempts.
 fn retries(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Compensatable, &[0])])
         .with_probes()
@@ -117,6 +133,7 @@ fn retries(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 0, 1, 2), by_level(level, 0, 1, 1)))
 }
 
+/// One step of each kind may time out, so that each can get stuck and be resolved by an operator.
 fn operator(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Pivot, &[0]), (1, Retriable, &[1])]);
     let mut spec = saga(2, plan, &[Completed, Stuck]);
@@ -125,6 +142,8 @@ fn operator(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 1, 2), by_level(level, 0, 0, 1)))
 }
 
+/// The application outlives a crash of its participant, so answers to calls from before the crash arrive
+/// afterwards.
 fn late(level: Level) -> (ChoreographySpec, Limits) {
     let plan =
         Plan::on_nodes(&[(1, Compensatable, &[]), (0, Compensatable, &[0]), (1, Pivot, &[1])]).with_probes();
@@ -134,6 +153,8 @@ fn late(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 1, 1, 1)))
 }
 
+/// The saga is forgotten while events about it are still in flight. They must not make a participant run it
+/// again.
 fn forgotten(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Pivot, &[0])]);
     let mut spec = saga(2, plan, &[Completed, Compensated, Forgotten]);
@@ -141,8 +162,8 @@ fn forgotten(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(by_level(level, 2, 3, 3), 2, by_level(level, 1, 1, 2)))
 }
 
-/// Two sagas, in sequence or at once. A participant that missed the forgetting of the first learns of it with the
-/// second.
+/// Two sagas, one after the other or concurrently. A participant that missed the `Forgotten` message for the
+/// first must learn the low watermark from the events of the second.
 fn low_watermarks(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[])]);
     let refusals = level != Level::Quick;
@@ -152,7 +173,8 @@ fn low_watermarks(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 1, 2), 1))
 }
 
-/// Each of two participants begins one saga.
+/// Each of two participants begins one saga, to check that sagas and low watermarks of different initiators
+/// do not interfere.
 fn concurrent(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(0, Compensatable, &[]), (1, Pivot, &[0])]);
     let refusals = level == Level::Deep;
@@ -162,7 +184,8 @@ fn concurrent(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 0, 1, 1), by_level(level, 0, 0, 1)))
 }
 
-/// A log of four entries: the minimum for one saga of each of two participants.
+/// Limits the log to four entries, the minimum for one saga of each of two participants, so that compaction
+/// runs during the saga and races with crashes.
 fn long_log(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Compensatable, &[0]), (1, Pivot, &[1])]);
     let spec = saga(2, plan, &[Completed, Compensated])
@@ -170,6 +193,8 @@ fn long_log(level: Level) -> (ChoreographySpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 0, 1, 1)))
 }
 
+/// Liveness: despite timeouts and a cancellation, the saga ends or is reported as stuck, and can be
+/// forgotten. The operator may resolve steps without limit, because a crash can lose a resolution.
 fn settles(level: Level) -> (ChoreographySpec, Limits) {
     let plan = Plan::on_nodes(&[(1, Compensatable, &[]), (0, Pivot, &[0])]);
     let allowed_requests = AllowedRequests {

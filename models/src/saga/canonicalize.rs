@@ -1,5 +1,6 @@
-//! State-space reduction: nodes with a [canonical log](crate::canonical_log). The length of a log matters only for
-//! compaction, so worlds in which logs are compacted do not use this.
+//! State-space reduction: rewrites each node's log to a [canonical log](crate::canonical_log), so that nodes
+//! whose logs restore the same state count as equal. This changes the length of the log and therefore when it
+//! is compacted, so worlds that check compaction do not use it.
 
 use quorate::durable::IDENTITY;
 use quorate::either::Either;

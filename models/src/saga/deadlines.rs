@@ -1,4 +1,6 @@
-//! The deadline of a saga. An orchestrator has a timer for it, and a workflow engine compares the times of its requests.
+//! Checks that a saga is compensated if, and only if, its deadline passes before its pivot begins. An
+//! orchestrator uses a timer for the deadline, so we check how it sets that timer. A workflow engine compares
+//! the wall-clock times in its requests, so it gets worlds of its own in which time advances.
 
 use std::time::Duration;
 
@@ -20,19 +22,20 @@ use quorate_check::world::{Limits, World};
 
 const DEADLINE: &str = "a saga is compensated exactly if its deadline passes before its pivot begins";
 
-/// The deadline of the workflow, and the latest time of its world.
+/// The workflow's deadline, and below it the time at which its world's clock stops, in nanoseconds.
 const DEADLINE_NS: u64 = 2;
 const MAX_TIME_NS: u64 = 3;
 
-/// The property of an orchestrator, if one of its sagas has a deadline.
+/// The deadline property for an orchestrator. `None` if no definition in this world has a deadline.
 pub(super) fn property(spec: &SagaSpec) -> Option<Property<SagaSpec>> {
     let property = Property::<SagaSpec>::observed(DEADLINE)
         .with_premise(|seen, _| matches!(seen.event, Event::Expired(Either::Left(Timer::Deadline { .. }))));
     spec.definitions.iter().any(|plan| plan.deadline().is_some()).then_some(property)
 }
 
-/// The timer of a deadline is set only once in each run, and runs while the saga can be compensated. So after its expiry only a
-/// compensation satisfies this check.
+/// Checks an orchestrator's deadline timer. It is set only when the saga begins or the node starts, it must
+/// be running for as long as the saga can be compensated, and only its expiry may cause `DeadlineExceeded`.
+/// So once it has expired before the pivot, the check passes only if the compensation has started.
 pub(super) fn observe(spec: &SagaSpec, seen: &Observation<'_, SagaSpec>) -> Result<(), &'static str> {
     let (Either::Left(before), Either::Left(after)) = (seen.before, seen.after) else { return Ok(()) };
     if matches!(seen.event, Event::Crashed | Event::Recovered) || after.superseded().is_some() {
@@ -60,11 +63,12 @@ pub(super) fn observe(spec: &SagaSpec, seen: &Observation<'_, SagaSpec>) -> Resu
     Ok(())
 }
 
-/// A workflow of one step before its pivot. Its calls succeed, at any time.
+/// A workflow with a deadline, and one step before its pivot. Calls always succeed, but their answers may
+/// come before or after the deadline.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct DeadlineSpec(WorkflowSpec);
 
-/// The times as the application has sent them.
+/// Ghost state: the time in the latest request, and the time at which the saga was started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Clock {
     now: u64,
@@ -95,7 +99,8 @@ pub(super) fn world(level: Level) -> (DeadlineSpec, Limits) {
     (DeadlineSpec(spec), Limits::faults(0, by_level(level, 1, 2, 3), 0))
 }
 
-/// The answer to the only step decides the saga.
+/// Without a pivot, the answer to the only step completes the saga. So this world checks that an answer after
+/// the deadline cannot do that.
 pub(super) fn without_pivot(level: Level) -> (DeadlineSpec, Limits) {
     let (mut spec, _) = world(level);
     spec.0.steps.truncate(1);

@@ -1,5 +1,6 @@
-//! Fuzz targets for orchestrated and choreographed sagas: subjects for [`quorate_check::fuzz`], a whole world driven by
-//! bytes, and decoders of messages, records and traces.
+//! Fuzz targets for orchestrated and choreographed sagas. They feed arbitrary inputs to a single machine (a
+//! *subject* of [`quorate_check::fuzz`]), let the fuzzer's bytes choose the actions of a whole world, or
+//! decode arbitrary messages, records and traces.
 
 // | file | concern |
 // |---|---|

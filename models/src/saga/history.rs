@@ -1,5 +1,5 @@
-//! Ghost state for the properties of sagas: the durable events of each saga, and the outcomes that its services
-//! reported.
+//! Ghost state for the properties of sagas, which the checker keeps and no node can see: the durable events
+//! of each saga, and the outcomes that its services have reported.
 
 use quorate::id::NodeId;
 use quorate::saga::{Action, Definition, Epoch, Event, SagaId, Stage, StepId, StepSet};

@@ -9,9 +9,11 @@ use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::Liveness;
 use quorate_check::world::{Action, ActionOf, World};
 
-/// Holds even if no service ever answers.
+/// Holds even if no service ever answers, because calls time out and attempts are limited. It assumes that
+/// crashes stop eventually.
 pub const ENDS_OR_STUCK: &str = "a saga ends, or an operator is notified of a stuck step";
-/// Holds if services answer and the operator retries stuck steps.
+/// Assumes that crashes stop eventually, that services eventually give final answers, and that the operator
+/// keeps retrying stuck steps.
 pub const ENDS: &str = "a saga ends if services answer and the operator retries stuck steps";
 
 impl Liveness<Self> for SagaSpec {
@@ -36,12 +38,13 @@ impl Liveness<Self> for SagaSpec {
     }
 }
 
-/// Neither crashes nor requests.
+/// The actions that may recur for ever under `ENDS_OR_STUCK`: everything except crashes and requests.
 const fn without_crashes_and_requests(action: &ActionOf<SagaSpec>) -> bool {
     !matches!(action, Action::Crash(..) | Action::Request(..))
 }
 
-/// No crashes. Only requests that report a final result, or by which the operator retries a step.
+/// The actions that may recur for ever under `ENDS`: no crashes, and only requests that report a final result
+/// or retry a stuck step.
 const fn with_answers_and_retries(action: &ActionOf<SagaSpec>) -> bool {
     match action {
         Action::Crash(..) => false,

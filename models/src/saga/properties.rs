@@ -1,5 +1,8 @@
-//! Safety properties of orchestrated sagas. They compare the messages and notices of orchestrator and services with the
-//! state that is durable by then.
+//! Safety properties of orchestrated sagas. They compare each message and notice of the orchestrator and the
+//! services with the records that were durable when it was sent.
+//!
+//! Each constant is the name of a property and states its claim. The *premise* that `all` attaches to it
+//! describes the situation in which the claim says something, and the checks must reach that situation.
 
 use quorate::either::{Either, Notice};
 use quorate::ledger::Output;
@@ -16,50 +19,64 @@ use crate::request_id::{RequestKind, parse_request_id};
 use quorate_check::spec::{Event, Observation, Property, ensure};
 use quorate_check::world::World;
 
-/// The record, notice and output types of a node.
+/// A durable record of an orchestrator or a service.
 type RecordOfNodes = RecordOf<Nodes>;
 
-/// Checked by each node on its own state.
+/// `Orchestrator::check` and `Service::check` succeed in every state.
 pub const INVARIANTS: &str = "a node's own invariants";
-/// "Due" is judged by durable records alone.
+/// Only records on disk count. If a step could be called on the strength of a result that a crash then loses,
+/// the orchestrator would not know that it has to undo the step.
 pub const DUE: &str = "a step is called only after all its dependencies are durably done";
-/// Covers steps that are durably done, refused or undone.
+/// A step is not called again once it is durably recorded as done or refused, nor undone again once it is
+/// recorded as undone. No step is called forward during compensation.
 pub const NOT_RETRIED: &str = "a step with a durable outcome is not retried";
-/// Failed attempts are durable, so a restart does not reset the count.
+/// The attempt number of each call equals the step's durable count of failures, and is below its limit. So a
+/// restart does not reset the count.
 pub const ATTEMPT_LIMIT: &str = "the attempt limit of a step holds across restarts";
-/// Steps that never ran, or were refused, need no compensation.
+/// No undo is sent for a step whose dependencies were never done, or that was durably refused.
 pub const EXPOSED: &str = "only steps that may have an effect are undone";
 /// Compensation runs in the reverse order of the dependencies.
 pub const REVERSE_ORDER: &str = "a step is undone only after its dependents are undone or refused";
 /// Once the pivot may have an effect, only its own refusal starts a compensation.
 pub const PIVOT: &str = "nothing is undone past the pivot";
-/// "All": every service reported its step as done.
+/// When a saga is reported as completed, every step has been reported as done by its service, and none as
+/// undone or refused.
 pub const ALL_EFFECTS: &str = "a completed saga has all of its effects";
-/// "None": every step that was ever due is without effect.
+/// When a saga is reported as compensated, every step that may have been called has been reported as undone
+/// or refused.
 pub const NO_EFFECTS: &str = "a compensated saga has none of its effects";
-/// Includes notices repeated after a restart.
+/// A saga is never reported as both completed and compensated, even by a notice that is repeated after a
+/// restart.
 pub const ONE_OUTCOME: &str = "every notice of a saga's end reports the same outcome";
-/// Checked when the notice of acceptance is released.
+/// When `Notice::Accepted` is released, the record of the beginning, the cancellation or the forgetting is on
+/// disk.
 pub const ACCEPTED: &str = "an accepted request is durable";
-/// The orchestrator accepts a cancellation only before the pivot has begun.
+/// The orchestrator must reject a cancellation that comes too late, rather than accept it and complete the
+/// saga anyway.
 pub const CANCELLED: &str = "a saga whose cancellation was accepted does not complete";
-/// The orchestrator's state must stay the same.
+/// The orchestrator ignores an answer to a call that it made before its last restart: its state stays exactly
+/// the same.
 pub const OLD_ANSWERS: &str = "an answer to an earlier epoch changes nothing";
-/// No later log entry may begin it again.
+/// Once a saga is durably forgotten, no call is sent for it, and no log entry begins a saga with the same id.
 pub const FORGOTTEN: &str = "a forgotten saga calls no step and never begins again";
-/// The low watermark never passes a retained saga.
+/// A service rejects a call as being below the low watermark only if the orchestrator has really forgotten
+/// that saga.
 pub const WATERMARK: &str = "a service forgets only sagas that the orchestrator has forgotten";
-/// The application of a service is not asked to do a key that has its effect.
+/// A service does not ask its application to do a step that has already been reported as done.
 pub const ONCE: &str = "an effect happens at most once for each key";
-/// The application of a service is not asked to do a key that is final without effect.
+/// A service does not ask its application to do a step that has been reported as undone or refused, however
+/// late the call arrives.
 pub const TOMBSTONE: &str = "an undone or refused step is not carried out afterwards";
-/// The application of a service is not asked to undo a key that is without effect.
+/// A service does not ask its application to undo a step that has already been reported as undone or refused.
 pub const UNDONE_ONCE: &str = "an effect is undone at most once for each key";
-/// Applies to done, refused and unseen.
+/// A service does not answer `Done` after `Undone` or `Refused`, `Refused` for a step that is done and not
+/// undone, or `Unseen` after any final answer.
 pub const CONSISTENT_ANSWERS: &str = "a service never contradicts its earlier answers";
-/// A service must not answer for its application while the effect is possible.
+/// Once a service has asked its application to do a step, it answers `Undone` only after the application has
+/// confirmed that no effect remains.
 pub const TRUTHFUL_ANSWERS: &str = "a service answers undone or refused only for a step without effect";
-/// Fencing: the service's state must stay the same.
+/// Fencing: once a service has answered a call of some epoch, a call of an earlier epoch leaves its state
+/// exactly the same.
 pub const FENCED: &str = "a call of an outdated epoch changes nothing at a service that answered a later one";
 
 /// All safety properties that apply to this world.
@@ -272,7 +289,8 @@ pub(super) fn observe(
     seen.outputs.iter().try_for_each(|output| heard.check_output(output))
 }
 
-/// Updates the history for an answer of the orchestrator's own node, or a resolution of its operator.
+/// Updates the history for a request to the orchestrator: the answer to a step that runs on its own node, or
+/// an operator's resolution.
 fn observe_request(spec: &SagaSpec, request: &Request<Input>, before: &Nodes, history: &mut History) {
     match request {
         Request::Answer(answer) => observe_answer(*answer, history),
@@ -281,8 +299,9 @@ fn observe_request(spec: &SagaSpec, request: &Request<Input>, before: &Nodes, hi
             history.resolutions += u64::from(limited);
             let Some(past) = history.saga_mut(*saga) else { return };
             if !limited {
-                // The operator waits for the next notice. Otherwise the number of requests before a crash, and so the
-                // number of states, would be infinite.
+                // With unlimited resolutions, let the operator resolve a step only once for each `Stuck`
+                // notice. Otherwise it could send any number of requests before a crash, and the state space
+                // would be infinite.
                 past.stuck.remove(*step);
             }
             let standing = before.left().and_then(|machine| machine.sagas().find(|(id, _)| id == saga));
@@ -298,8 +317,8 @@ fn observe_request(spec: &SagaSpec, request: &Request<Input>, before: &Nodes, hi
     }
 }
 
-/// Updates the history for a report of a service's application. The report is true, whether the service retains it or
-/// not.
+/// Updates the history for a report from a service's application. The report describes what really happened,
+/// so it counts even if the service rejects it or loses it in a crash.
 fn observe_report(request: service::Request, history: &mut History) {
     let key = request.key();
     if let Some(past) = history.saga_mut(key.saga)
@@ -390,7 +409,7 @@ impl OutputCheck<'_, '_> {
         }
     }
 
-    /// The history that was certainly durable when the output left.
+    /// The history of `saga`, with only the records that were certainly durable when the output was sent.
     fn prior(&self, saga: SagaId) -> Option<&SagaHistory> {
         self.prior.as_ref().unwrap_or(self.history).saga(saga)
     }
@@ -426,7 +445,8 @@ impl OutputCheck<'_, '_> {
         Ok(())
     }
 
-    /// Checks that the attempt number of a call follows the durable failed attempts.
+    /// Checks that the attempt number of a call equals the durable count of failed attempts, and is below the
+    /// step's limit.
     fn check_attempt(
         &self,
         call: &Call<Input>,

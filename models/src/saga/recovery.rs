@@ -1,4 +1,6 @@
-//! Crash recovery: a node is compared with what it has called, answered and reported, before any message can expose a loss.
+//! Checks crash recovery directly. Right after a node has recovered, we compare its state with the calls,
+//! answers and notices that it sent before the crash. That finds a lost record even if no later message would
+//! expose it.
 
 use quorate::either::Either;
 use quorate::id::NodeId;
@@ -38,7 +40,9 @@ pub(super) fn observe(
     ensure(holds, PROMISES_SURVIVE)
 }
 
-/// Other properties require that each call and notice follows from the events in `past`. So those events are the promises.
+/// Whether a recovered orchestrator still has all events in `past`, the history of one saga. Other properties
+/// ensure that each call and notice follows from those events, so keeping them means keeping every promise
+/// made before the crash.
 fn orchestrator_agrees(node: &Orchestrator<Input>, past: &SagaHistory) -> bool {
     let Some((_, saga)) = node.sagas().find(|(id, _)| *id == past.saga) else { return past.forgotten };
     !past.forgotten

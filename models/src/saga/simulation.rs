@@ -1,5 +1,6 @@
-//! Deterministic simulation of orchestrated sagas: long runs with random graphs, many sagas at once and services that
-//! fail for a while. After the faults, a probe saga shows whether the system has recovered.
+//! Deterministic simulation of orchestrated sagas: long runs with random graphs, many concurrent sagas, and
+//! services that fail for a while. After the faults have stopped, we begin one more saga, the *probe*, to
+//! check that the system has recovered.
 
 use std::time::Duration;
 

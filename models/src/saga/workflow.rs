@@ -1,4 +1,5 @@
-//! The model of a workflow engine: one node, whose application answers calls in any way and follows a script in any order.
+//! The model of a workflow engine on one node. Its application may answer each call in any way that the world
+//! allows, and sends the commands of a *script*, each at most once and in any order.
 
 // | file | concern |
 // |---|---|
@@ -51,12 +52,14 @@ pub(super) use worlds::add_worlds;
 
 /// The name of the only plan, unless the script names another.
 const NAME: &str = "plan";
-/// The plan whose calls may find a value unreadable, or their result unstorable. [`WorkflowSpec`] is released with public fields
-/// only, so a field for this would break its literals.
+/// A world whose plan has this name also lets calls answer `Unreadable` or `Unstorable`. We use the name as a
+/// switch because [`WorkflowSpec`] has only public fields, so adding one would break the struct literals of
+/// users.
 const BAD_VALUES: &str = "plan with bad values";
 /// The unit of time. Durations are small multiples of it.
 const TICK: Duration = Duration::from_nanos(1);
-/// The result in the answer to a call of an earlier run. Other results are the numbers of their calls.
+/// The result that the application returns when it answers a call from before a restart. Other results are
+/// normally the numbers of their calls, so a saga that stores this one has accepted a stale answer.
 const STALE: u8 = 99;
 
 /// An engine with one plan, and what its application may do.
@@ -92,7 +95,8 @@ pub struct WorkflowSpec {
 }
 
 impl WorkflowSpec {
-    /// The name and the version in the first start of the script. The steps are deployed under them.
+    /// The name and the version in the script's first `Command::Start`. The model deploys `steps` as the plan
+    /// with that name and version.
     fn started_plan(&self) -> Option<(&str, Version)> {
         self.script.iter().find_map(|command| match command {
             Command::Start { name, version, .. } => Some((&**name, *version)),
@@ -104,7 +108,8 @@ impl WorkflowSpec {
         self.started_plan().is_some_and(|(name, _)| name == BAD_VALUES)
     }
 
-    /// The commands of the script that were not sent yet, and each answer to each call.
+    /// The commands that the application may send next: those of the script that it has not sent yet, and
+    /// every allowed answer to every running call.
     fn commands(&self, history: &History) -> Vec<Command> {
         let unsent = self.script.iter().filter(|command| !history.has_sent(command));
         let mut commands: Vec<Command> = unsent.cloned().collect();
@@ -159,7 +164,8 @@ impl Spec for WorkflowSpec {
     fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
         let history = world.history();
         let mut commands = self.commands(history);
-        // Any command may be the first to bring a later time.
+        // Let time advance with any command, not only with a tick, so that a command can arrive after a
+        // deadline that the engine has not noticed yet.
         if history.clock < self.max_time {
             let later = commands.iter().cloned().chain([Command::Tick]);
             requests.extend(later.map(|command| Request { now: WallTime(history.clock + 1), command }));
@@ -183,7 +189,8 @@ impl Spec for WorkflowSpec {
 }
 
 impl WorkflowSpec {
-    /// The properties of the engine, in any spec whose observer calls that of [`History`].
+    /// The safety properties of the engine, and the outcomes that the world must reach. Another spec can use
+    /// them too, as long as its `observe` calls the one of [`History`].
     fn engine_properties<S: Spec<Machine = Engine>>(&self) -> Vec<Property<S>> {
         let ends = [
             Property::sometimes("a workflow is completed", |world| has_end(world, Status::Completed)),
@@ -202,13 +209,13 @@ impl WorkflowSpec {
     }
 }
 
-/// A result of `step` that the conditions of later steps take for true.
+/// A result for `step` that a later step's condition treats as true. `None` if no condition tests `step`.
 fn true_result(steps: &[PlanStep], step: StepId) -> Option<Arc<[u8]>> {
     let mut conditions = steps.iter().filter_map(|later| later.condition.as_ref());
     conditions.find(|condition| condition.step == step)?.true_results.first().cloned()
 }
 
-/// The sagas in the table and in the archive.
+/// All sagas that the engine keeps, including the archived ones.
 fn retained(engine: &Engine) -> impl Iterator<Item = Cow<'_, Workflow>> {
     engine.sagas().map(Cow::Borrowed).chain(engine.archived_sagas().map(Cow::Owned))
 }

@@ -1,4 +1,6 @@
-//! The portfolio of orchestrated sagas: several small worlds, each explored exhaustively.
+//! The worlds of orchestrated sagas. Each is a small configuration that is explored exhaustively, and allows
+//! only the faults and requests that it needs to exercise one part of the protocol. `by_level` gives a bound
+//! for the quick, standard and deep levels of checking.
 
 use quorate::saga::Kind::{Compensatable, Pivot, Retriable};
 
@@ -54,13 +56,17 @@ const WITH_REFUSALS: AllowedRequests = AllowedRequests {
     forgets: false,
 };
 
-/// One saga of this plan, with refusals.
+/// A model that runs one saga of `plan`, in which steps up to the pivot may be refused. The check must reach
+/// each outcome in `expect`.
 fn saga(plan: Plan, expect: &[Expect]) -> SagaSpec {
     SagaSpec { allowed_requests: WITH_REFUSALS, expect: expect.to_vec(), ..SagaSpec::new(vec![plan]) }
 }
 
-/// At quick bounds, one branch may be tried and undone twice, all other steps once. `retries` allows two attempts for
-/// all steps, but no crash.
+/// The basic world: parallel branches that join before a pivot, with crashes. It checks the order of calls
+/// and of compensation, and recovery.
+///
+/// To stay small at the quick level, only one branch gets two attempts, and all other steps one. The world
+/// `retries` gives every step two attempts, but has no crashes below the deep level.
 fn diamond(level: Level) -> (SagaSpec, Limits) {
     let attempts = match level {
         Level::Quick => [(1, 1), (2, 2), (1, 1), (1, 1)],
@@ -73,11 +79,14 @@ fn diamond(level: Level) -> (SagaSpec, Limits) {
     (saga(plan, &[Completed, Compensated, PivotRefused, Stuck]), single_node_limits(2))
 }
 
+/// The diamond with two attempts to do and to undo every step, to check backoff and the limit on attempts.
 fn retries(level: Level) -> (SagaSpec, Limits) {
     let spec = saga(Plan::diamond(), &[Completed, Compensated, PivotRefused, Stuck]);
     (spec, single_node_limits(by_level(level, 0, 0, 2)))
 }
 
+/// The diamond with `OnUnknownOutcome::Probe`, so that a retry first asks the service what became of the
+/// step.
 fn probes(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::diamond().with_probes().with_attempts(1, 1).map_steps(|(at, step)| {
         if at == 1 {
@@ -87,6 +96,7 @@ fn probes(level: Level) -> (SagaSpec, Limits) {
     (saga(plan, &[Completed, Compensated]), single_node_limits(by_level(level, 0, 1, 2)))
 }
 
+/// A cancellation or the deadline may come at any moment, and so races with the start of the pivot.
 fn cancels(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::diamond().with_deadline().with_attempts(1, by_level(level, 1, 2, 2));
     let mut spec = saga(plan, &[Completed, Compensated]);
@@ -94,11 +104,13 @@ fn cancels(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 0, 0, 2)))
 }
 
+/// Checks that the deadline's timer is set again after a crash, for as long as the saga can be compensated.
 fn deadline(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot]).with_deadline().with_attempts(1, 1);
     (saga(plan, &[Completed]), single_node_limits(by_level(level, 1, 2, 3)))
 }
 
+/// One step of each kind, with a single attempt, so that each can get stuck and be resolved by an operator.
 fn operator(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot, Retriable]).with_attempts(1, 1);
     let allowed_requests = AllowedRequests {
@@ -111,6 +123,8 @@ fn operator(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 1, 2, 2)))
 }
 
+/// The application may also answer calls that are no longer current. Such answers must not disturb later
+/// attempts.
 fn stale(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::diamond().with_probes().with_attempts(1, by_level(level, 1, 2, 2));
     let allowed_requests = AllowedRequests { failures: true, stale_answers: true, ..WITH_REFUSALS };
@@ -118,6 +132,8 @@ fn stale(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 0, 0, 2)))
 }
 
+/// Successive restarts deploy a changed definition under the same version, the original again, and then only
+/// a later version. The saga must pause whenever its definition is missing, and resume when it returns.
 fn versions(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Compensatable, Pivot]).with_attempts(1, 1);
     let other = Plan::chain(&[Compensatable, Pivot, Retriable]);
@@ -129,6 +145,7 @@ fn versions(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 2, 3, 3)))
 }
 
+/// Checks that the steps of a subsaga, once expanded, obey the same properties as any others.
 fn subsaga(level: Level) -> (SagaSpec, Limits) {
     let pair = Plan::of(&[(Compensatable, &[]), (Compensatable, &[])]);
     let spec = SagaSpec::of_subsagas(
@@ -140,7 +157,8 @@ fn subsaga(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 1, 1, 2)))
 }
 
-/// A log of two entries: the minimum for one saga at a time.
+/// Limits the log to two entries, the minimum for one saga, so that compaction runs during the saga and races
+/// with crashes.
 fn long_log(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot]).with_attempts(1, by_level(level, 1, 2, 2));
     let spec =
@@ -148,6 +166,8 @@ fn long_log(level: Level) -> (SagaSpec, Limits) {
     (spec, single_node_limits(by_level(level, 2, 2, 3)))
 }
 
+/// Runs the steps on separate `Service` nodes, over a lossy network. An undo can then overtake the call that
+/// it undoes.
 fn services(level: Level) -> (SagaSpec, Limits) {
     let steps: &[(_, &[u8])] = match level {
         Level::Quick => &[(Compensatable, &[]), (Compensatable, &[])],
@@ -157,6 +177,7 @@ fn services(level: Level) -> (SagaSpec, Limits) {
     (saga(plan, &[Completed, Compensated, Tombstone]), Limits::faults(2, 1, by_level(level, 0, 1, 1)))
 }
 
+/// Calls and answers from before an orchestrator's restart stay in the network, to check fencing by epochs.
 pub(crate) fn executors(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot])
         .at_services(1)
@@ -167,6 +188,8 @@ pub(crate) fn executors(level: Level) -> (SagaSpec, Limits) {
     (spec, Limits::faults(2, by_level(level, 1, 2, 2), by_level(level, 1, 1, 1)))
 }
 
+/// Two sagas, so that the calls of the second raise the service's low watermark while late calls of the first
+/// are still in flight.
 fn forgotten(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable]).at_services(1).with_attempts(by_level(level, 1, 1, 2), 1);
     let allowed_requests = AllowedRequests { sagas: 2, forgets: true, cancels: true, ..WITH_REFUSALS };
@@ -174,14 +197,17 @@ fn forgotten(level: Level) -> (SagaSpec, Limits) {
     (spec, Limits::faults(by_level(level, 2, 3, 3), by_level(level, 0, 0, 1), by_level(level, 0, 0, 1)))
 }
 
+/// Liveness on a single node: a saga with one step of each kind ends or is reported as stuck.
 fn settles(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot, Retriable]).with_attempts(1, 1);
     let mut spec = saga(plan, &[]);
-    // Unlimited, as a crash can lose the operator's requests.
+    // The operator may resolve steps without limit. A crash can lose a resolution, so with a limit the saga
+    // could stay stuck merely because the operator has run out of requests.
     (spec.allowed_requests.cancels, spec.allowed_requests.resolutions) = (true, u64::MAX);
     (spec, single_node_limits(by_level(level, 0, 1, 1)))
 }
 
+/// Like `settles`, but the steps run on a separate `Service` node.
 fn settles_services(level: Level) -> (SagaSpec, Limits) {
     let plan = Plan::chain(&[Compensatable, Pivot]).at_services(1).with_attempts(1, 1);
     let mut spec = saga(plan, &[]);

@@ -1,4 +1,4 @@
-//! Fuzz target: a whole world of orchestrated sagas, driven by bytes.
+//! Fuzz target: a whole world of orchestrated sagas, in which the fuzzer's bytes choose each next action.
 
 use arbitrary::{Result as Drawn, Unstructured};
 

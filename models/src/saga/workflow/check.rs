@@ -1,4 +1,4 @@
-//! Checks a user's plan of a saga in a test.
+//! The API with which users model-check the plan of their own saga in a test.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! An engine with the shipped table of calls, as `driver::sagas` runs it. A function may wait for its thread, and outlive its
-//! timeout.
+//! Checks the engine together with the real `CallTable`, as `driver::sagas` combines them. The user's
+//! function for a call may have to wait for a thread, and may keep running after the call has timed out.
 //!
-//! A crash of the engine stands for the loss of a leadership: the process and its functions go on.
+//! In this world, a crash of the engine models a loss of leadership: the process survives, and its functions
+//! keep running.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,10 +25,15 @@ use quorate_check::world::World;
 const EXCLUSIVE: &str = "the functions of a step never overlap";
 const ONE_ANSWER: &str = "a call is answered at most once";
 const NO_LATE_BEGIN: &str = "a function never begins after its call was answered or cancelled";
+/// While a call is unanswered, some function is queued or running. So no call waits for a lock that nobody
+/// will release.
 const NO_IDLE_WAIT: &str = "a call waits only for a function that has not ended";
+/// A call that times out while a function of its step is running counts as failed. One that merely got no
+/// thread is returned as `NotBegun`, which costs no attempt.
 const FREE_WAIT: &str = "a timeout costs an attempt exactly if a function of the step runs";
 
-/// A call without a thread could return to the engine for ever.
+/// How often a call may expire without having got a thread. That costs no attempt, so without a bound it
+/// could repeat for ever.
 const MAX_WITHDRAWN: u8 = 1;
 
 /// A workflow of one step.

@@ -1,7 +1,10 @@
-//! Two shipped gateways with instant disks, one saga whose caller waits for its end, and one change of the leader.
+//! Checks request forwarding. Two nodes run the real `Gateway`, with disks that fsync instantly. A caller at
+//! either node starts one saga and waits for its end, and the leader changes once: by an election, a transfer
+//! or a graceful stop.
 //!
-//! The only step runs at most once. Raft's messages arrive in order, since the worlds of Raft explore the other orders. A message of
-//! forwarding stays in the network, so it may arrive at any time, again, or never.
+//! The saga's only step runs at most once, so a start that is executed twice shows up as a second call.
+//! Raft's messages arrive in order, because the Raft worlds already explore reordering. The gateways' own
+//! messages stay in the network, so each may arrive at any time, several times, or never.
 
 use std::collections::BTreeMap;
 use std::mem::{replace, take};
@@ -28,13 +31,19 @@ use super::on_raft::{ENGINE, ONE_CALL, REPLICAS, raft_member};
 use super::worlds::{Line, PIVOT, chain, command};
 use crate::plain::{Plain, PlainSpec};
 
+/// If the caller gets any error other than `Unknown`, no engine has the saga and its step is never called.
 const REJECTED: &str = "a rejected start never runs";
+/// Once the caller is told that the saga was accepted, every engine has the saga, at least until its step has
+/// returned.
 const ACCEPTED: &str = "each leader has an accepted saga until its end";
 const TRUE_END: &str = "a caller gets one reply, and then the true end of its saga";
+/// Only an election may leave the step stuck with an unknown outcome. A leadership transfer or a graceful
+/// stop must wait for it.
 const GRACEFUL: &str = "a hand-over or a stop interrupts no call that runs at most once";
 const SETTLES: &str = "the caller is answered and its saga settles, once messages arrive";
 
-/// Longer than each timeout of a gateway, and than the retention.
+/// How far `Act::Timeout` advances the clock: past the request timeout, the drain time and the retention
+/// period.
 const LONG: Duration = Duration::from_secs(40);
 const TIMEOUT: Duration = Duration::from_secs(1);
 const ROUNDS_TO_SETTLE: usize = 4;
@@ -43,7 +52,7 @@ type Checked = Result<(), &'static str>;
 
 #[derive(Clone, Debug)]
 pub(super) struct GatewaySpec {
-    /// How often all timeouts pass.
+    /// How many times the world may take `Act::Timeout`.
     timeouts: u8,
 }
 
@@ -58,11 +67,13 @@ pub(super) enum Act {
     Return,
     /// Raft's messages to this node arrive.
     Replicate(NodeId),
-    /// The message of forwarding with this fingerprint arrives.
+    /// The gateway message with this key in `Pair::forwarding` arrives. It stays in the network, and may
+    /// arrive again.
     Deliver(u64),
     Change(Change),
     Timeout,
-    /// The delayed messages are lost, and all further ones arrive.
+    /// Ends the execution with a liveness check: drops the delayed gateway messages, delivers all further
+    /// ones, and requires that the caller is answered and the saga settles.
     Finish,
 }
 
@@ -151,7 +162,8 @@ impl PlainSpec for GatewaySpec {
 fn gateway(node: NodeId) -> Gateway {
     let mut workflow = chain(&[PIVOT], &[]);
     workflow.steps[0].is_at_most_once = true;
-    // The key of a retained saga would hide a start that runs twice.
+    // Use a short retention period. While the engine remembers the saga's key it deduplicates starts, which
+    // would hide a bug that executes a forwarded start twice.
     workflow.retention = Some(TIMEOUT);
     let mut engine = workflow.member(&workflow.steps).expect("the plan is valid");
     engine.me = ENGINE;
@@ -206,7 +218,7 @@ impl Pair {
             Act::Finish => {
                 self.forwarding.clear();
                 self.settle()?;
-                // All runs end in one state.
+                // Reset the state, so that all finished executions merge into one state for the checker.
                 *self = Self::default();
                 Ok(())
             }
@@ -223,7 +235,8 @@ impl Pair {
                 REPLICAS.into_iter().try_for_each(|node| self.take(Act::Replicate(node)))?;
                 take(&mut self.forwarding).into_values().try_for_each(|message| self.deliver(message))?;
             }
-            // A stop does not wait for the end of a saga.
+            // A node that is stopping does not wait for sagas to end, so after a stop the caller may remain
+            // waiting.
             let waits = self.caller == Caller::Waiting && self.change != Some(Change::Stop);
             let is_idle = self.engines().any(|engine| engine.open_sagas() == engine.sagas_needing_operator());
             if is_idle && !waits && self.caller != Caller::Asking {
@@ -279,7 +292,8 @@ impl Pair {
                     _ = self.forwarding.insert(fingerprint(&(to, &message)), (to, message));
                 }
                 Effect::Notify { notice, .. } => notices.push(notice),
-                // No node restarts, so none reads its disk. Timers are acts of the world.
+                // Ignore records and timers. No node restarts, so none reads its disk, and timeouts are
+                // explicit actions of this world.
                 _ => {}
             }
         }
@@ -317,7 +331,8 @@ impl Pair {
         self.was_called && self.running.is_none()
     }
 
-    /// Each commit needs both nodes, so no deposed leader is older than an accepted saga.
+    /// Checks `REJECTED`, `ACCEPTED` and `GRACEFUL`. We can require an accepted saga in every engine, even a
+    /// deposed leader's, because with two nodes both took part in committing it.
     fn check(&self) -> Checked {
         let has_saga = |engine: &Engine| engine.sagas().len() > 0;
         let has_run = self.was_called || self.engines().any(has_saga);

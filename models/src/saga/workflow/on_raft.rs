@@ -1,7 +1,8 @@
-//! The engine on two replicas of Raft, either of which may lead. One of them runs a release without levels.
+//! The engine on two Raft replicas, either of which may lead. One replica is limited to feature level 0, like
+//! an old release, so the leader must never write an archive block.
 //!
-//! The only step is a pivot that runs at most once. So a successor that does not know of a call shows: it repeats the call, or
-//! accepts a cancellation.
+//! The only step is a pivot that runs at most once. That makes it visible if a new leader does not know about
+//! its predecessor's call: it would call the step again, or accept a cancellation.
 
 use std::sync::Arc;
 
@@ -49,7 +50,8 @@ pub(super) struct Applications {
 
 waivers::without_symmetry!(Applications);
 
-/// The log has room for the entries of two leaders, and for a step of the engine under each.
+/// `max_entries` bounds the Raft log. It is large enough for the entries with which two leaders begin their
+/// terms, and for one request to the engine under each.
 pub(super) fn world(level: Level) -> (OnRaftSpec, Limits) {
     let mut workflow = chain(&[PIVOT], &[Line::Start("a", 0), Line::Cancel]);
     workflow.steps[0].is_at_most_once = true;
@@ -106,7 +108,7 @@ impl Spec for OnRaftSpec {
         }
         let Applications { sent, answer, .. } = world.history();
         let answer = answer.iter().filter(|(caller, _)| *caller == node).map(|(_, answer)| answer);
-        // The first leader gets the start, and its successor the cancellation.
+        // Only the first replica is sent the start, and only the second, once it leads, the cancellation.
         let next = self.workflow.script.get(*sent).filter(|_| REPLICAS.get(*sent) == Some(&node));
         let commands = answer.chain(next).cloned();
         requests.extend(commands.map(|command| Request { now: WallTime(0), command }));
@@ -125,7 +127,8 @@ impl Spec for OnRaftSpec {
                 history.answer = Some((seen.node, call.answer(Returned::Done([].into()))));
             }
         }
-        // Each call needs both replicas, so no deposed leader is older than the call.
+        // Once the pivot was called, every engine must have the saga and not be compensating it. That
+        // includes a deposed leader, because with two replicas both took part in committing the call.
         let goes_on = |engine| super::retained(engine).any(|saga| saga.progress.cause.is_none());
         ensure(!history.was_called || seen.after.machine().is_none_or(goes_on), KNOWN_CALL)
     }
@@ -160,7 +163,8 @@ impl Environment<Self> for OnRaftSpec {
         let disk = |node| {
             let mut disk = Image::default();
             for record in raft_member(node).registered_records() {
-                // An invalid record leaves a disk that the first check of the world refuses.
+                // If a record were invalid, the world's first check would reject the resulting disk, so we
+                // can ignore the error here.
                 let _ = disk.apply(record);
             }
             (disk, 0)
@@ -168,7 +172,8 @@ impl Environment<Self> for OnRaftSpec {
         vec![InitialState { disks: REPLICAS.map(disk).into(), ..InitialState::default() }]
     }
 
-    /// The first replica campaigns, and starts its engine. Until then, nothing is lost or late.
+    /// Fixed actions before the search begins: the first replica wins an election and starts its engine, with
+    /// no lost or delayed messages.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         let is_new = world.machines().all(|replica| replica.raft().term().0 == 0);
         let is_next = |action: &&ActionOf<Self>| match action {
@@ -179,7 +184,8 @@ impl Environment<Self> for OnRaftSpec {
         offered.iter().find(is_next).cloned()
     }
 
-    /// Raft's other timers only repeat messages. That of the engine asks for the time, which stands still here.
+    /// Only election timers may fire. Raft's other timers merely retransmit messages. The engine's timer asks
+    /// for the time, which does not advance in this world.
     fn can_expire(&self, _: NodeId, timer: &Timer<()>) -> bool {
         matches!(timer, Timer::Raft(raft::Timer::Election))
     }
@@ -201,7 +207,8 @@ impl ReductionClaims<Self> for OnRaftSpec {
         true
     }
 
-    /// No property reads a disk.
+    /// No property here inspects a disk, so the checker need not explore when the records of a step that
+    /// sends nothing become durable.
     fn flushes_atomically(&self) -> bool {
         true
     }

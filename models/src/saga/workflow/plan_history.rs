@@ -1,4 +1,5 @@
-//! The ghost state of a user's plan: the facts that invariants ask about, and that a compensation removes from the saga.
+//! Ghost state for checking a user's plan. It remembers the facts that the user's invariants may ask about,
+//! because a compensation erases some of them from the saga's own state.
 
 use quorate::saga::workflow::{Entry, Event, Workflow};
 use quorate::saga::{Event as Progress, StepSet};

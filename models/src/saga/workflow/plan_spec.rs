@@ -1,4 +1,5 @@
-//! The world of a user's plan: the engine's properties with the user's invariants, real durations, and traces that name the steps.
+//! The world in which a user's plan is checked. It adds the user's invariants to the engine's properties,
+//! uses the plan's real durations, and names the steps in its traces.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

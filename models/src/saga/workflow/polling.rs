@@ -1,4 +1,6 @@
-//! Steps that answer "not yet", and their wakes. A step may give that answer if the script has a wake for it.
+//! The properties of polling. A step that answers "not yet" begins a *pause*, after which it is called again,
+//! and a *wake* command ends the pause early. In the model, a step may give that answer only if the script
+//! has a wake for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,8 +11,14 @@ use quorate_check::spec::ensure;
 
 use super::WorkflowSpec;
 
+/// Answering "not yet" counts neither as a failed attempt nor as a restart, even if a crash tears the record
+/// of the pause.
 pub(super) const FREE_PAUSE: &str = "a pause leaves a step all its attempts and restarts";
+/// The step is called again as soon as its pause is over, it is woken, or the saga starts to compensate, and
+/// not before.
 pub(super) const PAUSE_ENDS: &str = "a pause lasts until its time, a wake or the compensation";
+/// A wake affects only a pause. It must not trigger a call of a step that is backing off after a failure, or
+/// that is stuck.
 pub(super) const HARMLESS_WAKE: &str = "a wake ends no backoff, and repeats no stuck step";
 
 /// The length of each pause. The policy of the step must allow it.
@@ -23,9 +31,9 @@ type Verdict = Result<(), &'static str>;
 pub(super) struct Polls {
     /// The functions that have answered "not yet". Each does so once, which bounds the world.
     answered: BTreeSet<(StepId, Action)>,
-    /// The pauses of this run that no call has followed yet.
+    /// The steps that have begun a pause since the last crash, and have not been called again yet.
     pauses: BTreeMap<StepId, Pause>,
-    /// The steps that were woken in this run, since their last call began.
+    /// The steps that were woken during their latest call or the pause after it. Cleared by a crash.
     woken: BTreeSet<StepId>,
     /// The steps that may poll, and have answered with a failure.
     failed: BTreeSet<StepId>,
@@ -48,7 +56,7 @@ impl Polls {
         has_wake(spec, step) && !self.answered.contains(&(step, action))
     }
 
-    /// A crash may lose the last answer, or the last wake.
+    /// Forgets the pauses and wakes, because the crash may have lost their records.
     pub(super) fn on_crash(&mut self) {
         self.pauses.clear();
         self.woken.clear();
@@ -74,7 +82,8 @@ impl Polls {
         if let Command::Answer { step, returned: Returned::Failed(_), .. } = *command {
             self.failed.extend(has_wake(spec, step).then_some(step));
         }
-        // This also holds after a crash that has torn the record of a pause.
+        // A step that has only polled must have no failed attempts. We check that at every request, so it
+        // also covers a crash that kept only some events of a pause.
         for (step, _) in &self.answered {
             let may_have_failed = self.failed.contains(step) || is_single(spec, *step);
             ensure(may_have_failed || new.progress.failed_attempts.get(*step) == 0, FREE_PAUSE)?;
@@ -87,7 +96,8 @@ impl Polls {
         for (step, Pause { action, ends_at }) in &self.pauses {
             let has_turned = *action == Action::Do && new.progress.cause.is_some();
             let is_over = has_turned || ends_at <= now || self.woken.contains(step);
-            // Another call may occupy the place of this step.
+            // Even if the pause is over, the step may have to wait: the engine is draining, or another call
+            // may be using the slot that it needs.
             let may_wait = !is_over || is_draining || after.running_calls() > 0;
             ensure(if is_open(step) { may_wait } else { is_over }, PAUSE_ENDS)?;
         }

@@ -1,4 +1,6 @@
-//! The safety properties of a workflow engine. The ghost state is what the application has done and received.
+//! The safety properties of a workflow engine. Each constant is the name of a property and states its claim.
+//! They are checked against ghost state, `History`, which records what the application has really done and
+//! which notices it has received. A *run* is the life of the engine between two crashes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,17 +22,24 @@ const RESULT_STAYS: &str = "a reported result or signal never changes or disappe
 const RESULT_REACHES: &str = "a result reaches later steps and its compensation";
 const ONE_CALL: &str = "calls of a step never overlap, and no step follows its compensation";
 const REVERSE_ORDER: &str = "a step is compensated after those that depend on it, and never behind the pivot";
+/// A completed saga has done every step. A compensated saga has no effect left, except from steps without an
+/// undo. A saga that was given up lists every step that may still have an effect.
 const TRUE_END: &str = "the end of a workflow names every effect that may remain";
 const RESTART_LIMIT: &str = "a step is not called again after max_restarts";
+/// A step never has more restarts than calls. And two *suspects*, steps with so many restarts that they may
+/// be crashing the process, are not called concurrently, unless `PROBATION` has passed.
 const FAIR_RESTARTS: &str = "only running steps count restarts, and suspects run one at a time";
 const ONE_SAGA: &str = "a key names one saga, with one input, during the retention";
 const FRESH_IDS: &str = "the id of a saga is never used again";
+/// A signal that arrives after its step's deadline is not recorded, and a saga is not compensated for a
+/// missing signal that was in fact accepted.
 const ONE_WINNER: &str = "a signal or its deadline wins, never both";
 const ON_TIME: &str = "a wait ends at its recorded time, not earlier, and restarts do not move it";
 const SAME_PLAN: &str = "a saga runs only under the plan with which it began";
 const UNREADABLE_PAUSES: &str = "an unreadable value pauses its saga, and costs no attempt";
 const UNSTORABLE_STICKS: &str = "a step whose result cannot be stored is stuck at once";
 const DRAINED: &str = "no call runs once the engine has drained";
+/// A compensation needs a different key than its step, or the called system would drop it as a duplicate.
 const OWN_KEY: &str = "only a compensation has a call key other than its step's key";
 const AT_MOST_ONCE: &str = "a step that runs at most once is never repeated";
 const CLEAN_STOP: &str = "a graceful stop leaves no call that counts as a restart";
@@ -39,7 +48,8 @@ const ONLY_NEEDED: &str =
 const SKIPPED_HAS_NO_RESULT: &str = "a skipped step has no result";
 const CANCELLABLE: &str = "a saga can be cancelled exactly until its pivot is called";
 
-/// A suspect excludes the others for at least this long.
+/// For at least this long, a running suspect (a step that may be crashing the process) keeps other suspects
+/// from starting.
 const PROBATION: Duration = Duration::from_secs(10);
 
 pub(super) const ALL: [&str; 25] = [
@@ -79,23 +89,26 @@ pub struct History {
     pub(super) clock: u64,
     /// Whether the engine has restarted, and has had no request since.
     pub(super) needs_tick: bool,
-    /// The calls of this run without an answer.
+    /// The calls made since the last restart that the application has not answered.
     pub(super) open: Vec<OpenCall>,
-    /// Those of the previous run.
+    /// The calls that were unanswered at the last crash. The application may still answer them, and the
+    /// engine must ignore that.
     pub(super) stale: Vec<OpenCall>,
     pub(super) polls: Polls,
     has_crashed: bool,
-    /// Whether this run has received [`Command::Drain`].
+    /// Whether the engine has received [`Command::Drain`] since its last restart.
     is_draining: bool,
     /// The time from which that drain no longer waits for calls.
     drain_deadline: Option<WallTime>,
-    /// Whether the previous run had drained, until this one has recovered.
+    /// Whether the engine had reported `Drained` before it crashed. Cleared once we have checked the
+    /// recovered state.
     was_drained: bool,
-    /// Whether this run has notified that it has drained.
+    /// Whether the engine has reported `Drained` since its last restart.
     is_drained: bool,
-    /// Whether the engine has recovered a saga.
+    /// Whether the last recovery found a saga, which then has to continue under `changed_steps`, if the world
+    /// has any.
     is_redeployed: bool,
-    /// One bit for each command of the script.
+    /// One bit for each command of the script, set once it has been sent.
     sent: u64,
     sagas: BTreeMap<SagaId, SagaPast>,
 }
@@ -132,10 +145,11 @@ struct SagaPast {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct StepPast {
-    /// The truth, as the application knows it.
+    /// Whether the step may really have an effect, judging by the calls and answers that the application has
+    /// seen and not by the engine's state.
     may_have_effect: bool,
     reported_result: Option<Arc<[u8]>>,
-    /// Whether a call has returned a result in this run.
+    /// Whether a call of the step has returned a result since the last restart.
     has_returned: bool,
     is_undoing: bool,
     /// The crashes during its calls, in the current direction, since the last retry by an operator or the last pause.
@@ -145,7 +159,7 @@ struct StepPast {
 impl History {
     pub(super) fn has_sent(&self, command: &Command) -> bool {
         match command {
-            // It has no id, and is sent once in each run.
+            // A drain has no request id. The application may send it once after each restart.
             Command::Drain | Command::DrainWithin(_) => self.is_draining,
             _ => command.id().is_some_and(|id| self.sent >> id.0 & 1 == 1),
         }
@@ -202,7 +216,8 @@ impl History {
         Ok(())
     }
 
-    /// Retains only the effect of a step that must never run again.
+    /// For a step that must never run again, clears all ghost state except whether it may have an effect.
+    /// That merges states that differ only in how the step got there.
     pub(super) fn forget_calls(&mut self, saga: SagaId, step: StepId) {
         if let Some(past) = self.step(saga, step) {
             *past =
@@ -243,7 +258,9 @@ impl History {
                     }
                     (Action::Do, Returned::Done(_)) => past.has_returned = true,
                     (_, Returned::NotYet(_)) => past.crashes = 0,
-                    // Only the refusal of a pivot is trusted for earlier calls too.
+                    // A refusal says that this call had no effect. For a pivot, we take it to cover the
+                    // earlier attempts too. For any other step, an earlier attempt may still have had an
+                    // effect.
                     (Action::Do, Returned::Refused(_)) => {
                         past.may_have_effect = call.had_effect && kind(spec, *step) != Some(Kind::Pivot);
                     }
@@ -258,7 +275,8 @@ impl History {
             Command::Resolve { key, step, remedy, .. } => {
                 let saga = before.sagas().find(|saga| saga.key == *key);
                 let stuck = saga.and_then(|saga| Some((saga.id, saga.step_named(step)?)));
-                // The operator's word counts. A request that is refused only weakens the properties for this run.
+                // Take the operator's claim about the step as true. If the engine rejects the request, that
+                // only makes the properties weaker in this execution.
                 let Some(past) = stuck.and_then(|(saga, step)| self.step(saga, step)) else { return };
                 match remedy {
                     Remedy::Retry => past.crashes = 0,
@@ -341,12 +359,14 @@ impl History {
     }
 
     fn may_have_expired(&self, spec: &WorkflowSpec, past: &SagaPast) -> bool {
-        // A crash can swallow the notice of an end.
+        // After a crash, the saga may have ended without the application receiving the notice. Assume the
+        // earliest possible end.
         let ended_at = past.ended_at.or(self.has_crashed.then_some(WallTime(0)));
         ended_at.zip(spec.retention).is_some_and(|(at, retention)| at.after(retention).0 <= self.clock)
     }
 
-    /// Checks a saga that the application receives.
+    /// Checks the state of a saga in a notice against everything that the application has seen before, and
+    /// adds it to the history.
     fn on_report(&mut self, spec: &WorkflowSpec, saga: &Workflow) -> Verdict {
         let mut others = self.sagas.iter().filter(|(id, past)| **id < saga.id && past.key == saga.key);
         ensure(others.all(|(_, past)| self.may_have_expired(spec, past)), ONE_SAGA)?;
@@ -379,7 +399,8 @@ impl History {
         check_expiry(spec, saga)
     }
 
-    /// Everything that was reported survives a crash.
+    /// Checks that a recovered engine has not lost any saga, result, call or end that it reported before the
+    /// crash.
     fn check_recovered(&self, spec: &WorkflowSpec, engine: &Engine) -> Verdict {
         for (id, past) in &self.sagas {
             let Some(saga) = super::retained(engine).find(|saga| saga.id == *id) else {
@@ -402,7 +423,8 @@ impl History {
     }
 }
 
-/// A reported result stays, except for the early signal of a step that was skipped since.
+/// Checks that a result that was once reported is still there. The exception is a signal that arrived early
+/// for a step that has been skipped since, which must be gone.
 fn check_result(spec: &WorkflowSpec, saga: &Workflow, step: StepId, past: &StepPast) -> Verdict {
     let Some(StepState { result, .. }) = saga.step(step) else { return Ok(()) };
     if was_skipped(spec, saga, step) {
@@ -412,7 +434,8 @@ fn check_result(spec: &WorkflowSpec, saga: &Workflow, step: StepId, past: &StepP
     }
 }
 
-/// Without a deadline of its own, a saga expires only because a required signal is missing. Another one may have arrived.
+/// Checks that a saga without a deadline is compensated with `DeadlineExceeded` only if one of its required
+/// signals is missing. Its other signals may have arrived.
 fn check_expiry(spec: &WorkflowSpec, saga: &Workflow) -> Verdict {
     let has_expired = spec.deadline.is_none() && saga.progress.cause == Some(Cause::DeadlineExceeded);
     let misses_signal = |(step, state): (&PlanStep, &StepState)| {
@@ -421,7 +444,8 @@ fn check_expiry(spec: &WorkflowSpec, saga: &Workflow) -> Verdict {
     ensure(!has_expired || spec.steps.iter().zip(&saga.steps).any(misses_signal), ONE_WINNER)
 }
 
-/// An accepted command shows in the saga of its reply.
+/// Checks that the saga in an `Accepted` reply reflects the command: it has the key and input of a start, or
+/// the value of a signal.
 fn check_reply(command: Option<&Command>, saga: &Workflow) -> Verdict {
     match command {
         Some(Command::Start { key, input, .. }) => {
@@ -436,7 +460,8 @@ fn check_reply(command: Option<&Command>, saga: &Workflow) -> Verdict {
     }
 }
 
-/// Compares the sleeps and the waits for signals before and after a request.
+/// Checks `ON_TIME` and `ONE_WINNER`, by comparing each sleep and each wait for a signal before and after a
+/// request.
 fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engine) -> Verdict {
     for new in after.sagas() {
         let Some(old) = before.sagas().find(|old| old.id == new.id) else { continue };
@@ -456,7 +481,7 @@ fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engi
             let has_ended =
                 |saga: &Workflow| saga.progress.done.contains(id) || saga.progress.stuck.contains(id);
             let expires = !has_ended(old) && has_ended(new) || is.error.is_some() && was.error.is_none();
-            // A wait of no length ends in the step in which it begins.
+            // A wait of length zero begins and ends during the same request, so it had no `wakes_at` before.
             ensure(!expires || is.result.is_some() || has_passed || wait.is_zero(), ON_TIME)?;
             if is.wakes_at.is_some() && is.wakes_at != was.wakes_at {
                 ensure(
@@ -469,7 +494,7 @@ fn check_waits(spec: &WorkflowSpec, now: WallTime, before: &Engine, after: &Engi
     Ok(())
 }
 
-/// Compares the sagas before and after a command, for values that cannot be read or stored.
+/// Checks `UNREADABLE_PAUSES` and `UNSTORABLE_STICKS`, by comparing each saga before and after a command.
 fn check_bad_values(command: &Command, before: &Engine, after: &Engine) -> Verdict {
     for new in after.sagas() {
         let Some(old) = before.sagas().find(|old| old.id == new.id) else { continue };
@@ -503,7 +528,8 @@ fn check_bad_values(command: &Command, before: &Engine, after: &Engine) -> Verdi
     Ok(())
 }
 
-/// Compares a saga before and after its cancellation.
+/// Checks that a cancellation starts the compensation if the pivot has not been called, and does not
+/// otherwise.
 fn check_cancel(spec: &WorkflowSpec, command: &Command, before: &Engine, after: &Engine) -> Verdict {
     let Command::Cancel { key, .. } = command else { return Ok(()) };
     let pivot = (0..)
@@ -515,7 +541,8 @@ fn check_cancel(spec: &WorkflowSpec, command: &Command, before: &Engine, after: 
     let (Some((pivot, defined)), Some(old), Some(new)) = (pivot, old, new) else { return Ok(()) };
     let is_in_turn = defined.after.iter().all(|step| old.progress.done.contains(*step));
     let was_called = old.step(pivot).is_some_and(|step| step.calls > 0) || defined.is_imported && is_in_turn;
-    // A saga without its plan refuses the command, and an unreadable input withdraws a call.
+    // Skip the cases in which `calls` does not predict the outcome. A saga whose plan is missing rejects
+    // every cancellation, and a call that could not read its input is counted although it never began.
     if spec.changed_steps.is_some() || spec.has_bad_values() || new.progress.done.contains(pivot) {
         return Ok(());
     }
@@ -529,7 +556,7 @@ pub(super) fn is_harmless(step: &PlanStep) -> bool {
     step.lacks_undo && step.kind == Kind::Compensatable
 }
 
-/// Whether the saga has passed `step`, and its condition did not hold.
+/// Whether `step` has been skipped: the saga has moved past it, and its condition was false.
 pub(super) fn was_skipped(spec: &WorkflowSpec, saga: &Workflow, step: StepId) -> bool {
     saga.progress.done.union(saga.progress.undone).contains(step) && is_skipped(spec, saga, step)
 }
@@ -550,7 +577,7 @@ fn work(spec: &WorkflowSpec, step: StepId) -> Option<Work> {
     spec.steps.get(usize::from(step.0)).map(|step| step.work)
 }
 
-/// A result that appears with an answer is the value of that answer.
+/// Checks that if an answer gives a step its result, the engine stores exactly the value in that answer.
 fn check_stored_result(command: &Command, before: &Engine, after: &Engine) -> Verdict {
     let Command::Answer { saga, step, returned: Returned::Done(value), .. } = command else { return Ok(()) };
     let result = |engine: &Engine| engine.sagas().find(|it| it.id == *saga)?.step(*step)?.result.clone();

@@ -1,6 +1,8 @@
-//! Worlds of lanes, items, conditions and the archive, with the liveness of the engine.
+//! Worlds for the engine's call scheduling (lanes), polling, items, conditions and the archive, and the
+//! liveness properties of the engine.
 //!
-//! Time passes only when the engine asks for it. So a forgotten alarm stops a saga here, as it would under a driver.
+//! In these worlds the application sends a tick only when the engine asks for the time, as a real driver
+//! does. So if the engine forgets to set an alarm, the saga stops, and a liveness check finds that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +30,17 @@ use super::{History, NAME, WorkflowSpec};
 use crate::waivers;
 
 const WITHIN_LIMITS: &str = "a step stays within its concurrency and its rate";
+/// After a restart, the engine rebuilds the plan with one step for each item, so the saga is not paused for
+/// lack of a plan.
 const STORED_PLAN: &str = "a saga continues with the steps for its items";
+/// An archived saga is not also among the engine's other sagas or archived twice, and it is dropped when its
+/// retention period is over.
 const ONE_PLACE: &str = "a saga is in the table or in the archive, and in neither after its retention";
 const SETTLES: &str = "a workflow ends or is stuck, if its calls are answered";
 const ISOLATED: &str = "a step that is never answered holds up no other step";
 
-/// Time passes in this unit, which ends the probation of any suspect.
+/// Time advances in steps of this length. One step is enough to end any suspect's probation (see `lanes.rs`
+/// in the engine).
 const MINUTE: Duration = Duration::from_secs(60);
 /// In a world with a hung service, this step is never answered.
 const HUNG: StepId = StepId(0);
@@ -41,14 +48,15 @@ const HEALTHY: StepId = StepId(1);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SchedulingSpec {
-    /// Its steps are those of a run.
+    /// The underlying model. Its `steps` are already expanded, with one step for each item.
     workflow: WorkflowSpec,
-    /// The steps of the configuration, if they have items.
+    /// If the plan has steps with items, the unexpanded steps to put into the engine's configuration.
     registered: Option<Vec<PlanStep>>,
     sagas_per_block: usize,
     has_hung_service: bool,
     max_minutes: u32,
-    /// Time is bounded. So for a claim of liveness, it passes only while a saga waits for nothing else.
+    /// Whether time advances only while the sagas are waiting for nothing but time. Liveness worlds need
+    /// this, because the clock stops at `max_minutes` and must not run out before a sleep has begun.
     saves_time: bool,
 }
 
@@ -56,12 +64,15 @@ pub(super) struct SchedulingSpec {
 pub(super) struct Application {
     history: History,
     owes_time: bool,
-    /// The calls of steps with a rate, in this minute and in this run.
+    /// The calls of rate-limited steps in the current minute. A crash clears it, because the engine's count
+    /// starts again too.
     recent_calls: Vec<StepId>,
 }
 
 waivers::without_symmetry!(Application);
 
+/// Liveness: a retry behind a rate limit, and then a sleep. The saga can finish only if the engine sets an
+/// alarm for each.
 pub(super) fn settles(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow =
         chain(&[UNDOABLE, (Compensatable, Work::Sleep(MINUTE)), PIVOT], &[Start("a", 0), Cancel]);
@@ -74,7 +85,8 @@ pub(super) fn settles(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
-/// After the crash, the hung call is also a suspect.
+/// Liveness: one step is never answered, and the other step of both sagas must still finish. After the crash,
+/// the hung step is also suspected of causing it, so this checks that its probation ends.
 pub(super) fn hung_service(_: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[UNDOABLE, UNDOABLE], &[Start("a", 0), Start("b", 0)]);
     workflow.steps[1].after.clear();
@@ -91,6 +103,8 @@ pub(super) fn hung_service(_: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
+/// Two sagas compete for a pivot with a concurrency and a rate of 1. Checks both limits, and that a saga can
+/// be cancelled while its pivot is still queued.
 pub(super) fn lanes(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[PIVOT], &[Start("a", 0), Start("b", 0), Cancel]);
     workflow.steps[0].concurrency = Some(1);
@@ -102,6 +116,8 @@ pub(super) fn lanes(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
+/// A step and its compensation may each answer "not yet" or fail, while a wake and a cancellation arrive at
+/// any time.
 pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[UNDOABLE], &[Start("a", 0), Cancel, Wake(0)]);
     workflow.steps[0].policy.max_attempts = 2;
@@ -114,7 +130,9 @@ pub(super) fn polling(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
-/// The pivot has one attempt, so a torn record must not leave a failed one. The step behind it must not get a second call.
+/// A crash may keep only some of the events that record a pause. The pivot has a single attempt, so it would
+/// get stuck if that left a failed attempt behind. The step after it runs at most once, and must not be
+/// called again after answering "not yet".
 pub(super) fn torn_pause(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[PIVOT, (Retriable, Work::Call)], &[Start("a", 0), Wake(0), Wake(1)]);
     workflow.steps[1].is_at_most_once = true;
@@ -125,6 +143,8 @@ pub(super) fn torn_pause(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
+/// Like `lanes`, but another system may have called the pivot, so the saga must not be cancelled even while
+/// the pivot is queued.
 pub(super) fn imported(level: Level) -> (SchedulingSpec, Limits) {
     let (mut spec, _) = lanes(level);
     spec.workflow.steps[0].is_imported = true;
@@ -132,7 +152,8 @@ pub(super) fn imported(level: Level) -> (SchedulingSpec, Limits) {
     (spec, crashes(by_level(level, 0, 1, 2)))
 }
 
-/// A query without an undo decides whether the steps for two items run.
+/// The result of the first step, which has no undo, decides whether a second step runs for each of two items.
+/// Crashes check that recovery rebuilds the expanded plan.
 pub(super) fn items(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[UNDOABLE, UNDOABLE], &[]);
     workflow.steps[0].lacks_undo = true;
@@ -140,7 +161,7 @@ pub(super) fn items(level: Level) -> (SchedulingSpec, Limits) {
     workflow.steps[1].items = Some(ItemOrder::Sequential);
     let registered = workflow.steps.clone();
     let items = vec![2];
-    // An invalid plan leaves no steps, which fails the first check of the world.
+    // If the plan is invalid, `steps` ends up empty, and the world's first check reports the error.
     let run = Plan::new(NAME, Version(1), None, registered.clone())
         .ok()
         .and_then(|plan| plan.with_items(&items).ok());
@@ -154,6 +175,8 @@ pub(super) fn items(level: Level) -> (SchedulingSpec, Limits) {
     )
 }
 
+/// Each saga moves to the archive as soon as it ends, and a crash may interrupt the move. Its key must stay
+/// taken until the retention period is over.
 pub(super) fn archive(level: Level) -> (SchedulingSpec, Limits) {
     let mut workflow = chain(&[PIVOT], &[Start("a", 0), Start("a", 1), Cancel]);
     workflow.retention = Some(MINUTE);
@@ -186,7 +209,8 @@ impl Spec for SchedulingSpec {
     }
 
     fn requests(&self, world: &World<Self>, _: NodeId, requests: &mut Vec<Request>) {
-        // The other worlds explore requests that overtake the disk.
+        // Send requests only when all records are durable, to keep the state space small. The other worlds
+        // cover requests that arrive before an fsync.
         if world.nodes().iter().any(|node| node.ledger.has_pending()) {
             return;
         }
@@ -196,7 +220,8 @@ impl Spec for SchedulingSpec {
             !(self.has_hung_service && matches!(command, Command::Answer { step: HUNG, .. }))
         });
         let is_answer_due = commands.iter().any(|command| matches!(command, Command::Answer { .. }));
-        // An application need not report these, so no claim of liveness relies on them.
+        // `Command::Begun` is optional for applications. So leave it out in liveness worlds, whose claims
+        // must hold without it.
         if !self.saves_time {
             commands.extend(history.open.iter().map(OpenCall::begun));
         }
@@ -239,7 +264,8 @@ impl Spec for SchedulingSpec {
                 _ => {}
             }
         }
-        // The outputs of a crash have left before it.
+        // Clear the count only after the loop above, because the calls among a crash's outputs were sent
+        // before the crash.
         if matches!(seen.event, Event::Crashed) {
             application.recent_calls.clear();
         }
@@ -268,7 +294,8 @@ impl SchedulingSpec {
             let calls = engine.sagas().filter_map(|saga| saga.step(id)?.running).count();
             ensure(step.concurrency.is_none_or(|limit| calls <= limit), WITHIN_LIMITS)?;
         }
-        // A saga that needs an operator without being stuck has lost its plan.
+        // A saga that needs an operator but is not stuck must be paused. In these worlds that can only mean
+        // that the engine failed to rebuild its plan.
         let stuck = engine.sagas().filter(|saga| saga.status(true) == Status::Stuck).count();
         ensure(engine.sagas_needing_operator() == stuck, STORED_PLAN)?;
         for archived in engine.archived_sagas() {
@@ -303,7 +330,8 @@ impl Liveness<Self> for SchedulingSpec {
         }]
     }
 
-    /// The duties of the application: it answers calls, and requests for the time.
+    /// Assumes that the application does its duty: it eventually answers each call, and sends a tick when the
+    /// engine asks for the time. These are the commands without a request id.
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Request(_, request, _) if request.command.id().is_none() => Fairness::Strong,

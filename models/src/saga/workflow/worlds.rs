@@ -1,4 +1,5 @@
-//! The worlds of the workflow engine. All have crashes at any point between two records.
+//! The worlds of the workflow engine. Each is a small plan with a script of commands, and exercises one
+//! feature. Where a world allows crashes, they may happen between any two records.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{BAD_VALUES, NAME, TICK, WorkflowSpec, on_raft, scheduling, wrong_clo
 use quorate_check::check::{Level, Protocol, by_level};
 use quorate_check::world::Limits;
 
-/// Adds the worlds to those of orchestrators.
+/// Adds the workflow worlds to `protocol`, which already has the worlds of orchestrators.
 #[cfg_attr(fuzzing, inline)]
 pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
     #[cfg(feature = "saga")]
@@ -58,7 +59,7 @@ pub(in crate::saga) fn add_worlds(protocol: Protocol) -> Protocol {
         .standard("workflow", "a workflow with all faults and a log that retains its events", general)
 }
 
-/// What a script can hold. Steps are named by their positions.
+/// A shorthand for one command of a script. It refers to steps by their position in the plan.
 #[derive(Clone, Debug)]
 pub(super) enum Line {
     Start(&'static str, u8),
@@ -70,7 +71,8 @@ pub(super) enum Line {
 
 use Line::{Cancel, Resolve, Signal, Start, Wake};
 
-/// A chain of steps with one attempt each and no backoff, and a script about the saga `a`.
+/// A model whose steps run one after another, each with one attempt and no backoff. All commands of `script`
+/// except `Start` address the saga with the key `a`.
 pub(super) fn chain(steps: &[(Kind, Work)], script: &[Line]) -> WorkflowSpec {
     let steps = (0_u8..).zip(steps).map(|(at, (kind, work))| {
         let after = at.checked_sub(1).map(StepId).into_iter().collect();
@@ -116,6 +118,8 @@ pub(super) fn crashes(crashes: u64) -> Limits {
 pub(super) const UNDOABLE: (Kind, Work) = (Compensatable, Work::Call);
 pub(super) const PIVOT: (Kind, Work) = (Pivot, Work::Call);
 
+/// Checks that a result, once reported, survives crashes and reaches later steps and the compensation, and
+/// that an answer from before a restart is ignored.
 pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel]);
     spec.steps.iter_mut().take(1).for_each(|step| step.policy.max_attempts = 2);
@@ -126,12 +130,16 @@ pub(crate) fn results(level: Level) -> (WorkflowSpec, Limits) {
     )
 }
 
+/// Runs the engine with the real `CallTable`. The step has two attempts, so a retry can meet a function that
+/// has timed out but is still running.
 fn functions(level: Level) -> (FunctionsSpec, Limits) {
     let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
     spec.steps.iter_mut().for_each(|step| step.policy.max_attempts = 2);
     (FunctionsSpec(spec), crashes(by_level(level, 1, 2, 3)))
 }
 
+/// Starts the same key with two different inputs. The second must conflict during the retention period, and
+/// get a fresh id after it.
 fn keys(level: Level) -> (WorkflowSpec, Limits) {
     let spec = chain(&[PIVOT], &[Start("a", 0), Start("a", 1)]);
     let (retention, max_time) = (Some(TICK), by_level(level, 1, 2, 3));
@@ -139,6 +147,8 @@ fn keys(level: Level) -> (WorkflowSpec, Limits) {
     (spec, crashes(by_level(level, 1, 2, 2)))
 }
 
+/// Two parallel steps and enough crashes to reach `max_restarts`, to check that limit and that steps
+/// suspected of crashing run one at a time.
 fn restarts(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, UNDOABLE], &[Start("a", 0)]);
     spec.steps.iter_mut().for_each(|step| step.after.clear());
@@ -148,6 +158,8 @@ fn restarts(level: Level) -> (WorkflowSpec, Limits) {
     )
 }
 
+/// Two different signals race with each other and with their deadline. Exactly one of the three may win, and
+/// crashes must not move the end of a wait.
 fn signals(level: Level) -> (WorkflowSpec, Limits) {
     let steps = [(Compensatable, Work::Sleep(TICK)), (Compensatable, Work::Signal(TICK))];
     let spec = chain(&steps, &[Start("a", 0), Signal(1, 1), Signal(1, 2)]);
@@ -155,7 +167,9 @@ fn signals(level: Level) -> (WorkflowSpec, Limits) {
     (spec, crashes(by_level(level, 1, 2, 3)))
 }
 
-/// A query decides whether the saga waits for a signal, and the signal decides whether the pivot runs.
+/// The first step's result decides whether the saga waits for a signal, and the signal decides whether the
+/// pivot runs. If the wait is skipped, a signal that arrived early must be discarded, and must not make the
+/// pivot run.
 fn skipped_signal(level: Level) -> (WorkflowSpec, Limits) {
     const TRUE: u8 = u8::MAX;
     let only_if = |step| Some(StepCondition::new(StepId(step), vec![[TRUE].into()]));
@@ -168,6 +182,7 @@ fn skipped_signal(level: Level) -> (WorkflowSpec, Limits) {
     (spec, crashes(by_level(level, 1, 2, 3)))
 }
 
+/// Any step may get stuck and be given up. The end of the saga must still name every effect that may remain.
 fn giving_up(level: Level) -> (WorkflowSpec, Limits) {
     let script =
         [Start("a", 0), Resolve(0, Remedy::GiveUp), Resolve(1, Remedy::GiveUp), Resolve(2, Remedy::GiveUp)];
@@ -175,6 +190,8 @@ fn giving_up(level: Level) -> (WorkflowSpec, Limits) {
     (WorkflowSpec { failures: true, expect: [true; 3], ..spec }, crashes(by_level(level, 0, 1, 2)))
 }
 
+/// A restart deploys a plan with the same name, version and shape, but a renamed step. The saga must pause
+/// and not run under it.
 fn changed_plan(level: Level) -> (WorkflowSpec, Limits) {
     let spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0), Cancel, Resolve(1, Remedy::GiveUp)]);
     let mut changed = spec.steps.clone();
@@ -183,6 +200,8 @@ fn changed_plan(level: Level) -> (WorkflowSpec, Limits) {
     (spec, crashes(by_level(level, 1, 2, 2)))
 }
 
+/// Calls may answer `Unreadable` or `Unstorable`. Neither may cost an attempt, and the operator may retry or
+/// give up.
 fn bad_values(level: Level) -> (WorkflowSpec, Limits) {
     let script = [Start("a", 0), Cancel, Resolve(0, Remedy::GiveUp), Resolve(0, Remedy::Retry)];
     let mut spec = WorkflowSpec { expect: [true; 3], ..chain(&[UNDOABLE], &script) };
@@ -192,12 +211,16 @@ fn bad_values(level: Level) -> (WorkflowSpec, Limits) {
     (spec, crashes(by_level(level, 1, 2, 3)))
 }
 
+/// A drain may begin at any time. The engine must not report `Drained` while a call is running, nor make a
+/// call afterwards.
 fn drain(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE, PIVOT], &[Start("a", 0)]);
     spec.script.push(Command::Drain);
     (WorkflowSpec { expect: [true, false, false], ..spec }, crashes(by_level(level, 0, 1, 2)))
 }
 
+/// The policy allows a second attempt, but the step is marked at-most-once. Neither a failure, a crash nor a
+/// drain that times out may lead to a second call.
 fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
     let mut spec = chain(&[UNDOABLE], &[Start("a", 0)]);
     spec.steps[0].is_at_most_once = true;
@@ -206,6 +229,8 @@ fn at_most_once(level: Level) -> (WorkflowSpec, Limits) {
     (WorkflowSpec { failures: true, expect: [true, true, false], ..spec }, crashes(by_level(level, 1, 2, 3)))
 }
 
+/// Combines failures, refusals, a deadline, a signal and an operator. The log keeps its events, so recovery
+/// has to replay them.
 fn general(level: Level) -> (WorkflowSpec, Limits) {
     let steps = [UNDOABLE, PIVOT, (Retriable, Work::Signal(TICK))];
     let script = [Start("a", 0), Signal(2, 1), Resolve(1, Remedy::Retry), Resolve(2, Remedy::GiveUp)];

@@ -1,4 +1,6 @@
-//! A wall clock that is set back by a year, and perhaps forward again, during a sleep and a backoff.
+//! A world in which the wall clock is set back by a year, and perhaps forward again, during a sleep and a
+//! backoff. The ghost state tracks the time that has really passed, to check that the sleep does not end
+//! early and that neither wait lasts a year.
 
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ use super::worlds::{Line, UNDOABLE, chain, crashes};
 use crate::waivers;
 
 const NOT_EARLY: &str = "a clock that is set back ends no sleep early";
+/// Once the full length of the sleep has passed without a jump of the clock or a crash, the sleep is over and
+/// the failed step has been retried.
 const NOT_STRANDED: &str = "a clock that is set back strands no sleep and no retry";
 
 const UNIT_NS: u64 = 600_000_000_000;
@@ -31,10 +35,10 @@ pub(super) struct WrongClockSpec(WorkflowSpec);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct TrueTime {
-    /// The units since the start of the saga.
+    /// The time that has really passed since the start of the saga, in multiples of `UNIT_NS`.
     elapsed: u64,
     is_set_back: bool,
-    /// The time of the first request after the last jump or restart.
+    /// The value of `elapsed` at the first request after the last jump of the clock or restart.
     calm_since: Option<u64>,
 }
 
@@ -69,7 +73,8 @@ impl Spec for WrongClockSpec {
         if world.nodes().iter().any(|node| node.ledger.has_pending()) {
             return;
         }
-        // The sleep and the backoff begin before the first jump.
+        // Start the saga, and below fail its call, while the clock is still a year ahead. So the sleep and
+        // the backoff are recorded with times that later lie in the future.
         let now = WallTime(YEAR_NS);
         let mut sagas = world.machines().flat_map(Engine::sagas);
         let Some(saga) = sagas.find(|saga| saga.step(SLEEP).is_some_and(|sleep| sleep.wakes_at.is_some()))
