@@ -62,7 +62,9 @@ fn has_promises(spec: &ChoreographySpec, seen: &Observed<'_>, past: &SagaHistory
         && (!has_reported_end || seen.after.end(past.saga) == past.end)
 }
 
-/// The timer of a deadline is set only once in each run. So after its expiry only a cancellation satisfies this check.
+/// Checks the initiator's deadline timer. It is set only when the saga begins or the node starts, and must be
+/// running for as long as a cancellation could take effect. So once it has expired in that period, the check
+/// passes only if a cancellation was requested or the compensation has started.
 fn check_deadlines(spec: &ChoreographySpec, seen: &Observed<'_>) -> Result<(), &'static str> {
     if matches!(seen.event, Event::Crashed | Event::Recovered) {
         return Ok(());

@@ -107,8 +107,8 @@ pub struct Gateway {
     /// For each step, when we last gave up the leadership because the step kept failing, and how long to wait
     /// before doing so again. A success of the step on this node removes the entry.
     yields: BTreeMap<handover::Callee, handover::LastYield>,
-    /// Set when a transfer was abandoned because a running call did not finish in time. Until this time, a
-    /// transfer for a failing step does not wait for running calls again (see `yield_wait`).
+    /// Set when we abandon a transfer for a failing step because an at-most-once call has not finished in
+    /// time. Until this time, such a transfer does not wait for running calls again (see `yield_wait`).
     waits_again_at: Time,
     survival: survival::Survival,
     /// Whether `tick_engine` could not send its tick, because the replica was busy or we had no clock

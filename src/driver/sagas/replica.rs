@@ -255,9 +255,10 @@ impl ReplicaRouter {
             // Only count and report the saga. On a replica, waiting callers are answered by the gateway's
             // `WaitEnded`, and a stop is finished by its `Stopped`.
             on_raft::Notice::Inner(Notice::Settled(saga)) => router.announce(saga),
-            // The engine has drained, so cancel the calls that it has stopped waiting for. If the leadership
-            // transfer then fails, it calls those steps again, and the old functions would still hold the
-            // steps' locks.
+            // The engine has drained, so cancel the calls that it has stopped waiting for. If a leadership
+            // transfer then fails, the engine calls those steps again, and the new calls would have to wait
+            // for the old functions. This aborts the asynchronous ones; a blocking function keeps its step's
+            // lock until it returns.
             on_raft::Notice::Inner(Notice::Drained) => router.workers.cancel_all(),
             on_raft::Notice::Inner(notice) if self.leaderships > 0 => {
                 router.requests.catalog.raise_format(Format::Postcard);
@@ -284,8 +285,8 @@ impl ReplicaRouter {
             on_raft::Notice::NotRegistered { peer, reason } => {
                 self.excluded = Some(Error::NotRegistered { peer, reason });
             }
-            // We know a leader now, so we take part in the group after all. The replica that rejected us must
-            // have been the misconfigured one.
+            // We know a leader now, so we take part in the group after all. The replica that rejected us was
+            // the one at fault, and an operator has corrected it.
             on_raft::Notice::LeaderChanged { leader: Some(_), .. } => self.excluded = None,
             on_raft::Notice::UnreadableRecord => {
                 event!(warn, "a record of the engine does not read back as written");

@@ -44,7 +44,7 @@ struct State {
     /// the end of startup.
     node: Option<Weak<Node>>,
     /// The calls that arrived before `node` was set, because the event loop resumes sagas while startup is
-    /// still in progress. `attach` starts them.
+    /// still in progress. There is at most one for each step of a saga. `attach` starts them.
     early_calls: Vec<Call>,
     /// Abort handles for the asynchronous functions of unanswered calls. Aborting may drop the future on the
     /// spot, and its `Turn` locks this state, so release the lock first.
@@ -243,8 +243,8 @@ impl Workers {
 }
 
 /// A guard for the step's lock in the `CallTable`, held while the function is queued or running. Dropping it,
-/// even if the function never ran, releases the lock, and either answers the call or starts the next call for
-/// that step.
+/// even if the function never ran, passes the lock to a later call that waits for it. If there is none, it
+/// releases the lock and normally answers the call (see `CallTable::end`).
 struct Turn {
     workers: Arc<Workers>,
     call: Call,

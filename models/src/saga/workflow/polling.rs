@@ -11,8 +11,8 @@ use quorate_check::spec::ensure;
 
 use super::WorkflowSpec;
 
-/// Answering "not yet" counts neither as a failed attempt nor as a restart, even if a crash tears the record
-/// of the pause.
+/// Answering "not yet" counts neither as a failed attempt nor as a restart. A crash that tears the record of
+/// the pause may cost a restart, but still no attempt.
 pub(super) const FREE_PAUSE: &str = "a pause leaves a step all its attempts and restarts";
 /// The step is called again as soon as its pause is over, it is woken, or the saga starts to compensate, and
 /// not before.

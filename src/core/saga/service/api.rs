@@ -86,7 +86,9 @@ pub enum Notice<D> {
         /// The reason.
         reason: Refusal,
     },
-    /// A peer sent an invalid or outdated message. It was dropped; the state is unchanged.
+    /// A peer sent an invalid or outdated message. It was dropped, and no key has changed. The state is
+    /// unchanged, with one exception: if a call that is rejected with `Rejection::Forgotten` has a later
+    /// epoch, the service still records that epoch for its orchestrator.
     Rejected {
         /// The peer.
         from: NodeId,

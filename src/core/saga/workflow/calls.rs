@@ -104,7 +104,7 @@ impl CallTable {
             (Some(_), Some(result)) => AfterCall::Answer(result),
             // The function was dropped during a graceful stop, probably because the process is shutting down
             // its async runtime. Don't answer `Failed`, which could use up the step's attempts during a
-            // deployment.
+            // deployment. If the process exits with the call unanswered, it counts as a restart instead.
             (Some(_), None) if self.is_draining => AfterCall::Nothing,
             (Some(_), None) => {
                 AfterCall::Answer(Returned::Failed("the runtime has stopped, or lacks a thread".into()))

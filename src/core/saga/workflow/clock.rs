@@ -27,6 +27,8 @@ pub(super) struct Clock {
     set_back: Option<SetBack>,
 }
 
+/// Remembers that the clock was set back, until it has almost caught up with the old reading `from`. Periods
+/// that appear to begin in the future are counted from `to`, the first reading after the latest jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct SetBack {
     from: WallTime,
@@ -41,6 +43,8 @@ impl Clock {
         self.now = now;
         let is_set_back = self.is_ahead(before, Duration::ZERO);
         self.latest = if is_set_back { now } else { before.max(now) };
+        // If the clock jumps forward after it was set back, move `to` along with it. Otherwise the jump would
+        // count as time that has passed, and the periods that we count from `to` would end early.
         if is_set_back || now > before.after(JUMP) {
             let from = self.set_back.map_or(before, |earlier| earlier.from.max(before));
             self.set_back = Some(SetBack { from, to: now });

@@ -90,8 +90,8 @@ impl Workflow {
         self.progress.steps_to_call(&plan.definition).iter().filter_map(move |id| {
             let step = self.step(id)?;
             let defined = plan.step(id)?;
-            // Check for a running call first. Even during compensation we wait for its answer, so that an
-            // undo never overlaps with its step and receives the step's result.
+            // Check for a running call first, and wait for its answer even during compensation. Otherwise the
+            // undo could overlap with the step, and would not receive the step's result.
             let due = if step.running.is_some() {
                 Due::Answer
             } else if self.progress.cause.is_some() && (!step.may_have_effect || defined.lacks_undo) {

@@ -46,7 +46,8 @@ impl Engine {
     }
 
     /// Sets the feature level that all replicas support. A saga may be paused because the old level could not
-    /// store or represent one of its results, so we unpause all sagas and make them due at the next request.
+    /// store or represent one of its results, so we resume every paused saga and make it due at the next
+    /// request.
     #[cfg(all(feature = "raft", feature = "wire"))]
     pub(crate) fn change_level(&mut self, level: u8) {
         self.level = level;

@@ -357,8 +357,9 @@ impl Lane {
         self.calls < self.concurrency.unwrap_or(share) && self.opens_at().is_none_or(|at| at <= now)
     }
 
-    /// The earliest time at which the rate limit allows another call. `None` if the limit is not reached. If
-    /// it is taken up by calls that have not begun yet, we cannot know that time, and return the maximum.
+    /// The earliest time at which the rate limit allows another call, which may be in the past. `None` if the
+    /// lane has no rate limit, or has made fewer than `rate.calls` calls. If the limit is used up by calls
+    /// that have not begun yet, we cannot know that time, and return the maximum.
     fn opens_at(&self) -> Option<WallTime> {
         let rate = self.rate?;
         let counted = self.recent.len() + self.undated.len();

@@ -291,9 +291,9 @@ impl Gateway {
 
     fn successor(&self, callee: Callee, now: Time) -> Option<NodeId> {
         let raft = self.replica().raft();
-        // Don't transfer while the backoff for this step is running. The exception is the shorter pause of
-        // `self.yielding` right after a transfer: `target` then returns a node only if that transfer failed
-        // and other nodes remain to be tried.
+        // Don't transfer while the backoff for this step is running, unless we are still within the fixed
+        // `PAUSE` after our last transfer. During that pause `target` returns a node only if the transfer
+        // failed and other nodes remain to be tried.
         if self.yields.get(&callee).is_some_and(|last| now < last.paused_until)
             && !self.yielding.has_yielded(now)
         {
