@@ -39,7 +39,8 @@ impl DotRange {
         1 <= self.first && self.first <= self.last
     }
 
-    /// Whether the events of `next` overlap this run or follow it without a gap. `next` starts no earlier.
+    /// Whether `next` overlaps this range or follows it without a gap, so that the two can be merged. `next`
+    /// must not start before this range.
     #[inline]
     fn reaches(&self, next: &Self) -> bool {
         self.actor == next.actor && next.first <= self.last.saturating_add(1)
@@ -110,7 +111,8 @@ impl CausalContext {
         let runs = self.runs.as_slice();
         let mut next = 0;
         other.runs.iter().all(|run| {
-            // Two replicas share most runs, which need no search.
+            // Fast path: two replicas usually have mostly identical ranges, so try our next range before a
+            // binary search.
             if runs.get(next) == Some(run) {
                 next += 1;
                 return true;
@@ -138,7 +140,7 @@ impl CausalContext {
     }
 
     fn merge_run(&mut self, mut run: DotRange) {
-        // Ascending runs need no search.
+        // Fast path: a range that comes after all existing ones can be appended without a search.
         if self.runs.last().is_some_and(|last| last.start() < run.start() && !last.reaches(&run)) {
             return self.runs.push(run);
         }
@@ -170,7 +172,8 @@ impl CausalContext {
         }
     }
 
-    /// The number of an actor's last event, if `next` follows it directly. Raise it to add the next events.
+    /// If `next` directly follows the last event that we have of its actor, returns a reference to that
+    /// event's sequence number. The caller can raise it to add further events without a second search.
     #[inline]
     pub(crate) fn end_before(&mut self, next: Dot) -> Option<&mut u64> {
         let runs = self.runs.as_mut_slice();
@@ -187,7 +190,8 @@ impl CausalContext {
     /// Adds all events of `other`.
     #[inline]
     pub fn union(&mut self, other: &Self) {
-        // Inserting moves later runs, so it suits a small set only.
+        // Each `insert_run` may shift the later ranges, so use it only for a few. Otherwise merge the two
+        // sorted lists.
         if other.runs.len() <= 4 {
             return other.runs.iter().for_each(|run| self.insert_run(*run));
         }
@@ -238,7 +242,8 @@ impl CausalContext {
         let cuts = other.runs.as_slice();
         let mut next = 0;
         for run in &self.runs {
-            // Two replicas share most runs, which need no search.
+            // Fast path: two replicas usually have mostly identical ranges, so try the next range of `other`
+            // before a binary search.
             if cuts.get(next) == Some(run) {
                 next += 1;
                 continue;
@@ -256,7 +261,7 @@ impl CausalContext {
                 if cut.first > run.first {
                     rest.runs.push(DotRange { last: cut.first - 1, ..run });
                 }
-                // Past the end, the run becomes empty.
+                // If `cut` covers the rest of `run`, mark `run` as empty by setting `first` to 0.
                 let Some(first) = cut.last.checked_add(1).filter(|first| *first <= run.last) else {
                     run.first = 0;
                     break;
@@ -280,7 +285,7 @@ impl From<DotRange> for CausalContext {
 
 impl FromIterator<Dot> for CausalContext {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
-        // In ascending order, no insertion moves a run.
+        // Sort first, so that each insertion appends instead of shifting later ranges.
         let mut dots: Vec<Dot> = dots.into_iter().collect();
         dots.sort_unstable();
         let mut context = Self::default();
@@ -291,7 +296,8 @@ impl FromIterator<Dot> for CausalContext {
 
 #[cfg(feature = "serde")]
 impl CausalContext {
-    /// Requires that the runs are sorted and maximal, so that equal sets have equal bytes.
+    /// Validates decoded ranges. They must be sorted, and must neither overlap nor touch, so that each set
+    /// has only one encoding.
     pub(crate) fn checked(runs: SmallVec<[DotRange; 1]>) -> Result<Self, &'static str> {
         let apart = |pair: &[DotRange]| match pair {
             [a, b] => a.start() < b.start() && !a.reaches(b),

@@ -1,7 +1,9 @@
 //! Serialization of causal contexts.
 //!
-//! JavaScript and many JSON tools round integers above 2^53. A rounded epoch names another actor, whose changes would count a second
-//! time. So in text formats, a context with such a number has one more field, which shows whether numbers were rounded.
+//! JavaScript and many JSON tools round integers above 2^53. A rounded epoch would name a different actor,
+//! whose changes would then count a second time. So in text formats, a context that contains such a number
+//! gets an extra field, `precision`, with a known value that does not survive rounding. If that field comes
+//! back changed, we reject the input.
 
 use serde::de::{Deserializer, Error};
 use serde::{Deserialize, Serialize, Serializer};

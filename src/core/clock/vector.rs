@@ -12,7 +12,7 @@ use super::{Actor, CausalContext, Dot};
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct VectorClock {
-    /// Every run begins at 1.
+    /// Has no gaps: each actor's range of events starts at 1.
     known: CausalContext,
 }
 

@@ -1,4 +1,5 @@
-//! States and deltas made from arbitrary bytes, for fuzzing. All of them are reachable: replicas produced them step by step.
+//! Generates states and deltas from arbitrary bytes, for fuzzing. Every generated value is one that can
+//! really occur, because we produce it by simulating replicas step by step.
 
 use alloc::vec::Vec;
 
@@ -9,7 +10,7 @@ use super::{Crdt, Delta, DotStore, ListOp, Patch, Replica};
 use crate::clock::Epoch;
 use crate::id::NodeId;
 
-/// The most steps of the replicas.
+/// The limit on the number of changes and joins in one simulation.
 const MAX_STEPS: usize = 16;
 
 /// Lets three replicas make changes, and exchange some of them. Returns the state of one, and all deltas.
@@ -38,7 +39,7 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Crdt<S> {
     }
 }
 
-/// Indices are small, so that most operations are accepted.
+/// Generates only small indices, so that most operations are in range.
 impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for ListOp<T> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let (from, to) = (u.int_in_range(0..=3)?, u.int_in_range(0..=3)?);
@@ -54,7 +55,7 @@ impl<'a, T: Arbitrary<'a>> Arbitrary<'a> for ListOp<T> {
     }
 }
 
-/// A group of some deltas.
+/// Generates a delta by joining a random subset of the simulated deltas.
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Delta<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let mut group = Self::default();
@@ -67,7 +68,7 @@ impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Delta<S> {
     }
 }
 
-/// What a replica with some events of the state lacks of it.
+/// Generates the patch from a simulated state to a replica that has a random subset of the deltas.
 impl<'a, S: DotStore<Op: Arbitrary<'a>>> Arbitrary<'a> for Patch<S> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let (state, deltas) = replicate::<S>(u)?;

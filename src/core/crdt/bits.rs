@@ -1,4 +1,4 @@
-//! A set of small numbers in one word.
+//! A bit set of the numbers 0 to 63, in a single `u64`.
 
 /// A set of numbers below [`CAPACITY`](Self::CAPACITY). Each number that is passed in must be below it too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -10,19 +10,20 @@ impl Bits {
     pub(super) const CAPACITY: u32 = u64::BITS;
     pub(super) const NONE: Self = Self(0);
 
-    /// `count` consecutive numbers from `first` on, as far as they fit.
+    /// The set of `count` consecutive numbers starting at `first`. Numbers above 63 are cut off.
     #[inline]
     pub(super) const fn consecutive(first: u32, count: u32) -> Self {
         Self(!u64::MAX.unbounded_shl(count) << first)
     }
 
-    /// `count` numbers from `first` on, in steps of two, as far as they fit.
+    /// The set of `count` numbers `first`, `first + 2`, and so on. Numbers above 63 are cut off.
     #[inline]
     pub(super) const fn alternating(first: u32, count: u32) -> Self {
         Self(Self::consecutive(first, count.saturating_mul(2)).0 & (EVEN_NUMBERS << first))
     }
 
-    /// Removes the least member, and the next ones while they ascend in steps of two. Returns the least, and how many were removed.
+    /// Removes the smallest member `n`, and then `n + 2`, `n + 4` and so on, for as long as each is the next
+    /// member. Returns `n` and how many members were removed.
     #[inline]
     pub(super) fn pop_alternating(&mut self) -> Option<(u32, u32)> {
         let first = self.into_iter().next()?;
@@ -62,7 +63,8 @@ impl Bits {
         self.split(number).0.len() as usize
     }
 
-    /// The members below `number`, and the others less `number`.
+    /// Splits the set into the members below `number`, and the remaining members with `number` subtracted
+    /// from each.
     #[inline]
     pub(super) const fn split(self, number: u32) -> (Self, Self) {
         (Self(self.0 & !(u64::MAX << number)), Self(self.0 >> number))

@@ -1,7 +1,8 @@
 //! Garbage collection in one state: tombstones, and the events of epochs that have ended.
 //!
-//! Collecting a tombstone is an event. If each replica dropped tombstones by itself, an addition from a restored backup
-//! would be visible at only some of the replicas with equal contexts.
+//! A collection is itself an event, which is sent to the other replicas. If each replica dropped tombstones
+//! on its own, a late addition (from a restored backup, say) would be hidden at the replicas that still have
+//! the tombstone and visible at the others, although all have the same events.
 
 use alloc::vec::Vec;
 
@@ -14,20 +15,24 @@ use crate::clock::CausalContext;
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about one collection")]
 pub struct Collector<'a> {
     pub(super) stable: &'a CausalContext,
-    /// The entries of the state that had exactly the stable events, if they are known.
+    /// The entries that existed in the stable state, if the caller knows them. Lists need them to collect
+    /// while they are changing.
     pub(super) stable_entries: Option<&'a CausalContext>,
-    /// Whether all replicas follow the bridges of lists.
+    /// Whether all replicas can read compacted lists (see "Bridges" in `list/garbage.rs`).
     pub(super) builds_bridges: bool,
-    /// Whether the store is the value of a key that would disappear with the last entry.
+    /// Whether the store is the value of a key in an outer map. That key would disappear if we collected the
+    /// store's last entry.
     pub(super) is_nested: bool,
     /// Whether all events of the state are stable, removals included.
     pub(super) is_all_stable: bool,
-    /// Whether lists only [return their strays](Crdt::return_strays). No event is stable then.
+    /// If set, this is not a real collection, and no event counts as stable. Lists only [move displaced items
+    /// back](Crdt::return_strays).
     pub(super) returns_strays: bool,
 }
 
 impl Collector<'_> {
-    /// Whether all entries of `store` are stable. A tombstone is only removed together with all that it hides.
+    /// Whether all entries of `store` are stable. A tombstone must be removed together with all the entries
+    /// that it hides, or they would become visible again.
     pub(super) fn is_stable(&self, store: &impl DotStore) -> bool {
         let mut dots = Vec::new();
         store.dots(&mut dots);
@@ -90,16 +95,17 @@ impl<S: DotStore> Crdt<S> {
         self.change(replica, |store, change| Ok(store.collect(collector, change).unwrap_or_default()))
     }
 
-    /// The events whose entries exist.
+    /// The dots of all entries that are currently in the store.
     pub(super) fn live(&self) -> CausalContext {
         let mut dots = Vec::new();
         self.store.dots(&mut dots);
-        // The dots of a list are a few ascending runs, which this sort merges.
+        // The dots of a list come as a few ascending sequences, which the stable sort merges quickly.
         dots.sort();
         dots.into_iter().collect()
     }
 
-    /// Removes events and their entries. What they have superseded remains removed.
+    /// Removes `events` from the causal context, and their entries from the store. Entries that these events
+    /// have superseded do not come back.
     pub(super) fn forget(&mut self, events: CausalContext) {
         self.history.seen = self.history.seen.difference(&events);
         self.journal.0.clear();

@@ -1,4 +1,5 @@
-//! Counters. Each actor has one entry, with all that it has added.
+//! Counters. Each actor has one entry with the running total of its own additions, and the counter's value is
+//! the sum of the entries.
 
 use alloc::collections::BTreeMap;
 
@@ -83,7 +84,8 @@ pub enum BoundedOp {
     },
 }
 
-/// What one actor did to a bounded counter.
+/// The running totals of one actor in a bounded counter: what it has added, subtracted, and transferred to
+/// each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]

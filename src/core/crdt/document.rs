@@ -1,8 +1,10 @@
 //! Records: structs of replicated fields, to which a later release can add more.
 //!
-//! A record is a map from field names to stores, with the causal context of its root. A replica that dropped a field would still
-//! have its events, and so tell the others that its entries were removed. Therefore fields have an [encoding](coding) that shows
-//! their structure, and a replica joins the fields that it does not know as [opaque] stores.
+//! A record is a map from field names to stores, all of which share the causal context of the enclosing
+//! `Crdt`. A replica cannot just drop a field that it does not know: it would still have the field's events,
+//! and an event without its entry tells other replicas that the entry was removed. So fields have an
+//! [encoding](coding) that reveals their structure, and a replica keeps and joins unknown fields as [opaque]
+//! stores.
 
 mod coding;
 mod opaque;
@@ -114,7 +116,8 @@ impl<T> Document<T> {
 impl<T: Fields> DotStore for Document<T> {
     type Op = T::Op;
 
-    /// An unknown field may be a list.
+    /// Always true, because even a struct without lists may hold a list as an unknown field from another
+    /// release.
     const HAS_LISTS: bool = true;
 
     fn is_empty(&self) -> bool {
@@ -165,7 +168,7 @@ impl<T: Fields> DotStore for Document<T> {
     }
 }
 
-/// The names of the known fields.
+/// The keys of a record are its field names. Changes to fields that `T` does not know are not reported.
 impl<T: Fields> Keys for Document<T> {
     type Key = &'static str;
 
@@ -216,7 +219,8 @@ impl<T: Fields> Coded for Document<T> {
     }
 }
 
-/// A sequence of bytes in every format, and the same for each `T`.
+/// A record is serialised as a sequence of bytes in every serde format. The bytes do not depend on which
+/// fields `T` knows.
 impl<T: Fields> Serialize for Document<T> {
     fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
         let plain = coding::encode(self).map_err(ser::Error::custom)?;

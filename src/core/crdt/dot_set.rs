@@ -1,4 +1,5 @@
-//! A set of dots that grows and shrinks in any order: the entries that changes supersede.
+//! A set of dots that stays fast when ranges are added and removed in any order. It holds the dots that
+//! changes have superseded.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -6,15 +7,17 @@ use alloc::vec::Vec;
 
 use crate::clock::{CausalContext, Dot, DotRange};
 
-/// The most runs in an array, where each insertion moves the later ones.
+/// Up to this many ranges are kept in a sorted array. Beyond that we use a B-tree, because each insertion
+/// into an array shifts all later ranges.
 const FEW: usize = 32;
 
-/// The number of runs decides the variant, so equal sets are equal values. Encoded as a [`CausalContext`].
+/// A set of dots. The variant depends only on the number of ranges, so equal sets compare equal. Encoded as a
+/// [`CausalContext`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(from = "CausalContext"))]
 pub(super) enum DotSet {
     Few(CausalContext),
-    /// Maximal runs, by their first dots.
+    /// Ranges that neither overlap nor touch, keyed by their first dot.
     Many(BTreeMap<Dot, DotRange>),
 }
 
@@ -81,7 +84,8 @@ impl DotSet {
         }
     }
 
-    /// Edits the runs that overlap `run` or are next to it.
+    /// Applies `edit` to a context that contains at least the ranges that overlap or touch `run`, and then
+    /// switches the variant if necessary.
     fn edit_near(&mut self, run: DotRange, edit: impl FnOnce(&mut CausalContext)) {
         match self {
             Self::Few(dots) => {

@@ -3,9 +3,10 @@
 use super::store::{Entries, dot_store, forward_to_store};
 use super::{Change, DotStore, LwwRegister, Refusal};
 
-/// A flag, by which a set decides whether it contains an element.
+/// The per-element flag of a set, which says whether the set contains that element.
 pub(super) trait Flag: DotStore<Op = bool> {
-    /// Whether a disabled flag refuses later changes. Then its tombstone is never collected.
+    /// Whether the flag can never be enabled again once it is disabled. Its tombstone enforces that, so it
+    /// must never be collected.
     const IS_FINAL: bool = false;
 
     fn is_enabled(&self) -> bool;
@@ -32,7 +33,8 @@ impl DotStore for EnableWinsFlag {
     type Op = bool;
 
     fn apply(&mut self, enabled: bool, change: &mut Change<'_>) -> Result<Self, Refusal> {
-        // Disabling removes only the entries that this replica has seen.
+        // Disabling removes only the entries that this replica has seen. The entry of a concurrent enable
+        // survives, so the enable wins.
         Ok(Self(if enabled { self.0.replace((), change) } else { self.0.clear(change) }))
     }
 

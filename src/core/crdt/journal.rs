@@ -1,6 +1,8 @@
-//! The latest changes of a state, so that a patch for a nearly current replica is short.
+//! A journal of the latest changes to a state, which keeps the patch for a nearly up-to-date replica short.
 //!
-//! A state does not show which event has removed an entry. So a patch would have to name every entry that was ever removed.
+//! The state itself does not record which event removed an entry. Without the journal, we could not tell
+//! which removals the other replica has missed, and every patch would have to name every entry that was ever
+//! removed.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -9,10 +11,12 @@ use super::dot_set::DotSet;
 use super::kernel::History;
 use crate::clock::CausalContext;
 
-/// The most ranges of dots in a journal. An insertion takes two, and the removal of one item three.
+/// The limit on the number of dot ranges in a journal. A list insertion uses two, and the removal of one item
+/// uses three.
 const MAX_RUNS: usize = 1024;
 
-/// It is never sent. Only `Crdt::save` stores its latest steps.
+/// The journal is local, and is not sent to other replicas. It is not serialised with the state either,
+/// except that `Crdt::save` stores its latest steps.
 #[derive(Clone, Default)]
 pub(super) struct Journal(Option<Box<Steps>>);
 
@@ -23,12 +27,13 @@ struct Steps {
     runs: usize,
 }
 
-/// One change or join.
+/// The journal entry for one local change or one join.
 #[derive(Clone)]
 struct Step {
     /// The events that were new.
     events: CausalContext,
-    /// Covers all entries that these events supersede.
+    /// The history of the delta, patch or state that brought `events`. It names at least every entry that
+    /// they supersede.
     history: History,
 }
 
@@ -39,7 +44,8 @@ impl Step {
 }
 
 impl Journal {
-    /// Notes that the state has received `events` with a delta, a patch or a state that has `history`.
+    /// Records that the state has gained `events` from a delta, a patch or a state whose history is
+    /// `history`.
     pub(super) fn note(&mut self, events: CausalContext, history: &History) {
         if events.is_empty() {
             return;
@@ -58,7 +64,8 @@ impl Journal {
         }
     }
 
-    /// The events and the history of each step, newest first. Any selection of them is a valid journal.
+    /// The events and the history of each step, newest first. The caller may keep any subset: with steps
+    /// missing, `touched_since` returns `None` rather than a wrong result.
     #[cfg(feature = "wire")]
     pub(super) fn latest(&self) -> impl Iterator<Item = (&CausalContext, &History)> {
         let steps = self.0.iter().flat_map(|journal| journal.steps.iter().rev());
@@ -69,8 +76,8 @@ impl Journal {
         self.0 = None;
     }
 
-    /// The events of `seen` that `base` lacks, and those whose entries they may have superseded. `None` if the journal does not reach
-    /// back so far.
+    /// The dots that a patch from `base` to `seen` must cover: the events that `base` lacks, and the entries
+    /// that those events may have superseded. Returns `None` if some of those events are not in the journal.
     pub(super) fn touched_since(&self, base: &CausalContext, seen: &CausalContext) -> Option<CausalContext> {
         let mut unexplained = DotSet::from(seen.difference(base));
         let mut touched = CausalContext::default();

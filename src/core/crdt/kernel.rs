@@ -1,8 +1,14 @@
-//! The kernel: a store of entries with one causal context, and deltas that join in any order.
+//! The kernel: a store of entries with one causal context, and deltas that can be joined in any order.
 //!
-//! Two rules differ from Almeida et al., so that equal causal contexts imply equal states. A removal has a dot. And a
-//! superseded dot whose event has not arrived is *overtaken*, not seen: otherwise no replica would request that event,
-//! and the entries that it supersedes would remain.
+//! Anti-entropy relies on equal causal contexts implying equal states. To get that, we differ from Almeida et
+//! al. in two rules:
+//! - A removal is an event with its own dot.
+//! - If a delta supersedes an entry whose event has not reached us yet, we record that dot as *overtaken*,
+//!   not as seen. If it counted as seen, we would never request the missing event, and the older entries that
+//!   it supersedes would stay for ever.
+//!
+//! `DotStore::join` is the only call that visits every part of an application's type. So it also serves to
+//! search, copy and convert stores (see the fields of `Join`).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -138,8 +144,9 @@ impl core::error::Error for Refusal {}
 pub(super) struct History {
     /// The events.
     pub(super) seen: CausalContext,
-    /// Entries that these events supersede, but whose own events are missing. If they counted as seen, nobody would request
-    /// the missing events, and what these supersede would remain.
+    /// Entries that our events supersede, but whose own events we have not received. They are kept apart from
+    /// `seen` so that we still request the missing events. Otherwise we would never learn which older entries
+    /// those events supersede.
     pub(super) overtaken: DotSet,
     /// How the history and its store are serialised.
     #[cfg_attr(feature = "check", permute(skip))]
@@ -160,21 +167,24 @@ impl History {
         self.seen.runs().len() + self.overtaken.count_runs()
     }
 
-    /// Whether a store whose events this history contains has such a part.
+    /// Whether `store` contains a `part` of this kind. This history must cover all entries of `store`: a join
+    /// into an empty store then copies nothing except the parts that it searches for.
     fn finds<S: DotStore>(&self, part: Part, store: &S) -> bool {
         let mut found = S::default();
         found.join(store, &Join { search: Some(part), ..Join::new(Some(self), self, Scope::Delta) });
         !found.is_empty()
     }
 
-    /// A copy of the store of a delta: all keys, but no entry that this history covers.
+    /// Copies the store of a delta without the entries that this history covers. All keys are kept, even if
+    /// their values become empty.
     pub(super) fn strip<S: DotStore>(&self, store: &S) -> S {
         let mut rest = S::default();
         rest.join(store, &Join::new(Some(self), self, Scope::Deltas));
         rest
     }
 
-    /// Whether an entry with this dot either exists in the store, or must not.
+    /// Whether we have already accounted for the entry `dot`: either it is in the store, or it has been
+    /// superseded and must not be inserted.
     #[inline]
     fn covers(&self, dot: Dot) -> bool {
         self.seen.contains(dot) || !self.overtaken.is_empty() && self.overtaken.contains(dot)
@@ -197,18 +207,19 @@ impl History {
     }
 }
 
-/// Which keys a join visits, and which values without entries it retains.
+/// Which keys a join visits, and whether it keeps keys whose values have no entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// A delta into a state: visits the keys of the delta.
     Delta,
-    /// A delta into another one: visits the keys of the second, and retains empty values, because they name what changed.
+    /// A delta into another delta: visits the keys of the second. Keeps empty values, because their keys tell
+    /// the receiver where to look for superseded entries.
     Deltas,
     /// A complete state into another one: visits all keys, because a missing key may have been removed.
     States,
 }
 
-/// A part of a store that [`Crdt::has`] can find.
+/// A kind of content that [`Crdt::has`] can search a store for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     EmptyValue,
@@ -216,26 +227,31 @@ pub(super) enum Part {
     #[cfg(feature = "derive")]
     Unread,
     Counter,
-    /// A position of a list.
+    /// A position in a list (see `list.rs`).
     Place,
-    /// A position that has arrived before its parent or its item.
+    /// A list position that has arrived before its parent position or its item.
     EarlyPlace,
-    /// An item that has lost the position that it has on the other side. Its list notes it, and copies nothing.
+    /// A list item that was displaced because its parent position was collected (see `list/strays.rs`). This
+    /// search copies nothing: each list compares itself with the other side, and remembers its displaced
+    /// items.
     Stray,
 }
 
 /// How to join two stores: which events each side has.
 #[derive(Clone, Copy, Debug)]
 pub struct Join<'a> {
-    /// `None` if this side knows none of the other side's entries.
+    /// Our history, or `None` if it is known to cover none of the other side's entries.
     pub(super) mine: Option<&'a History>,
     pub(super) theirs: &'a History,
     pub(super) scope: Scope,
-    /// Such parts of the other side are copied, whatever this side has seen.
+    /// If set, the join is a search: parts of this kind are copied from the other side even if we have seen
+    /// their events.
     pub(super) search: Option<Part>,
-    /// How the visited lists and records are serialised afterwards.
+    /// The serialisation form that the join assigns to each list and record that it visits (see
+    /// `packing.rs`).
     pub(super) form: Form,
-    /// A list counts as changed if this other join would [cut](Crdt::is_cut_by) it.
+    /// If set, this is a dry run for `is_changed_by`: a list reports a change if the given join would [remove
+    /// some but not all of its positions](Crdt::is_cut_by).
     pub(super) trial: Option<&'a Self>,
 }
 
@@ -245,13 +261,15 @@ impl<'a> Join<'a> {
         Self { mine, theirs, scope, search: None, form: Form::Plain, trial: None }
     }
 
-    /// Whether this side had the entry `dot`, or has overtaken it. A received entry is inserted only if not.
+    /// Whether our side has seen or superseded the entry `dot`. If so, a received copy of it must not be
+    /// inserted: we either have it or have removed it.
     #[inline]
     pub(super) fn is_known_here(&self, dot: Dot) -> bool {
         self.mine.is_some_and(|mine| mine.covers(dot))
     }
 
-    /// Whether the other side had the entry `dot`, or has overtaken it. If it does not have it any more, it was removed.
+    /// Whether the other side has seen or superseded the entry `dot`. If so, and the entry is not in its
+    /// store, the entry was removed.
     #[inline]
     pub(super) fn is_known_there(&self, dot: Dot) -> bool {
         self.theirs.covers(dot)
@@ -334,8 +352,10 @@ impl<S: DotStore> Crdt<S> {
         self.apply_all_checked(replica, ops, |_| true)
     }
 
-    /// As [`apply_all`](Self::apply_all), and also refuses a change whose delta is not readable. An operation cannot be cloned for a
-    /// trial, so the stores return the entries that they remove.
+    /// Like [`apply_all`](Self::apply_all), but also refuses the change if `is_readable` rejects its delta.
+    ///
+    /// Operations cannot be cloned for a dry run. So we apply them for real, have the stores return the
+    /// entries that they remove, and put those back if we must refuse.
     pub(super) fn apply_all_checked(
         &mut self,
         replica: &mut Replica,
@@ -363,10 +383,13 @@ impl<S: DotStore> Crdt<S> {
         }
         let events = History::of(delta.events().clone());
         let removed = Self::of(events.strip(&with_removed), History::default());
-        // The operation has dropped the result of a store, so there is no way back. The disk refuses the record instead.
+        // To roll back, we need every entry that the change removed. If a custom `DotStore` has failed to
+        // return some, we cannot, so keep the change. If it is unreadable, the disk will reject its record.
         if removed.live() != *delta.history.overtaken.as_context() {
             return Ok(delta);
         }
+        // Roll back: the first join removes the entries that the change created, and the second restores the
+        // ones that it removed.
         for keys in [events.strip(&delta.store), removed.store] {
             self.store.join(&keys, &Join::new(None, &events, Scope::Delta));
         }
@@ -375,17 +398,18 @@ impl<S: DotStore> Crdt<S> {
         Err(refusal.unwrap_or(Refusal::Unreadable))
     }
 
-    /// Whether the store has such a part. Only a join reaches all parts of an application's type; this one copies nothing else.
+    /// Whether the store contains a `part` of this kind. Implemented as a join into an empty store, because
+    /// only a join visits every part of an application's type.
     pub(super) fn has(&self, part: Part) -> bool {
         self.finds(part, &self.store)
     }
 
-    /// As [`has`](Self::has), in the store of a delta or a patch that this state has joined.
+    /// Like [`has`](Self::has), but searches the `store` of a delta or a patch that we have already joined.
     pub(super) fn finds(&self, part: Part, store: &S) -> bool {
         self.history.finds(part, store)
     }
 
-    // Without a call, the delta of a counter is built in place.
+    // Inlining lets the compiler build a small delta, such as a counter's, in place.
     #[inline(always)]
     pub(super) fn change(
         &mut self,
@@ -393,6 +417,8 @@ impl<S: DotStore> Crdt<S> {
         mutate: impl FnOnce(&mut S, &mut Change<'_>) -> Result<S, Refusal>,
     ) -> Result<Delta<S>, Refusal> {
         let next = replica.next();
+        // Refuse the change if the state already has our next dot or a later one. Two different events with
+        // the same dot would make replicas diverge without noticing.
         let end = if let Some(end) = self.history.seen.end_before(next) {
             Some(end)
         } else if self.history.seen.last(next.actor) < next.seq {
@@ -437,7 +463,8 @@ impl<S: DotStore> Crdt<S> {
         if S::HAS_LISTS {
             self.journal.0.note(theirs.seen.difference(&self.history.seen), theirs);
         }
-        // Most deltas contain the next events of one actor.
+        // Fast path: most deltas contain just the next events of one actor, so none of their entries is known
+        // to us.
         if let [events] = theirs.seen.runs()
             && self.history.overtaken.is_empty()
             && let Some(end) = self.history.seen.end_before(events.start())
@@ -447,7 +474,8 @@ impl<S: DotStore> Crdt<S> {
             self.history.absorb_overtaken(theirs);
             return true;
         }
-        // The state is a function of its events, so known events change nothing.
+        // The state is a function of its events, so if we have all of these events already, the join would
+        // change nothing.
         if self.history.seen.is_superset(&theirs.seen) {
             return false;
         }
@@ -455,9 +483,11 @@ impl<S: DotStore> Crdt<S> {
         true
     }
 
-    /// Joins another store, even if all of its events are known.
+    /// Joins another store without the shortcut for known events. After a pruning, the other store can differ
+    /// from ours although we have all its events.
     pub(super) fn join_all(&mut self, store: &S, theirs: &History, scope: Scope) {
-        // The store comes first: it needs the history as it was.
+        // Join the store before we update the history. Otherwise the new entries would look like ones that we
+        // have already seen and removed.
         self.store.join(store, &Join::new(Some(&self.history), theirs, scope));
         self.history.absorb(theirs);
     }
@@ -483,12 +513,14 @@ impl<S: DotStore> Crdt<S> {
         self.patch_within(base, touched.as_ref().unwrap_or(self.seen()))
     }
 
-    /// A patch that removes only entries of the events `touched`, which include all that `base` lacks.
+    /// Builds a patch for a replica that has `base`. It can remove only entries whose dots are in `touched`,
+    /// which must include every event that `base` lacks.
     pub(super) fn patch_within(&self, base: &CausalContext, touched: &CausalContext) -> Patch<S> {
         let there = History::of(base.clone());
         let mut store = S::default();
         store.join(&self.store, &Join::new(Some(&there), &self.history, Scope::Delta));
-        // An entry that both have is left out. So its event must not count as seen here, or the receiver would remove it.
+        // The patch leaves out the entries that the receiver already has. Their dots must then be left out of
+        // `seen` too, because a dot that is seen but has no entry tells the receiver to remove that entry.
         let common = self.live().intersection(base);
         let seen = touched.difference(&common);
         let history = History::new(seen, self.history.overtaken.clone());

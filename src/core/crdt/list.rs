@@ -1,7 +1,9 @@
 //! An ordered list, or sequence, with insertion, removal and moves.
 //!
-//! A list has two kinds of entries. An *item* is a value, and its dot is its identity. A *place* is a position in a
-//! [Fugue tree](tree). An insertion creates one of each, a move creates a place, and a removal supersedes the item.
+//! A list has two kinds of entries. An *item* is a value, and its dot is its identity. A *place* is a
+//! position in a [Fugue tree](tree), which determines the order. An insertion creates one of each, and a move
+//! creates a new place for an existing item. A removal supersedes only the item. Its place stays as a
+//! tombstone, because other places may be its children.
 //!
 //! Sources: Weidner and Kleppmann, "The art of the fugue: minimizing interleaving in collaborative text editing" (2023). Kleppmann,
 //! "Moving elements in list CRDTs" (2020).
@@ -208,9 +210,10 @@ pub enum ListOp<T> {
 pub struct List<T> {
     pub(super) items: Table<T>,
     pub(super) places: Places,
-    /// The items that only another release can read. Here, their places look like tombstones.
+    /// Items written by another release, which we cannot decode. Their places look like tombstones to us.
     pub(super) unread: Unread,
-    /// `None` without places, and in deltas.
+    /// The index that orders the places. `None` if there are no places, and in a delta, which is never read
+    /// by index.
     tree: Derived<Option<Box<Tree>>>,
     pub(super) form: Derived<Form>,
 }
@@ -290,7 +293,7 @@ impl<T> List<T> {
         items.into_iter().flatten().filter_map(self.items.cursor())
     }
 
-    /// A place that is the part for which a join searches.
+    /// Finds a place of the kind `part`, for a join that searches (see `Join::search`).
     fn find(&self, part: Part, join: &Join<'_>) -> Option<(Dot, &Place)> {
         let is_missing = |dot| !join.theirs.seen.contains(dot);
         let is_early = |&(dot, place): &(Dot, &Place)| {
@@ -303,7 +306,8 @@ impl<T> List<T> {
         }
     }
 
-    /// Creates a place before the item at `index`, for a new or a moved item.
+    /// Creates a place (a position in the tree) directly before the item at `index`, and returns it for the
+    /// delta. The place is for the item `moved`, or else for a new item.
     fn place(&mut self, index: usize, moved: Option<Dot>, change: &mut Change<'_>) -> Places {
         let (tree, dot) = (self.tree.0.get_or_insert_with(|| Box::new(Tree::new())), change.event());
         let place = tree.place_at(index, dot, moved, change.has_older_collectors());
@@ -325,7 +329,9 @@ impl<T> List<T> {
         Ok(Self::unindexed(self.items.insert(change.event(), value), places))
     }
 
-    /// Inserts behind all items, also behind those that only a later release reads. Otherwise it would overtake them in a queue.
+    /// Appends a value after all items, including the ones that this release cannot decode. We show those in
+    /// the index for the duration of the insertion. Otherwise the new item would land before them, and jump
+    /// the queue.
     fn push(&mut self, value: T, change: &mut Change<'_>) -> Result<Self, Refusal>
     where
         T: Clone,
@@ -367,7 +373,8 @@ impl<T> List<T> {
         Ok(self.before(neighbour)? + usize::from(self.items.contains(neighbour.0)))
     }
 
-    /// Moves the item at `from` to where an insertion at `gap` would be. Returns its new index too.
+    /// Moves the item at `from` to the gap before the item at index `gap`. Returns the delta and the item's
+    /// new index.
     fn move_to_gap(
         &mut self,
         from: usize,
@@ -378,8 +385,12 @@ impl<T> List<T> {
         Ok((self.relocate(from, to, change)?, to))
     }
 
-    /// Moves a removed `neighbour` into the gap before the index `gap`, because later operations may name it again. An item that was
-    /// placed beside it may be on either side of its tombstone.
+    /// If `neighbour` is a removed item, makes sure that its tombstone is in the gap before index `gap`, and
+    /// adds any move to `delta`.
+    ///
+    /// We have just placed an item "before" or "after" `neighbour`, but it may have landed on either side of
+    /// the tombstone. Later operations may name `neighbour` again, and expect it on the right side of that
+    /// item.
     fn keep_at(&mut self, neighbour: ItemId, gap: usize, mut delta: Self, change: &mut Change<'_>) -> Self
     where
         T: Clone + PartialEq,
@@ -440,7 +451,8 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
         }
     }
 
-    /// The places remain: they order the items that other replicas insert concurrently.
+    /// Removes the items but keeps their places, which are needed to order the items that other replicas
+    /// insert concurrently.
     fn clear(&mut self, change: &mut Change<'_>) -> Self {
         if let Some(tree) = &mut self.tree.0 {
             self.items.keys().for_each(|item| tree.show(item, false));
@@ -451,7 +463,8 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
         if let Some(trial) = join.trial {
-            // The default of `is_changed_by` compares this copy with the original.
+            // This is a dry run by the default `DotStore::is_changed_by` of an enclosing type, which joins
+            // into a clone and compares it with the original. Empty the clone to report a change.
             if self.is_cut_by(other, trial) {
                 *self = Self::default();
             }
@@ -468,7 +481,7 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
             return;
         }
         self.form.0 = join.form;
-        // A copy for another form needs no comparison.
+        // Fast path for copying a list into an empty one, as packing does: there is nothing to compare.
         if join.scope == Scope::Deltas
             && join.mine.is_none()
             && self.items.is_empty()
@@ -491,7 +504,8 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
                     tree.add(dot, place, self.items.contains(place.item(dot)));
                 }
             }
-            // Places are removed rarely, and then many at once.
+            // There is no index yet, or a collection has removed places or added a bridge. That is rare and
+            // affects many places, so rebuild the index instead of updating it.
             _ => self.index(),
         }
     }
@@ -515,7 +529,9 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
         if collector.returns_strays {
             return self.return_strays(change);
         }
-        // The place of an unknown item is no garbage.
+        // `unread` holds items written by another release, which we cannot decode. Their places look like
+        // tombstones to us, so collecting now could remove the places of live items. Skip this list until we
+        // can read them.
         if !self.unread.is_empty() {
             return None;
         }
@@ -531,7 +547,7 @@ impl<T: Clone + PartialEq> DotStore for List<T> {
     }
 }
 
-/// The items that are inserted, removed or moved.
+/// The changed keys of a list are the ids of the items that a join inserts, removes or moves.
 impl<T: Clone + PartialEq> Keys for List<T> {
     type Key = ItemId;
 

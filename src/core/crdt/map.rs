@@ -23,7 +23,8 @@ pub enum MapOp<K, O> {
     Remove(K),
 }
 
-/// Implements reading for a map whose stored values have a method `visible`.
+/// Implements the read methods of a map. Each stored value must have a method `visible`, which returns what
+/// readers see, or `None` if the key is hidden.
 macro_rules! keyed {
     ($name:ident) => {
         impl<K: Ord + Clone, S> $name<K, S> {
@@ -116,8 +117,9 @@ impl<K: Ord + Clone, S: DotStore> DotStore for OrMap<K, S> {
     forward_to_store!();
 }
 
-/// The value of a key in an [`OrMap`], and whether it is [vacant](DotStore::is_vacant). Reading a map does not require
-/// `S: DotStore`, so each change notes the answer, and so does the decoding of a state.
+/// The value of a key in an [`OrMap`], with a cached flag for whether it is [vacant](DotStore::is_vacant) and
+/// so hidden from readers. The read methods of a map have no `S: DotStore` bound and cannot call `is_vacant`.
+/// So we update the flag on every change, and when a state is decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -265,13 +267,16 @@ impl<S: DotStore> DotStore for Slot<S> {
         let value = match op {
             None => self.value.clear(change),
             Some(op) if self.visible().is_some() || self.value.is_vacant() => self.value.apply(op, change)?,
-            // An update lost against a concurrent removal, and is hidden. It must not return with this one.
+            // The key is hidden but still has a value: an earlier update lost against a concurrent removal.
+            // This update makes the key visible again, so start from an empty value, or the lost update would
+            // reappear.
             Some(op) => {
                 let mut updated = S::default();
                 let delta = updated.apply(op, change)?;
                 let mut hidden = replace(&mut self.value, updated);
                 let mut value = hidden.clear(change);
-                // The positions of its lists remain.
+                // `clear` has left the tombstones of any lists in `hidden`. Keep them, because concurrent
+                // insertions may use them as parents.
                 self.value.join(&hidden, &Join::new(None, &History::default(), Scope::Delta));
                 change.combine(&mut value, &delta);
                 value

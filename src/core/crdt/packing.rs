@@ -1,13 +1,16 @@
-//! The packed form of states, deltas and patches, in which lists and their dots are serialised as runs.
+//! The packed form of states, deltas and patches, in which consecutive list items and their dots are
+//! serialised as runs.
 //!
-//! Serde passes no option through an application's types. So each list, record and history notes its form, and a join sets it: only a
-//! join reaches all parts. The form takes no part in comparisons. A decoded value retains it, and so encodes to the same bytes.
+//! Serde gives us no way to pass an option down through an application's types. So every list, record and
+//! history has a `form` field that says how to serialise it. We set these fields with a join, because
+//! `DotStore::join` is the only call that visits every part of such a type. Comparisons ignore the form. A
+//! decoded value remembers its form, so it encodes to the same bytes again.
 
 use super::kernel::History;
 use super::store::Derived;
 use super::{Crdt, Delta, DotStore, Join, Patch, Scope};
 
-/// With fewer events and ranges, packing would save less than its copy costs.
+/// Packing makes a copy. With fewer events and ranges than this, the saving is not worth that cost.
 const MIN_PACKED: u64 = 32;
 
 /// How a value is serialised.
@@ -21,7 +24,8 @@ pub(super) enum Form {
 
 #[cfg(feature = "serde")]
 impl Form {
-    /// Text is always plain, because only that form detects rounded numbers.
+    /// Whether to write the packed form to `sink`. Text formats such as JSON always get the plain form,
+    /// because only that form detects 64-bit numbers that were rounded to doubles (see `clock/serial.rs`).
     pub(super) fn packs_for(self, sink: &impl serde::Serializer) -> bool {
         self == Self::Packed && !sink.is_human_readable()
     }
@@ -41,7 +45,8 @@ impl History {
     }
 }
 
-/// A copy with all keys. As in a delta, its lists have no index.
+/// Copies `store` and `history` into the given `form`. The copy keeps keys with empty values, and its lists
+/// have no index, as in a delta.
 fn copy<S: DotStore>(store: &S, history: &History, form: Form) -> Delta<S> {
     let mut copy = S::default();
     copy.join(store, &Join { form, ..Join::new(None, &History::default(), Scope::Deltas) });
@@ -72,7 +77,8 @@ impl<S: DotStore> Patch<S> {
 }
 
 impl<S: DotStore> Crdt<S> {
-    /// A copy to serialise or to merge. [Unpack](Self::unpack) it before anything reads it.
+    /// A copy of the state in `form`, only for serialising or merging. Its lists have no index yet, so
+    /// [unpack](Self::unpack) it before reading from it.
     pub(super) fn in_form(&self, form: Form) -> Self {
         let Delta { store, history } = copy(&self.store, &self.history, form);
         Self::of(store, history)
@@ -84,7 +90,8 @@ impl<S: DotStore> Crdt<S> {
         }
     }
 
-    /// Visits all parts, and builds the missing indices of lists.
+    /// Sets the form of every part of the state, by a join that changes no entry. This also builds the index
+    /// of each list that lacks one.
     pub(super) fn set_form(&mut self, form: Form) {
         self.history.form.0 = form;
         self.store.join(&S::default(), &Join { form, ..Join::new(None, &History::default(), Scope::States) });

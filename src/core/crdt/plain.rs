@@ -31,7 +31,8 @@ pub trait Plain {
     fn plain(&self) -> impl Serialize;
 }
 
-/// The items of the iterator that a function returns.
+/// Serialises the iterator that `F` returns as a sequence. It holds a function because `serialize` takes
+/// `&self` and so cannot consume an iterator.
 struct Sequence<F>(F);
 
 impl<F: Fn() -> I, I: Iterator<Item: Serialize>> Serialize for Sequence<F> {
@@ -40,7 +41,7 @@ impl<F: Fn() -> I, I: Iterator<Item: Serialize>> Serialize for Sequence<F> {
     }
 }
 
-/// The keys and values of the iterator that a function returns.
+/// Like `Sequence`, but serialises an iterator of pairs as a map.
 struct Pairs<F>(F);
 
 impl<F: Fn() -> I, I: Iterator<Item = (K, V)>, K: Serialize, V: Serialize> Serialize for Pairs<F> {

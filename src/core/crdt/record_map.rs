@@ -1,8 +1,9 @@
 //! A map in which a removal wins over a concurrent update (remove-wins map), so that a record is whole or gone.
 //!
-//! Each insertion creates a *version* of its key: a value, and a *birth* entry whose dot names the version. An update changes one
-//! version. A removal supersedes the birth, and readers see no version without one. So a concurrent update is hidden without any
-//! tombstone, however late it arrives, and it never reaches a later version of the key.
+//! Each insertion creates a *version* of its key: a value, plus a *birth* entry whose dot identifies the
+//! version. An update changes one version. A removal supersedes the birth, and readers do not see a version
+//! that has no birth. So a concurrent update stays hidden without any tombstone, however late it arrives, and
+//! it cannot affect a later version of the same key.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -95,7 +96,8 @@ impl<K: Ord + Clone, S: DotStore> DotStore for RecordMap<K, S> {
 }
 
 dot_store! {
-    /// The versions of one key, by the dots of their births. The birth is the entry of [`Slot::exists`]. Usually there is one version.
+    /// The versions of one key, keyed by the dot of the insertion that created each (its *birth*, which is
+    /// the entry in [`Slot::exists`]). Usually there is just one.
     pub(super) Versions<S>(DotMap<Dot, Slot<S>>)
 }
 
@@ -105,7 +107,8 @@ pub(super) enum VersionOp<O> {
 }
 
 impl<S> Versions<S> {
-    /// The version with the latest birth.
+    /// The version that readers see: of those that have not been removed, the one that was inserted last, by
+    /// timestamp and then by dot.
     fn winner(&self) -> Option<(&Dot, &Slot<S>)> {
         let born = self.0.values.iter().filter(|(_, version)| is_born(version));
         born.max_by_key(|(birth, version)| (version.exists.written_at(), **birth))
@@ -123,7 +126,7 @@ impl<S> Versions<S> {
 
 impl<S: DotStore> Versions<S> {
     fn insert(&mut self, ops: Vec<S::Op>, change: &mut Change<'_>) -> Result<Self, Refusal> {
-        // The new version is built apart, so a refused operation leaves the present one as it is.
+        // Build the new version separately, so that the current one is untouched if an operation is refused.
         let mut version = Slot::<S>::default();
         let birth = change.next_event();
         change.build(|change| {
@@ -163,7 +166,8 @@ impl<S: DotStore> DotStore for Versions<S> {
         self.0.is_empty()
     }
 
-    /// A hidden update retains no key of an outer map.
+    /// A key without a live version counts as vacant, even if it holds hidden updates. Those must not keep a
+    /// key of an enclosing map visible.
     fn is_vacant(&self) -> bool {
         self.winner().is_none()
     }
@@ -175,7 +179,8 @@ impl<S: DotStore> DotStore for Versions<S> {
         }
     }
 
-    /// Versions without a birth remain. The birth may still be on its way, and the record would then lack the updated fields.
+    /// Removes the versions whose insertion we have seen. The others hold updates whose insertion may still
+    /// be in flight. If we removed them, the record would later appear without the updated fields.
     fn clear(&mut self, change: &mut Change<'_>) -> Self {
         self.discard(change, |_, version| is_born(version))
     }
@@ -190,13 +195,15 @@ impl<S: DotStore> DotStore for Versions<S> {
 
     fn collect(&mut self, mut collector: Collector<'_>, change: &mut Change<'_>) -> Option<Self> {
         let winner = self.winner().map(|(birth, _)| *birth);
-        // Until both births are stable, a replica may remove only the winner. Readers then see the other version.
+        // After two concurrent insertions, the loser is not garbage until both are stable. Until then, a
+        // replica that has seen only the winner may remove it, which makes the other version visible.
         let is_decided = self.winner().is_some_and(|(_, version)| collector.is_stable(&version.exists));
         let mut delta = self.discard(change, |birth, version| {
             let has_lost = !is_born(version) || is_decided && Some(birth) != winner;
             has_lost && collector.is_stable(version)
         });
-        // The birth retains the key, so the value needs no last tombstone for that.
+        // A nested store normally keeps one tombstone, so that its key does not disappear. Here the entry in
+        // `exists` keeps the key alive, so the value may be emptied completely.
         collector.is_nested = false;
         if let Some(birth) = winner
             && let Some(version) = self.version_mut(birth)
@@ -224,11 +231,12 @@ fn without_birth<S>(value: S) -> Slot<S> {
     Slot { exists: LwwRegister::default(), value }
 }
 
-/// As [`DotStore::clear`], but also supersedes the positions of lists: no reader sees what is inserted beside them.
+/// Like [`DotStore::clear`], but also removes the positions of lists. They need not stay as tombstones,
+/// because a concurrent insertion goes into this removed version, which no reader sees.
 fn supersede_all<S: DotStore>(store: S, change: &mut Change<'_>) -> S {
     let mut dots = Vec::new();
     store.dots(&mut dots);
-    // In ascending order, adjacent dots extend one range.
+    // Sort the dots, so that each one usually just extends the last range in the set of superseded dots.
     dots.sort_unstable();
     for dot in &dots {
         change.supersede(*dot);

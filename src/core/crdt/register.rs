@@ -1,8 +1,9 @@
 //! Registers: a single value that can be written.
 //!
-//! A last-writer-wins register retains concurrent values. If a join dropped the older one, removing the newer one from
-//! a map would give results that depend on the order. A write replaces all values that its replica has seen, whatever
-//! their timestamps, so a clock in the future cannot block the register.
+//! A last-writer-wins register keeps all concurrent values, and picks the latest when it is read. If a join
+//! dropped the older value, and the newer one were then removed with its key from a map, the result would
+//! depend on the order of delivery. A write replaces all values that its replica has seen, whatever their
+//! timestamps, so a timestamp far in the future cannot block the register.
 
 use alloc::vec::Vec;
 
@@ -54,7 +55,8 @@ impl<V> LwwRegister<V> {
     /// The value; `None` before the first write, and if the latest write is [unknown](Self::has_unknown_value).
     #[must_use]
     pub fn value(&self) -> Option<&V> {
-        // Earlier entries are retained, because the latest may be removed together with the register.
+        // Pick the latest write here rather than in the join. We need the earlier ones too, because a
+        // concurrent removal of the register from a map may remove only the latest.
         let &(dot, (at, ref value)) = self.0.known.iter().max_by_key(|(dot, (at, _))| (*at, *dot))?;
         (self.0.unread.latest_write() < Some((at, dot))).then_some(value)
     }
@@ -176,7 +178,8 @@ impl<V: Clone> Writes<V> {
         Self { known: self.known.replace(value, change), unread }
     }
 
-    /// For registers that compare values: an unknown one may be the greatest or the least, so it remains.
+    /// Replaces only the values that we can decode. Minimum and maximum registers use this: we cannot compare
+    /// an undecodable value, and it may be the real winner, so it must stay.
     fn replace_known(&mut self, value: V, change: &mut Change<'_>) -> Self {
         Self { known: self.known.replace(value, change), unread: Unread::NONE }
     }

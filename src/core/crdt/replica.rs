@@ -76,7 +76,8 @@ impl Replica {
         self.has_older_collectors = has_older_collectors;
     }
 
-    /// Frees the numbers of the last events, which were undone before anything saw them.
+    /// Gives back the sequence numbers of the last `events` events, so that they are used again. Only for a
+    /// change that was rolled back before anyone saw it.
     pub(super) const fn take_back(&mut self, events: u64) {
         self.seq = self.seq.saturating_sub(events);
     }
@@ -88,7 +89,8 @@ impl Replica {
     }
 }
 
-/// The replica of a machine. A model checker clones machines, and each clone continues alone.
+/// A `Replica` that can be cloned, because the model checker clones machines. Two clones would issue the same
+/// dots, but that is harmless there: each lives in its own branch of the search.
 #[derive(Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct OwnReplica(pub(super) Replica);
@@ -106,11 +108,14 @@ pub struct Change<'a> {
     /// The number of the last event before this change.
     before: u64,
     pub(super) superseded: DotSet,
-    /// Whether the change has superseded one of its own entries.
+    /// Whether the change has superseded an entry that it created itself, for example by writing a register
+    /// twice.
     pub(super) rewrites: bool,
-    /// Whether stores return superseded entries together with the new ones, so that the change can be undone.
+    /// Whether stores must also put the entries that they remove into the delta that they return. `apply_all`
+    /// needs them to roll the change back.
     pub(super) returns_superseded: bool,
-    /// Whether the change updates a key of a map. A repeated write then needs a new entry, to outlive a concurrent removal of the key.
+    /// Whether the change updates a key of a map. Writing the value that is already there is then not a
+    /// no-op: it must create a new entry, so that it survives a concurrent removal of the key.
     pub(super) is_in_map: bool,
 }
 
@@ -134,7 +139,8 @@ impl<'a> Change<'a> {
         self.replica.actor
     }
 
-    /// Whether a collection may remove a tombstone that has no seal.
+    /// Whether garbage may be collected by an older release, which removes list tombstones without sealing
+    /// them first. New items must then not be placed beside tombstones.
     pub(super) const fn has_older_collectors(&self) -> bool {
         self.replica.has_older_collectors
     }
@@ -147,7 +153,7 @@ impl<'a> Change<'a> {
         dot
     }
 
-    /// Creates so many events, from the [next one](Self::next_event) on.
+    /// Creates `events` consecutive events, starting with the [next one](Self::next_event).
     pub(super) const fn advance(&mut self, events: u64) {
         self.replica.seq = self.replica.seq.saturating_add(events);
     }
@@ -157,13 +163,15 @@ impl<'a> Change<'a> {
         self.replica.next()
     }
 
-    /// Lets `fill` apply operations to a new store, which is then its own delta. After a refusal, their events are free again.
+    /// Runs `fill`, which applies operations to a fresh store. The caller can use that store as its own
+    /// delta. If `fill` fails, the sequence numbers that it has used are given back.
     pub(super) fn build(
         &mut self,
         fill: impl FnOnce(&mut Change<'_>) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let before = self.replica.seq;
-        // The operations supersede only each other's entries, which no other replica has.
+        // Use a separate `Change`, and discard what it has superseded. The operations can only supersede each
+        // other's entries, which no other replica has seen.
         let result = fill(&mut Change::new(self.replica));
         if result.is_err() {
             self.replica.seq = before;
@@ -201,7 +209,8 @@ impl<'a> Change<'a> {
     pub fn timestamp(&mut self, newest: Option<Timestamp>) -> Timestamp {
         let Replica { clock, wall_ms, .. } = &mut *self.replica;
         if let Some(newest) = newest {
-            // Beyond the bound, the clock stays as it is. The write supersedes the entry all the same.
+            // `observe` fails and leaves our clock alone if `newest` is too far in the future. That is fine:
+            // our write supersedes the old entry by its dot, whatever the timestamps are.
             let _ = clock.observe(newest, *wall_ms);
         }
         clock.issue(*wall_ms).unwrap_or(Timestamp::at(*wall_ms))
@@ -214,7 +223,9 @@ impl<'a> Change<'a> {
             if self.superseded.is_empty() {
                 return None;
             }
-            // A removal inserts no entry, but is an event too. Without one, two replicas could not find out that they differ.
+            // The change only removed entries, so it has no event yet. Give it one. Otherwise a replica that
+            // missed the removal would have the same events as we have, and the two would never notice that
+            // they differ.
             let _ = self.event();
         }
         let events =

@@ -12,16 +12,20 @@ use super::{Crdt, DotStore};
 use crate::clock::CausalContext;
 use crate::wire::{self, DecodeError, EncodeError};
 
-/// Covered by the checksum, so that no other stored value passes for a state.
+/// A label that is mixed into the checksum, so that stored bytes of another kind are not accepted as a CRDT
+/// state.
 const PLACE: &[u8] = b"crdt";
 
-/// Precedes a packed state, so that an older release reports the version, and not a wrong type.
+/// The first byte of a packed state. An older release then reports an unknown version, instead of a
+/// misleading type mismatch.
 const PACKED_VERSION: u8 = 2;
 
-/// Precedes the latest steps of the [journal](super::journal), which a packed state follows.
+/// The first byte of the format that has the latest steps of the [journal](super::journal), followed by a
+/// packed state.
 const JOURNAL_VERSION: u8 = 3;
 
-/// A state is at least so many times as long as its saved steps. So a short state has none, and each of its patches is short anyway.
+/// The saved journal may take at most one byte for this many bytes of state. A small state therefore saves no
+/// journal, which is fine because its patches are short anyway.
 const STATE_BYTES_PER_STEP_BYTE: usize = 32;
 
 /// Steps of the journal, newest first.
@@ -44,7 +48,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
             return self.save_unpacked();
         }
         let Self { store, history, .. } = self.in_form(Form::Packed);
-        // Only the store has values of the application. To read back the whole state would also build the indices of its lists.
+        // Only `store` contains application values, so only `store` needs the read-back check. Reading back
+        // the whole state would also build the index of every list, which is slow.
         let bytes = postcard::to_extend(&history, checked(&store)?).map_err(|_| EncodeError::Unsupported)?;
         let steps = self.latest_steps(bytes.len() / STATE_BYTES_PER_STEP_BYTE);
         if steps.is_empty() {
@@ -54,7 +59,7 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
         Ok([&[JOURNAL_VERSION], with_checksum(bytes).as_slice()].concat())
     }
 
-    /// As many steps of the journal as fit into `room` bytes.
+    /// The newest steps of the journal that fit into `room` bytes when they are encoded.
     fn latest_steps(&self, mut room: usize) -> SavedSteps {
         let mut steps = SavedSteps::new();
         for (events, history) in self.journal.0.latest() {
@@ -104,7 +109,8 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
             [JOURNAL_VERSION, rest @ ..] => take_steps(wire::without_checksum(rest, PLACE)?)?,
             [PACKED_VERSION, rest @ ..] | rest => (SavedSteps::new(), wire::without_checksum(rest, PLACE)?),
         };
-        // A state checks its own order, so it need not be encoded again for a comparison.
+        // Deserialising a state verifies that its entries are sorted and valid, so we can skip the usual
+        // check of encoding it again and comparing the bytes.
         let mut state: Self = wire::Encoding::decode(bytes)?;
         state.unpack();
         for (events, history) in steps.into_iter().rev() {
@@ -114,14 +120,15 @@ impl<S: DotStore + Serialize + DeserializeOwned> Crdt<S> {
     }
 }
 
-/// Decodes the steps that begin `bytes`. Returns them with the bytes of the state.
+/// Decodes the journal steps at the start of `bytes`. Returns them with the remaining bytes, which hold the
+/// state.
 fn take_steps(bytes: &[u8]) -> Result<(SavedSteps, &[u8]), DecodeError> {
     let body = bytes.strip_prefix(&[wire::VERSION]).ok_or(DecodeError::Malformed)?;
     postcard::take_from_bytes(body).map_err(|_| DecodeError::Malformed)
 }
 
-/// Encodes a value, reads it back, and compares. A record checks its values while it is encoded, and postcard drops the reason for which
-/// it refuses one.
+/// Encodes a value and checks that it reads back unchanged. Every failure is reported as `Unreadable`: a
+/// record checks its own values while it is encoded, and postcard discards the reason if that check fails.
 fn checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, EncodeError> {
     wire::Encoding::Postcard.encode(value).map_err(|_| EncodeError::Unreadable)
 }

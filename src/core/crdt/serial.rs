@@ -1,4 +1,5 @@
-//! Serialization. Equal states have equal bytes, and only valid ones can be read.
+//! Serialization. Equal states encode to equal bytes, and deserialization rejects any state that breaks an
+//! invariant.
 
 mod forms;
 mod runs;
@@ -34,14 +35,15 @@ impl<V> Entries<V> {
 }
 
 impl History {
-    /// Whether the dots of a store are distinct, and belong to these events.
+    /// Checks that no two entries of `store` share a dot, and that every entry's event is in `seen`.
     fn check_store<S: DotStore>(&self, store: &S) -> Checked {
         let mut dots = Vec::new();
         store.dots(&mut dots);
         self.check_dots(&dots)
     }
 
-    /// Neighbouring dots, as most in a list, are sorted and checked as one block.
+    /// Most dots of a list are close together, so we group them into bit sets of 64, and sort and check those
+    /// instead of single dots.
     fn check_dots(&self, dots: &[Dot]) -> Checked {
         let mut blocks: SmallVec<[(Dot, Bits); 4]> = SmallVec::new();
         for neighbours in dots.chunk_by(|a, b| locate(*a).0 == locate(*b).0) {
@@ -62,7 +64,8 @@ impl History {
 
     fn has_seen(&self, start: Dot, offsets: Bits) -> bool {
         let block = DotRange { last: start.seq + u64::from(Bits::CAPACITY - 1), ..DotRange::of(start) };
-        // The number 0 is no event, and a context would ignore a range that begins there.
+        // Sequence numbers start at 1, and a range that starts at 0 converts to an empty context, which would
+        // pass the superset test. So the first block must be checked dot by dot.
         let has_whole_block = start.seq > 0 && self.seen.is_superset(&block.into());
         has_whole_block || dots_at(start, offsets).all(|dot| self.seen.contains(dot))
     }
@@ -71,10 +74,12 @@ impl History {
 impl<S: DotStore> Crdt<S> {
     fn check(&self) -> Checked {
         self.history.check_store(&self.store)?;
-        // A stored delta may name its own events as overtaken. A join removes them, so a state never does.
+        // Joining an event removes it from `overtaken`, so in a state the two sets are disjoint. Deltas are
+        // not checked for this, because a stored one may list its own events as overtaken.
         let overtaken = self.history.overtaken.as_context();
         require(overtaken.difference(self.seen()) == *overtaken, "an overtaken event was seen")?;
-        // Values are not compared, because NaN differs from itself.
+        // Search for empty values instead of comparing the store with a cleaned copy. A comparison would fail
+        // for a state that contains NaN.
         require(!self.has(Part::EmptyValue), "a map has an empty value")
     }
 }
@@ -93,13 +98,14 @@ impl<'de, S: Deserialize<'de> + DotStore> Deserialize<'de> for Crdt<S> {
         let Unchecked { store, history } = Unchecked::deserialize(source)?;
         let mut state = Self::of(store, history);
         state.check().map_err(Source::Error::custom)?;
-        // This visits every key without changing an entry, so that maps note which values are vacant.
+        // Setting the form visits every key without changing any entry. That makes each map recompute which
+        // of its values to hide from readers, which is not serialised (see `Tenant`).
         state.set_form(state.history.form.0);
         Ok(state)
     }
 }
 
-/// A sequence of pairs, because keys need not be strings.
+/// A map is serialised as a sequence of pairs, because formats such as JSON allow only strings as map keys.
 impl<K: Serialize, S: Serialize> Serialize for DotMap<K, S> {
     fn serialize<Sink: Serializer>(&self, sink: Sink) -> Result<Sink::Ok, Sink::Error> {
         let mut pairs = sink.serialize_seq(Some(self.values.len()))?;

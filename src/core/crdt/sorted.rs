@@ -1,7 +1,8 @@
 //! A sorted map for many small entries.
 //!
-//! It is a tree of two levels: an index, and leaves of some dozen entries. Beside a `BTreeMap`, an operation touches fewer cache
-//! lines, and a map with one entry, as in most deltas, needs no allocation.
+//! It is a tree with two levels: an index, and leaves of a few dozen entries each. Compared with a
+//! `BTreeMap`, an operation touches fewer cache lines, and a map with a single entry, as in most deltas,
+//! needs no allocation.
 
 use core::borrow::Borrow;
 use core::hash::{Hash, Hasher};
@@ -10,30 +11,33 @@ use core::ops::{Bound, RangeBounds};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
-/// A leaf is split when it has more entries than this, in a map of up to 100,000 entries.
+/// A leaf is split when it has more entries than this. In maps above about 100,000 entries, `max_entries`
+/// raises the limit.
 const MAX_ENTRIES: usize = 64;
-/// So many keys around a guess are compared before a search.
+/// `get_near` compares this many keys around its guess before it falls back to a full search.
 const NEAR: usize = 6;
 
 #[derive(Clone, Debug)]
 pub(super) struct SortedMap<K, V> {
     /// Sorted, and none of them empty.
     leaves: SmallVec<[Leaf<K, V>; 1]>,
-    /// Key `i` is above all keys of leaf `i`, and not above those of leaf `i + 1`.
+    /// `bounds[i]` separates two leaves: it is greater than every key in leaf `i`, and at most the first key
+    /// in leaf `i + 1`.
     bounds: Vec<K>,
 }
 
-/// Some entries. An insertion moves keys and places, but no values, which are larger.
+/// A leaf of the map. The values are unsorted and reached through `places`, so that an insertion shifts only
+/// keys and one-byte indices, and not the larger values.
 #[derive(Clone, Debug)]
 struct Leaf<K, V> {
     /// Ascending.
     keys: SmallVec<[K; 1]>,
-    /// Where in `values` the value of each key is.
+    /// `places[i]` is the index in `values` of the value for `keys[i]`.
     places: SmallVec<[u8; 16]>,
     values: SmallVec<[V; 1]>,
 }
 
-/// Where an entry is, or where it belongs.
+/// The leaf and the index at which an entry is, or at which a missing key would be inserted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     leaf: usize,
@@ -78,7 +82,7 @@ impl<K, V> Leaf<K, V> {
     fn remove(&mut self, at: usize) -> (K, V) {
         let place = self.places.remove(at);
         let value = self.values.swap_remove(usize::from(place));
-        // The last value has moved to the free place.
+        // `swap_remove` has moved the last value into the freed slot, so update the index that pointed to it.
         let last = self.values.len();
         if let Some(moved) = self.places.iter_mut().find(|place| usize::from(**place) == last) {
             *moved = place;
@@ -89,7 +93,8 @@ impl<K, V> Leaf<K, V> {
     /// Puts the values into the order of their keys.
     fn sort_values(&mut self) {
         for at in 0..self.values.len() {
-            // Values before `at` are in order. One that was there has moved to the place that it was exchanged with.
+            // The values before `at` are already sorted. If the value that we want started out there, an
+            // earlier swap has moved it away, so follow the swaps to find it.
             let mut from = self.place(at);
             while from < at {
                 from = self.place(from);
@@ -168,7 +173,7 @@ impl<K, V> SortedMap<K, V> {
         })
     }
 
-    /// The value at a position where there is an entry.
+    /// The value at `position`, which must come from a successful `find`.
     #[inline]
     pub(super) fn at_mut(&mut self, position: Position) -> Option<&mut V> {
         let leaf = self.leaves.get_mut(position.leaf)?;
@@ -211,7 +216,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         found.map(|at| Position { leaf, at }).map_err(|at| Position { leaf, at })
     }
 
-    /// As [`find`](Self::find), without a search for the greatest key or a greater one.
+    /// Like [`find`](Self::find), but skips the search if `key` is the greatest key or beyond it.
     #[inline]
     pub(super) fn find_from_end(&self, key: &K) -> Result<Position, Position> {
         let leaf = self.bounds.len();
@@ -232,7 +237,8 @@ impl<K: Ord, V> SortedMap<K, V> {
         leaf.values.get(leaf.place(at))
     }
 
-    /// As [`get`](Self::get), and faster for a key near that of the previous call with this `guess`, also for a missing one.
+    /// Like [`get`](Self::get), but faster if `key` is close to the key of the previous call with the same
+    /// `guess`, whether or not it is in the map.
     #[inline]
     pub(super) fn get_near(&self, key: &K, guess: &mut Position) -> Option<&V> {
         let start = guess.at.saturating_sub(1);
@@ -266,7 +272,8 @@ impl<K: Ord, V> SortedMap<K, V> {
 }
 
 impl<K: Ord, V: PartialEq> SortedMap<K, V> {
-    /// Visits each entry that is not the same in `other`, with the value there. Returns the entries whose keys only `other` has.
+    /// Calls `visit` for each of our entries whose value differs in `other` or is missing there, passing the
+    /// other value. Returns the entries whose keys only `other` has.
     pub(super) fn zip_differences<'a>(
         &mut self,
         other: &'a Self,
@@ -276,7 +283,8 @@ impl<K: Ord, V: PartialEq> SortedMap<K, V> {
         let mut theirs = Cursor { keys: &[], places: &[], values: &[], later: &other.leaves };
         for leaf in &mut self.leaves {
             let (mut keys, mut places, values) = (&*leaf.keys, &*leaf.places, &mut *leaf.values);
-            // Replicas that got their keys in the same order have equal leaves, which are compared in the order of memory.
+            // Fast path: replicas that inserted their keys in the same order have identical leaves, which we
+            // can compare as plain slices.
             if theirs.peek().is_some()
                 && theirs.places == places
                 && theirs.keys == keys
@@ -290,7 +298,8 @@ impl<K: Ord, V: PartialEq> SortedMap<K, V> {
                     only_there.extend(theirs.next());
                 }
                 let common = keys.iter().zip(theirs.keys).take_while(|(here, there)| here == there).count();
-                // A short loop, so that its cache misses overlap.
+                // Compare the values of the common keys in one tight loop, so that the CPU can overlap their
+                // cache misses.
                 for ((key, here), there) in keys.iter().zip(places).zip(theirs.skip(common)) {
                     if let Some(mine) = values.get_mut(usize::from(*here))
                         && let Some(other) = theirs.values.get(usize::from(*there))
@@ -315,7 +324,7 @@ impl<K: Ord, V: PartialEq> SortedMap<K, V> {
     }
 }
 
-/// The rest of a leaf, and the leaves after it.
+/// A read position in a map: the remaining entries of the current leaf, and the leaves after it.
 struct Cursor<'a, K, V> {
     keys: &'a [K],
     places: &'a [u8],
@@ -334,7 +343,7 @@ impl<'a, K, V> Cursor<'a, K, V> {
         self.keys.first()
     }
 
-    /// Skips entries of this leaf, and returns their places.
+    /// Skips `entries` entries of the current leaf, and returns their indices into `values`.
     #[inline]
     fn skip(&mut self, entries: usize) -> &'a [u8] {
         let _ = self.keys.split_off(..entries);
@@ -349,9 +358,10 @@ impl<'a, K, V> Cursor<'a, K, V> {
     }
 }
 
-/// Finds a key among some dozen: first the block of eight that it belongs to, then its place there.
+/// Finds a key in one leaf, with two linear scans: first for its block of eight keys, then within that block.
 ///
-/// In a large map, most keys are not in the cache. A binary search waits for each of them in turn; these reads overlap.
+/// In a large map, most keys are not in the CPU cache. A binary search would wait for each cache miss in
+/// turn, whereas the reads of a linear scan overlap.
 #[inline]
 fn search<K: Borrow<Q>, Q: Ord + ?Sized>(keys: &[K], key: &Q) -> Result<usize, usize> {
     let block = keys.iter().step_by(8).skip(1).filter(|first| (*first).borrow() <= key).count() * 8;
@@ -361,7 +371,8 @@ fn search<K: Borrow<Q>, Q: Ord + ?Sized>(keys: &[K], key: &Q) -> Result<usize, u
 }
 
 impl<K: Ord + Clone, V> SortedMap<K, V> {
-    /// In larger maps the leaves grow with their number, so that neither becomes slow to insert into.
+    /// The size at which a leaf is split. It grows with the number of leaves, to balance the cost of
+    /// inserting into a leaf against the cost of inserting into the index.
     #[inline]
     fn max_entries(&self) -> usize {
         (self.leaves.len() / 32).clamp(MAX_ENTRIES, usize::from(u8::MAX) - 1)
@@ -375,7 +386,8 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         };
         leaf.insert(at, key, value);
         if leaf.keys.len() > max {
-            // Ascending keys leave full leaves behind.
+            // If the key was appended at the very end, split off only that entry. Inserting keys in ascending
+            // order then produces full leaves instead of half-empty ones.
             let is_last = number == self.bounds.len() && at + 1 == leaf.keys.len();
             let next = leaf.split_off(if is_last { at } else { leaf.keys.len() / 2 });
             if let Some(first) = next.keys.first() {
@@ -414,7 +426,7 @@ impl<K: Ord + Clone, V> FromIterator<(K, V)> for SortedMap<K, V> {
     }
 }
 
-// Maps are equal if their entries are, however these are distributed over arrays.
+// Two maps are equal if they have the same entries, however those are divided into leaves.
 impl<K: PartialEq, V: PartialEq> PartialEq for SortedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())

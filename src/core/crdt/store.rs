@@ -32,7 +32,8 @@ macro_rules! dot_store {
 }
 pub(super) use dot_store;
 
-/// Implements the methods of [`DotStore`] that a type of one store passes on to it.
+/// Implements the methods of [`DotStore`] that a wrapper around a single store simply forwards. The optional
+/// argument is the `Part` as which a search finds the wrapper.
 macro_rules! forward_to_store {
     ($($part:expr)?) => {
         #[inline]
@@ -68,7 +69,7 @@ macro_rules! forward_to_store {
 }
 pub(super) use forward_to_store;
 
-/// What a store computes from its entries. It takes no part in comparisons.
+/// Wraps a cache or an option that is not part of a store's value. Equality, ordering and hashing ignore it.
 #[derive(Clone, Default)]
 pub(super) struct Derived<T>(pub(super) T);
 
@@ -131,8 +132,8 @@ impl<V> Entries<V> {
             || other.entries.iter().any(|(dot, _)| !join.is_known_here(*dot) && self.position(*dot).is_err())
     }
 
-    /// The entries that readers see, in the order of their dots: the newest of each actor. An older one is superseded by an
-    /// event that has not arrived yet.
+    /// The entries that readers see, sorted by dot: only the newest of each actor. If an actor has an older
+    /// entry too, that entry was superseded by an event that has not reached us yet.
     pub(super) fn iter(&self) -> impl Iterator<Item = &(Dot, V)> {
         self.entries.chunk_by(|(a, _), (b, _)| a.actor == b.actor).filter_map(<[_]>::last)
     }
@@ -154,7 +155,8 @@ impl<V> Entries<V> {
         delta
     }
 
-    /// Replaces the entry of the changing actor by an update of it, and leaves those of other actors.
+    /// Replaces the changing actor's entry by the result of `update`. The entries of other actors stay as
+    /// they are.
     #[inline]
     pub(super) fn update_own(
         &mut self,
@@ -198,13 +200,15 @@ impl<V> Entries<V> {
         dots.extend(self.entries.iter().map(|(dot, _)| *dot));
     }
 
-    /// Adds the entries of `ended` to the first of them. An entry remains if `add` overflows.
+    /// Sums the counter entries whose dots are in `ended` into the first such entry, and drops the rest. An
+    /// entry stays separate if adding it would overflow.
     pub(super) fn sum(&mut self, ended: &CausalContext, add: impl Fn(&V, &V) -> Option<V>) {
         let mut first = None;
         let mut entries = take(&mut self.entries).into_iter().peekable();
         while let Some((dot, value)) = entries.next() {
             if ended.contains(dot) {
-                // The next entry of the same actor contains this one.
+                // An actor's entry is a running total, so its next entry already includes this one. Adding
+                // both would count it twice.
                 if entries.peek().is_some_and(|(next, _)| next.actor == dot.actor) {
                     continue;
                 }
@@ -252,7 +256,7 @@ impl<V> Entries<V> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct DotMap<K, S> {
     pub(super) values: SortedMap<K, S>,
-    /// The keys that only another release can read, with their stores.
+    /// The keys that this release cannot decode, with their stores (see `document/unread.rs`).
     pub(super) unread: Unread,
 }
 
@@ -288,7 +292,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         keys
     }
 
-    /// The keys that a join would change: first those that `other` has.
+    /// The keys that a join with `other` would change. They are not sorted: the keys that `other` has come
+    /// first.
     fn changed<'a>(&'a self, other: &'a Self, join: &'a Join<'a>) -> impl Iterator<Item = &'a K> {
         let there = other.values.iter().filter(|(key, theirs)| match self.values.get(*key) {
             Some(mine) => mine.is_changed_by(theirs, join),
@@ -323,7 +328,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         Ok(Self::of(SortedMap::one(key, delta)))
     }
 
-    /// Supersedes all entries below `key`.
+    /// Removes `key`, superseding all entries of its value, and returns the delta. The tombstones of lists
+    /// stay.
     pub(super) fn remove(&mut self, key: &K, change: &mut Change<'_>) -> Self {
         let removed = self.values.find(key).ok().and_then(|found| self.values.remove(found));
         let Some((key, mut value)) = removed else { return Self::default() };
@@ -331,7 +337,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         Self::of(SortedMap::one(key, delta))
     }
 
-    /// Clears a value that was taken from the map, and puts back the positions of its lists.
+    /// Clears a `value` that the caller has taken out of the map, and returns its delta. Lists keep their
+    /// positions as tombstones, so if the value is not empty afterwards, it goes back into the map.
     fn clear_value(&mut self, key: K, value: &mut S, change: &mut Change<'_>) -> (K, S) {
         let delta = value.clear(change);
         if !value.is_empty() {
@@ -351,7 +358,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         self.unread.dots(dots);
     }
 
-    /// Removes the stable values that readers do not see, and collects inside the others.
+    /// Collects garbage: removes each value that readers cannot see and whose entries are all stable, and
+    /// collects inside the other values.
     pub(super) fn collect(
         &mut self,
         collector: Collector<'_>,
@@ -359,7 +367,9 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         is_visible: impl Fn(&S) -> bool,
     ) -> Option<Self> {
         let mut deltas = Vec::new();
-        // The first key remains, so that the key above does. Concurrent collections agree on this choice.
+        // If this map is the value of a key in an outer map, emptying it would make that key disappear, which
+        // readers would notice. So keep our first key that is not vacant. Concurrent collections all pick the
+        // same one.
         let mut must_remain = collector.is_nested;
         self.values.for_each_mut(|key, value| {
             let may_go = !value.is_vacant() && !take(&mut must_remain);
@@ -370,7 +380,7 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
             };
             deltas.extend(delta.map(|delta| (key.clone(), delta)));
         });
-        // From the end, fewer leaves have to move.
+        // Remove in descending order, so that `SortedMap` has to shift fewer leaves.
         deltas.iter().rev().for_each(|(key, _)| self.remove_if_empty(key));
         (!deltas.is_empty()).then(|| Self::of(deltas.into_iter().collect()))
     }
@@ -416,7 +426,8 @@ impl<K: Ord + Clone, S: DotStore> DotMap<K, S> {
         }
     }
 
-    /// Walks through both maps side by side. A key that is missing on one side may have been removed there.
+    /// Merges two complete states. Unlike the join of a delta, this also visits the keys that only we have,
+    /// because the other side may have removed them.
     fn merge(&mut self, other: &Self, join: &Join<'_>) {
         let nothing = S::default();
         let mut emptied = Vec::new();

@@ -28,14 +28,17 @@
 //! - **Silence.** Once per [`Config::sync_interval`], a replica sends its digest to each node that may have other events. If all have
 //!   the same, nothing is sent, except for one more comparison [after each start](Config::max_message_delay).
 //!
-//! No message is repeated in full: an interval without an answer costs only another digest. While the disk writes, answers
-//! wait, at most one for each node. So a hung disk does not fill the memory.
+//! Changes are not retransmitted on a timer: an interval without an answer costs only another digest. While
+//! an fsync is in progress, answers are held back, at most one for each node. So a hung disk does not fill
+//! the memory.
 //!
 //! # Short digests
-//! A digest names each epoch, so it grows with the starts of the nodes. Once it is long, a message has its hash instead, and at most the
-//! events of each node's latest epoch. The receiver completes these from the digests that it has. If no result has that hash, it
-//! asks for the whole digest, which travels in chunks if necessary. A patch or a state always has the whole digest. So has each message
-//! to a peer that lacks this [capability](Machine::CAPABILITIES), within the limit of the driver.
+//! A digest lists every epoch, so it grows with each restart of a node. Once it is long, a message carries
+//! only the hash of the digest, and at most the events of each node's latest epoch. The receiver combines
+//! these events with the digests that it already has. If no combination has that hash, the receiver asks for
+//! the whole digest, which travels in chunks if necessary. A patch or a state always comes with the whole
+//! digest. So does each message to a peer that lacks this [capability](Machine::CAPABILITIES), within the
+//! driver's limit on the size of a message.
 //!
 //! # Large groups
 //! With more than [`Config::fan_out`] other members, replicas relay changes along a tree, and report to each other which members have
@@ -56,13 +59,14 @@
 //! # Promises
 //! - **Convergence.** Nodes that have the same events have the same state. Once every two nodes can exchange messages for long
 //!   enough, all have the same events.
-//! - **Durable first.** A change is answered and sent once it is durable. So is a digest, since others discard what it claims.
+//! - **Durable first.** A change is acknowledged and sent only after it is fsynced. The same holds for a
+//!   digest, because other replicas collect garbage on the strength of the events that it lists.
 //! - **Causal order.** A node has a change only together with those that its author had.
 //! - **No dot is used twice**, not even after a restore from a backup: each start has a new [`Epoch`].
 //!
 //! # Garbage collection
-//! Garbage is collected on *causal stability*: once every member has an event, and no concurrent change is still on its way.
-//! Time decides nothing. Readers see the same as without any collection.
+//! Garbage is collected on *causal stability*: once every member has an event, and no concurrent change is
+//! still in flight. No timeout is involved. Readers see the same as without any collection.
 //!
 //! | garbage | is removed | what remains |
 //! |---|---|---|
@@ -191,59 +195,72 @@ pub use transfer::TransferMessage;
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub struct AntiEntropy<S> {
     me: NodeId,
-    // A renaming maps replicas to replicas.
+    // The checker's symmetry reduction only swaps replicas with each other, so it leaves the configuration
+    // unchanged.
     #[cfg_attr(feature = "check", permute(skip))]
     config: Shared<Config>,
     own: OwnReplica,
-    /// Whether the identity and the epoch of this run are on their way to the disk. They come before all other records.
+    /// Whether we have issued the write of `Cell::Identity` with our current epoch. It precedes all other
+    /// records.
     identity_persisted: bool,
     data: Snapshot<S>,
-    /// The ends of the epochs that the prunings of `data` have forgotten.
+    /// The last event of each epoch that was pruned from `data`. Used to report lost changes (see `ends.rs`).
     ends: EpochEnds,
     /// The nodes that were admitted or retired.
     decisions: BTreeMap<NodeId, Membership>,
+    /// The round of garbage collection that is in progress, if any (see `stability.rs`).
     round: Option<stability::Round>,
     summing: summing::Summing,
     /// The number of events that were stable at the last collection.
     collected_at: u64,
-    /// In a state with lists, the number of entries that were removed since the events of the last collection.
+    /// How many entries were removed after the stable events of the last collection. Counted only if the
+    /// state has lists.
     removed: u64,
-    /// The number of collections that follow without further events, to remove what the last one has sealed.
+    /// How many more collections to run even without new events. A list frees some tombstones in two stages
+    /// (see "Seals" in `list/garbage.rs`).
     repeats: u8,
-    /// Whether the state has had a position of a list in this run.
+    /// Whether the state has contained a list, or the tombstones of one, since this process started.
     has_lists: bool,
-    /// The content of [`Cell::Collector`].
+    /// The collecting member that has shown that it seals tombstones (see `collector.rs`). Stored in
+    /// [`Cell::Collector`].
     sealing_collector: Option<NodeId>,
-    /// The nodes that have sent [`Message::Bridges`] in this run.
+    /// The nodes that have told us with [`Message::Bridges`] that they can read compacted lists. Not
+    /// persisted.
     bridge_readers: BTreeSet<NodeId>,
     recent: recent::Recent<S>,
-    /// The own changes that were not pushed yet.
+    /// Our own changes that we have not pushed to our neighbours yet.
     unsent: Delta<S>,
     /// The latest digest of each other node.
     known: BTreeMap<NodeId, Digest>,
     relay: relay::Relay<S>,
     short: short::Shortening,
-    /// The latest runs of each other replica.
+    /// The epochs in which each peer has recently sent messages, to detect two processes with one id (see
+    /// `copies.rs`).
     runs: BTreeMap<NodeId, copies::Runs>,
-    /// What to send once the disk has written.
+    /// The peers to which we owe a reply with the changes that they lack. It is sent once the current fsync
+    /// completes.
     owed: BTreeMap<NodeId, Purpose>,
-    /// The same for replies that have only the digest.
+    /// Like `owed`, for replies that carry only our digest and no changes (see `flight.rs`).
     owed_announcements: BTreeMap<NodeId, Purpose>,
     flights: BTreeMap<NodeId, flight::Flight>,
-    /// For each peer whose last request got only a digest, the events of that digest.
+    /// For each peer whose last request we answered with only our digest, the events in that digest. If the
+    /// peer's next request still lacks some of them, we send the changes (see `flight.rs`).
     announced: BTreeMap<NodeId, CausalContext>,
     incoming: BTreeMap<NodeId, transfer::Incoming>,
-    /// The number of transfers that this run has begun.
+    /// The last transfer number that we have assigned in this epoch. The epoch and the number identify a
+    /// chunked transfer.
     transfers: u64,
-    /// The content of [`Cell::Deferred`].
+    /// The epochs that our last pruning as a sole member has left for the next one (see `prune.rs`). Stored
+    /// in [`Cell::Deferred`].
     deferred: Option<(Generation, BTreeSet<Epoch>)>,
     /// The number of entries at the end of the log that may not be durable.
     unwritten: usize,
-    /// The last index of the log, and the number of its entries.
+    /// The index of the last log entry. `log_entries` is the number of entries that the log still holds.
     log_end: u64,
     log_entries: u64,
     log_size: log_size::LogSize,
-    /// The number of whole states that were appended since the log was discarded.
+    /// How many log entries with a whole state (one per pruning) were appended since the log was last
+    /// compacted.
     log_prunings: u32,
     /// Whether the sync timer is set.
     syncs: bool,
@@ -291,15 +308,19 @@ impl<S: DotStore> AntiEntropy<S> {
         digest::is_long(self.state().seen(), self.data.prunings.len() + self.decisions.len())
     }
 
+    /// Whether the sender of `digest` has seen exactly the same prunings as we have. Only then can we
+    /// exchange deltas and patches with it (see `prune.rs`).
     fn has_generations(&self, digest: &Digest) -> bool {
         self.data.generations().eq(digest.generations.iter().map(|(node, generation)| (*node, *generation)))
     }
 
-    /// Whether a digest differs from this replica's in its events at most.
+    /// Whether `digest` has the same prunings and membership decisions as ours, so that only the events can
+    /// differ.
     fn is_comparable(&self, digest: &Digest) -> bool {
         self.has_generations(digest) && digest.decisions == self.decisions
     }
 
+    /// Whether so many log entries are waiting for an fsync that we accept no further changes.
     fn is_full(&self) -> bool {
         self.unwritten >= self.config.max_unwritten
     }
@@ -316,6 +337,7 @@ impl<S: DotStore> AntiEntropy<S> {
         cx: &mut impl Context<Self>,
     ) {
         if self.is_full() {
+            // A refusal changes nothing, so neither this notice nor the one below has to wait for an fsync.
             return cx.notify_immediate(Notice::Refused { id, reason: Refusal::Full });
         }
         self.own.0.set_wall_time(wall_ms);
@@ -338,7 +360,7 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Receives a message of another replica.
     fn receive(&mut self, from: NodeId, message: Message<S>, cx: &mut impl Context<Self>) {
         if self.runs.get_mut(&from).is_some_and(|runs| runs.count_return(|| cx.now())) {
-            // The report claims nothing about the disk.
+            // This warning says nothing about our durable state, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Duplicate { node: from });
         }
         if let Message::Exchange { digest, purpose, .. } | Message::State { digest, purpose, .. } = &message {
@@ -365,19 +387,20 @@ impl<S: DotStore> AntiEntropy<S> {
             Message::Transfer(part) => self.on_transfer(from, part, cx),
             Message::AskCollector => self.on_ask_collector(from, cx),
             Message::Collector { digest } => self.on_collector(from, &digest, cx),
-            // The reply claims nothing about the disk.
+            // The reply only says which release we run, so it need not wait for an fsync.
             Message::AskBridges => cx.send_immediate(from, Message::Bridges),
             Message::Bridges => self.on_bridges(from, cx),
             Message::Exchange { .. }
             | Message::State { .. }
             | Message::Holders { .. }
             | Message::Written { .. } => {
+                // We dropped the message and changed nothing, so the notice need not wait for an fsync.
                 cx.notify_immediate(Notice::Rejected { from });
             }
         }
     }
 
-    /// Persists an own change, and then pushes it.
+    /// Persists one of our own changes. `on_written` pushes it to the other replicas once it is durable.
     fn publish(&mut self, delta: Delta<S>, cx: &mut impl Context<Self>) {
         if !delta.is_empty() {
             self.unsent.join(&delta);
@@ -419,7 +442,8 @@ where
         }
     }
 
-    /// Names the run in place of the store: a copy of a store would have the same id.
+    /// Identifies this process by its epoch instead of a store id. A process that runs on a copy of our
+    /// directory would have the same store id, and peers could not distinguish the two (see `copies.rs`).
     fn origin(&self) -> Option<Origin> {
         Some(Origin::new(self.actor().epoch.0, None))
     }
@@ -462,6 +486,8 @@ where
             Input::Message { from, message } if from != self.me && self.is_replica(from) => {
                 self.receive(from, message, cx);
             }
+            // The sender is not another replica. Nothing has changed, so the notice need not wait for an
+            // fsync.
             Input::Message { from, .. } => cx.notify_immediate(Notice::Rejected { from }),
             Input::Timer(Timer::Sync) => self.on_sync(cx),
             Input::Timer(Timer::Recheck) => {
@@ -469,7 +495,7 @@ where
                 self.relay.compared.clear();
                 self.greet_retired(cx);
             }
-            // Nothing is read back.
+            // This machine never asks to load log entries after recovery.
             Input::Loaded { .. } => {}
         }
         self.echo(cx);

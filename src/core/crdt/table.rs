@@ -1,8 +1,9 @@
-//! A store for very many entries, each with the dot of its event.
+//! A store for very many entries, such as the items of a list, keyed by the dot of each entry's event.
 //!
-//! A join finds superseded entries by their dots. So a delta need not name them, and costs little in a large table.
+//! A join looks up superseded entries directly by their dots. So a delta needs no keys to say where they are,
+//! and joining it is cheap even in a large table.
 //!
-//! Neighbouring events share a *block*, in which the dot of an entry takes one bit.
+//! Each range of 64 consecutive sequence numbers forms a *block*, in which the dot of an entry takes one bit.
 
 use alloc::vec::Vec;
 use core::iter::from_fn;
@@ -19,14 +20,14 @@ pub(super) type Dots = SmallVec<[Dot; 1]>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Table<V> {
-    /// By the first dot that each could have. None of them is empty.
+    /// Keyed by the first dot of each block's range of 64. Empty blocks are not stored.
     blocks: SortedMap<Dot, Block<V>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Block<V> {
     offsets: Bits,
-    /// One for each offset.
+    /// One value for each member of `offsets`, in ascending order.
     values: SmallVec<[V; 1]>,
 }
 
@@ -62,7 +63,8 @@ pub(super) fn dots_at(start: Dot, offsets: Bits) -> impl Iterator<Item = Dot> {
     offsets.into_iter().map(move |offset| Dot { seq: start.seq + u64::from(offset), ..start })
 }
 
-/// Divides `count` dots from `first` on, in steps of two, among their blocks: the start, the first offset and the count in each.
+/// Splits the `count` dots `first`, `first + 2`, and so on, by block. For each block, yields its start, the
+/// offset of the first of these dots, and how many fall into it.
 #[inline]
 fn by_block(first: Dot, mut count: u32) -> impl Iterator<Item = (Dot, u32, u32)> {
     let mut next = Some(first.seq);
@@ -95,7 +97,7 @@ impl<V> Default for Table<V> {
     }
 }
 
-/// The dots must ascend.
+/// The iterator must yield the entries in ascending order of their dots.
 impl<V> FromIterator<(Dot, V)> for Table<V> {
     fn from_iter<I: IntoIterator<Item = (Dot, V)>>(entries: I) -> Self {
         let mut blocks: Vec<(Dot, Block<V>)> = Vec::new();
@@ -127,7 +129,8 @@ impl<V> Table<V> {
         self.blocks.get(&start)?.get(offset)
     }
 
-    /// As a repeated [`get`](Self::get), and faster for a dot near the previous one.
+    /// Returns a lookup function like [`get`](Self::get), which is faster if each dot is close to the
+    /// previous one.
     pub(super) fn cursor<'a>(&'a self) -> impl FnMut(Dot) -> Option<&'a V> {
         let mut guess = Position::default();
         let mut previous = None;
@@ -141,7 +144,8 @@ impl<V> Table<V> {
         }
     }
 
-    /// Returns a function of `first` and `count`: which of so many dots from `first` on, in steps of two, have an entry.
+    /// Returns a function that takes `first` and `count`, and looks up the `count` dots `first`, `first + 2`,
+    /// and so on. Bit `i` of its result is set if the `i`-th of them has an entry.
     pub(super) fn alternating_cursor(&self) -> impl FnMut(Dot, u32) -> Bits {
         let mut guess = Position::default();
         move |first, count| {
@@ -161,7 +165,8 @@ impl<V> Table<V> {
         }
     }
 
-    /// The dots in ascending order, in groups that advance in steps of two: the first dot of each group, and its length.
+    /// The dots in ascending order, grouped into sequences that advance in steps of two. Yields the first dot
+    /// and the length of each group.
     pub(super) fn alternating_keys(&self) -> impl Iterator<Item = (Dot, u32)> {
         self.blocks.iter().flat_map(|(start, block)| {
             let mut rest = block.offsets;
@@ -205,7 +210,8 @@ impl<V> Table<V> {
         }
     }
 
-    /// Adds the next `count` of `values`, with the dots from `first` on in steps of two. Their actor must have no entry from there on.
+    /// Adds the next `count` of `values` under the dots `first`, `first + 2`, and so on. The table must have
+    /// no entry of that actor at or after `first`.
     pub(super) fn append(&mut self, first: Dot, count: u32, mut values: impl Iterator<Item = V>) {
         for (start, offset, count) in by_block(first, count) {
             let offsets = Bits::alternating(offset, count);
@@ -232,7 +238,8 @@ impl<V> Table<V> {
         Self { blocks: SortedMap::one(start, Block::one(offset, value)) }
     }
 
-    /// Supersedes those of the entries `dots` that exist. Many dots should ascend.
+    /// Removes and supersedes the entries with these `dots`, skipping any that do not exist. Returns the
+    /// table for the delta. This is faster if `dots` is sorted.
     pub(super) fn remove(&mut self, dots: &[Dot], change: &mut Change<'_>) -> Self {
         let mut delta = Self::default();
         let mut removed = CausalContext::default();
@@ -268,17 +275,19 @@ impl<V> Table<V> {
         Some(value)
     }
 
-    /// Those dots of a block of another table that this one lacks.
+    /// The dots in `block`, which belongs to another table, for which this table has no entry.
     fn lacking(&self, start: Dot, block: &Block<V>) -> impl Iterator<Item = Dot> {
         let mine = self.blocks.get(&start).map_or(Bits::NONE, |mine| mine.offsets);
         dots_at(start, block.offsets.without(mine))
     }
 
-    /// An entry remains if both sides have it, or one side has it and the other has not seen its event.
+    /// Computes what a join with `other` would change. An entry survives the join if both sides have it, or
+    /// if one side has it and the other has not seen its event.
     pub(super) fn difference(&self, other: &Self, join: &Join<'_>) -> Difference {
         let Difference { mut gone, mut new } = Difference::default();
         let runs = join.theirs.count_runs();
-        // Walks through the blocks or through the runs of events, whichever are fewer.
+        // To find the removed entries, iterate over our blocks or over the other side's ranges of events,
+        // whichever are fewer.
         if self.blocks.iter().nth(runs).is_none() {
             let only_here = self.blocks.iter().flat_map(|(start, block)| other.lacking(*start, block));
             gone.extend(only_here.filter(|dot| join.is_known_there(*dot)));
@@ -301,7 +310,7 @@ impl<V> Table<V> {
         V: Clone,
     {
         let difference = self.difference(other, join);
-        // From the end, fewer leaves have to move.
+        // Remove in descending order, so that `SortedMap` has to shift fewer leaves.
         difference.gone.iter().rev().for_each(|dot| drop(self.take(*dot)));
         let mut theirs = other.cursor();
         for dot in &difference.new {

@@ -1,4 +1,5 @@
-//! Only the encoding of records can contain unknown values. Without the feature `derive`, stores need no room for them.
+//! A zero-sized stand-in for `document/unread.rs`. Values that this release cannot decode are kept only
+//! inside a `Document`, so without the feature `derive` there are none to store.
 #![allow(clippy::unused_self, clippy::ptr_arg, reason = "the methods of `document/unread.rs`")]
 
 use alloc::vec::Vec;
@@ -6,7 +7,8 @@ use alloc::vec::Vec;
 use super::{Change, Join};
 use crate::clock::{Dot, Timestamp};
 
-/// The entries and keys of one store that this release cannot read: none.
+/// Would hold the entries and keys of a store that this release cannot decode. Without `derive`, it is always
+/// empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Unread;
 

@@ -1,4 +1,5 @@
-//! Passes each notice of a replica to the readable copy, to a waiting caller, or to the subscribers.
+//! Routes each notice of a replica: to the copy of the state that `SyncedCrdt::read` sees, to a waiting
+//! caller, or to the subscribers.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -14,12 +15,14 @@ use crate::driver::event_loop::stepper::Application;
 use crate::driver::runtime::{Callers, lock, print_problem};
 use crate::id::{NodeId, RequestId};
 
-/// The most states with lost changes that wait for the application.
+/// How many states from `Notice::Outdated` we keep for `take_lost`. Further ones are dropped until the
+/// application takes some.
 const MAX_LOST: usize = 4;
 
 /// What the event loop shares with the handles.
 pub(super) struct Hub<S> {
-    /// The durable changes. Locked before `subscribers`.
+    /// The state that readers see, which contains only durable changes. To avoid deadlock, lock it before
+    /// `subscribers`.
     copy: RwLock<Crdt<S>>,
     /// `None` once the node has stopped.
     subscribers: Mutex<Option<Vec<Subscriber<S>>>>,
@@ -43,7 +46,8 @@ impl<S: Syncable> Hub<S> {
         read(&self.copy.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// `keys` returns what changes will change in a state, or `None` if that may be anything.
+    /// Adds a subscriber. `keys` computes which keys some changes would affect in a state, or returns `None`
+    /// if they may affect any.
     pub(super) fn subscribe<K: Ord + Send + 'static>(
         &self,
         max_keys: usize,
@@ -65,7 +69,8 @@ impl<S: Syncable> Hub<S> {
     }
 
     fn join(&self, changes: &Changes<S>) {
-        // One lock covers the keys and the join. So a new subscriber either receives these keys, or reads the new state.
+        // Hold the write lock from computing the keys until the join is done. A subscriber that registers
+        // concurrently then either receives these keys, or sees the new state on its first read.
         let mut copy = self.copy.write().unwrap_or_else(PoisonError::into_inner);
         let mut deliveries = Vec::new();
         if let Some(all) = &mut *lock(&self.subscribers) {
@@ -74,7 +79,7 @@ impl<S: Syncable> Hub<S> {
         }
         changes.join_into(&mut copy);
         drop(copy);
-        // A delivery calls wakers, which are code of the user.
+        // Deliver only after the locks are released, because a delivery calls wakers, which run user code.
         deliveries.into_iter().for_each(|deliver| deliver());
     }
 
@@ -90,7 +95,7 @@ impl<S: Syncable> Hub<S> {
     }
 }
 
-/// The requests without a reply.
+/// The callers that are waiting for the reply to a request.
 pub(super) struct Requests(Mutex<Callers<Promise<(), Error>>>);
 
 impl Requests {
@@ -122,11 +127,13 @@ impl Requests {
 
 pub(super) struct Router<S: Syncable> {
     hub: Arc<Hub<S>>,
-    /// A state with lost changes. It is reported once readers see the state without them.
+    /// The state from `Notice::Outdated`, with changes that a pruning is about to drop. We report it after
+    /// the next `Joined`, so that an application that compares it with the current state sees what is
+    /// missing.
     outdated: Option<Crdt<S>>,
-    /// The peers whose messages were rejected. Each is reported once.
+    /// The peers whose rejected messages we have already warned about, so that we warn only once for each.
     rejected: BTreeSet<NodeId>,
-    /// The same for the peers that run twice.
+    /// Likewise for the peers that we have reported as running in two processes.
     duplicates: BTreeSet<NodeId>,
 }
 
@@ -146,7 +153,7 @@ impl<S: Syncable> Application<AntiEntropy<S>> for Router<S> {
     #[warn(clippy::wildcard_enum_match_arm)]
     fn on_notice(&mut self, notice: Notice<S>, shared: &Shared<AntiEntropy<S>>) {
         match notice {
-            // The copy began with it.
+            // `Hub::new` has already initialised the readable copy with the recovered state.
             Notice::Restored { .. } => {}
             Notice::Joined { changes } => {
                 self.hub.join(&changes);
@@ -189,7 +196,8 @@ impl<S: Syncable> Drop for Router<S> {
     }
 }
 
-/// Reports on standard error, as the rest of the driver does: the application may have no subscriber.
+/// Logs a warning, and also prints it to standard error as the rest of the driver does, because the
+/// application may not have installed a `tracing` subscriber.
 fn warn(message: &str) {
     event!(warn, "{message}");
     print_problem(&message);

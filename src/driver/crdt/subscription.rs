@@ -66,7 +66,8 @@ struct Backlog<K> {
     keys: BTreeSet<K>,
     /// The number of changes since the last update.
     changes: u64,
-    /// Why `keys` is empty although there were changes.
+    /// If set, we have stopped tracking `keys` until the next update, for this reason. The subscriber must
+    /// read everything again.
     gap: Option<Gap>,
     has_lost: bool,
     is_closed: bool,
@@ -97,7 +98,7 @@ impl<K> Backlog<K> {
     }
 
     fn pop(&mut self) -> Option<Update<K>> {
-        // First, or a steady stream of changes would delay it for ever.
+        // Report a loss before any changes. Otherwise a steady stream of changes could delay it for ever.
         if take(&mut self.has_lost) {
             return Some(Update::Lost);
         }
@@ -110,7 +111,7 @@ impl<K> Backlog<K> {
     }
 }
 
-/// The sending end of a subscription, whatever its keys are.
+/// The sending end of a subscription, with the key type erased.
 pub(super) trait Feed: Send + Sync {
     fn is_wanted(&self) -> bool;
     fn report_loss(&self);
@@ -137,7 +138,8 @@ fn change<K>(feed: &Weak<Monitor<Backlog<K>>>, edit: impl FnOnce(&mut Backlog<K>
     }
 }
 
-/// Finds the keys before a join, and returns the function that delivers them after it.
+/// Called before a join to compute the keys that it will change. Returns a closure that delivers those keys,
+/// to be called after the join.
 type Prepare<S> = dyn Fn(&Crdt<S>, &Changes<S>) -> Box<dyn FnOnce()> + Send;
 
 /// A subscription, as the event loop sees it.

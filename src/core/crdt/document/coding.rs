@@ -1,14 +1,15 @@
-//! The encoding of fields. It shows their entries and keys to a replica that does not know their types.
+//! The encoding of a record's fields. It is self-describing enough that a replica can find the entries and
+//! keys of a field without knowing the field's type.
 //!
 //! A store is a sequence of elements, and then the byte 0. Each element begins with its [`Tag`]:
 //!
 //! | element | after the tag |
 //! |---|---|
-//! | an entry | its actor, if the tag has [`NEW_ACTOR`]; its number, less that of the previous entry; the bytes of its value |
+//! | an entry | its actor, if the tag has [`NEW_ACTOR`]; its sequence number minus the previous entry's; the bytes of its value |
 //! | a key, a field | the bytes of the key or the name; a store |
 //!
-//! Elements are sorted by kind, then by dot or by bytes. A field without elements is left out. Numbers, keys and values are in
-//! postcard's format, and bytes follow their length.
+//! Elements are sorted by kind, then by dot or by bytes. A field without elements is left out. Numbers, keys
+//! and values are in postcard's format, and each byte string is prefixed with its length.
 
 use alloc::vec::Vec;
 use core::mem::take;
@@ -31,9 +32,10 @@ use crate::crdt::{
 pub(super) type Coding<T = ()> = Result<T, &'static str>;
 
 pub(super) const END: u8 = 0;
-/// Added to the tag of an entry whose actor differs from that of the previous entry.
+/// Added to an entry's tag if its actor differs from the previous entry's. The actor then follows the tag.
 pub(super) const NEW_ACTOR: u8 = 8;
-/// The most stores inside each other. Without a limit, a few bytes could overflow the stack.
+/// The limit on how deeply stores may be nested. Decoding is recursive, so without a limit a few bytes could
+/// overflow the stack.
 const MAX_DEPTH: usize = 32;
 
 const MISFIT: &str = "a field does not fit its type: restore the type, and add a field with a new name";
@@ -44,7 +46,8 @@ pub(super) enum Tag {
     Value = 1,
     /// An entry of a counter, which a pruning may replace by a sum.
     Total = 2,
-    /// A place of a list, which outlives the removal of the list.
+    /// A position in a list. It has its own tag because, unlike a value, it stays as a tombstone when the
+    /// list is removed.
     Place = 3,
     Key = 4,
     Field = 5,
@@ -83,7 +86,8 @@ fn append(value: &(impl Serialize + ?Sized), bytes: &mut Vec<u8>) -> Coding {
     Ok(())
 }
 
-/// Appends a key or a value. A check of the whole record sees only bytes, and would miss one that reads back as another value.
+/// Appends a key or a value, after checking that it reads back unchanged. The read-back check of the whole
+/// record cannot do that for us, because it sees the record only as opaque bytes.
 fn append_checked<V: Serialize + DeserializeOwned>(value: &V, bytes: &mut Vec<u8>) -> Coding {
     crate::wire::check(value).map_err(|_| "a key or a value does not read back as written")?;
     append(value, bytes)
@@ -93,7 +97,8 @@ fn parse<V: DeserializeOwned>(bytes: &[u8]) -> Coding<V> {
     parse_if_known(bytes)?.ok_or(MISFIT)
 }
 
-/// `None` if the type itself rejects the value, as an enum does with an unknown variant. Bytes of another shape are an error.
+/// Decodes a key or a value. Returns `None` if `V` itself rejects it, as an enum does with a variant from a
+/// later release. Bytes that do not have the shape of `V` at all are an error.
 pub(super) fn parse_if_known<V: DeserializeOwned>(bytes: &[u8]) -> Coding<Option<V>> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(Some(value)),
@@ -138,7 +143,8 @@ impl Writer {
         append(&(tag as u8, label), &mut self.bytes)?;
         let inside = self.bytes.len();
         store.write(self)?;
-        // A release that lacks the field must produce the same bytes.
+        // Leave out an empty field. A release that does not know the field writes nothing for it, and all
+        // releases must produce the same bytes.
         if tag == Tag::Field && self.bytes.len() == inside {
             self.bytes.truncate(start);
         } else {
@@ -167,7 +173,7 @@ impl<'a> Reader<'a> {
         self.bytes.strip_prefix(&[byte]).map(|rest| self.bytes = rest).is_some()
     }
 
-    /// Reads a store, and its end.
+    /// Reads a store and the `END` byte that terminates it.
     pub(super) fn store<S: Coded>(&mut self) -> Coding<S> {
         if self.depth == MAX_DEPTH {
             return Err("a record has more than 32 levels of maps and records");
@@ -250,7 +256,8 @@ impl<K: Serialize + DeserializeOwned + Ord + Clone, S: Coded> DotMap<K, S> {
             append_checked(key, &mut label)?;
             children.push((label, store));
         }
-        // A replica that does not know the type of the keys cannot sort them in any other way.
+        // Sort by the encoded keys rather than by `K`. A replica that does not know the key type can only
+        // sort by bytes, and it must produce the same encoding.
         children.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.unread.write_with(writer, |writer| {
             children.into_iter().try_for_each(|(label, store)| writer.child(tag, &label, store))
@@ -308,7 +315,8 @@ impl<S: DotStore + Coded> Coded for Tenant<S> {
     }
 }
 
-/// The entries of the register, and the value as a field without a name.
+/// A slot is encoded as the entries of its `exists` register, followed by its value as a field with an empty
+/// name.
 impl<S: DotStore + Coded> Coded for Slot<S> {
     fn write(&self, writer: &mut Writer) -> Coding {
         self.exists.write(writer)?;

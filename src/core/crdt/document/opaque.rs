@@ -1,4 +1,5 @@
-//! Fields of unknown types. Keys and values remain bytes, and they join by the same rules as in a replica that knows the types.
+//! Fields that this release does not know. Their keys and values stay encoded, but they are joined by the
+//! same rules as in a replica that knows their types.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -12,7 +13,7 @@ use crate::crdt::store::DotMap;
 use crate::crdt::table::Table;
 use crate::crdt::{Change, DotStore, Join, Refusal};
 
-/// Fields by their names. None of them is empty.
+/// The unknown fields of a record, by name. Empty fields are not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Unknown(pub(super) BTreeMap<Vec<u8>, Opaque>);
 
@@ -28,7 +29,8 @@ impl Unknown {
         Self(deltas)
     }
 
-    /// Visits the fields of both sides: a delta that only removes an entry does not name its field.
+    /// Visits our fields as well as the fields of `other`. A delta that only removes entries from a field
+    /// encodes that field as empty, so the field is missing from `other`.
     pub(super) fn join(&mut self, other: &Self, join: &Join<'_>) {
         for name in other.0.keys() {
             self.0.entry(name.clone()).or_default();
@@ -60,13 +62,13 @@ impl Unknown {
     }
 }
 
-/// A store of any type.
+/// A store whose type we do not know, kept as the elements of its encoding (see `coding.rs`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Opaque(Box<Elements>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Elements {
-    /// Values and totals.
+    /// The entries tagged `Value` or `Total`.
     entries: Table<(Tag, Vec<u8>)>,
     places: Table<Vec<u8>>,
     keys: DotMap<Vec<u8>, Opaque>,
@@ -113,7 +115,8 @@ impl DotStore for Opaque {
     }
 
     fn join(&mut self, other: &Self, join: &Join<'_>) {
-        // Replicas must agree on whether there are counters when they adopt a pruning.
+        // An unknown field may be a counter, and a search must find it. Adopting a pruning depends on whether
+        // the state has counters, so replicas with and without this field's type could otherwise diverge.
         if join.search == Some(Part::Counter)
             && other.0.entries.iter().any(|(_, (tag, _))| *tag == Tag::Total)
         {
@@ -155,7 +158,7 @@ impl Coded for Opaque {
     fn read(reader: &mut Reader<'_>) -> Coding<Self> {
         let mut store = Self::default();
         let Elements { entries, places, keys, fields } = &mut *store.0;
-        // No type has both values and totals.
+        // No store has both `Value` and `Total` entries, so read whichever kind is present.
         for tag in [Tag::Value, Tag::Total] {
             if entries.is_empty() {
                 *entries = reader.entries(tag, |value| Ok((tag, value.into())))?;

@@ -5,7 +5,7 @@
 //! | tag | then | stands for |
 //! |---|---|---|
 //! | [`ITEMS`] | a count, a length, and the values | entries of that length, each one insertion after the previous entry |
-//! | [`CONTINUATIONS`] | a count | so many times [`CONTINUATION`] |
+//! | [`CONTINUATIONS`] | a count | that many copies of [`CONTINUATION`] |
 
 use alloc::vec::Vec;
 
@@ -15,28 +15,32 @@ use super::coding::{Coding, END, NEW_ACTOR, Tag};
 use crate::clock::Actor;
 use crate::crdt::packing::Form;
 
-/// The first byte of the packed form. It is no tag, so an older release rejects it.
+/// The first byte of the packed form. It is not a valid tag, so an older release rejects the record instead
+/// of misreading it.
 const PACKED: u8 = 0x82;
 const ITEMS: u8 = 0x40;
 const CONTINUATIONS: u8 = 0x41;
 
-/// The most entries in one run, so that a few bytes cannot claim any amount of memory.
+/// The limit on the entries in one run. Without it, a few corrupt bytes could make us allocate any amount of
+/// memory.
 const MAX_COUNT: u8 = 64;
-/// A length up to this takes one byte.
+/// The longest value whose length postcard encodes in a single byte.
 const MAX_LENGTH: u8 = 127;
-/// The distance between the dots of two insertions, as a signed number of postcard.
+/// The dots of consecutive list insertions are 2 apart, which postcard's zigzag encoding writes as 4.
 const STEP: u8 = 4;
 const VALUE: u8 = Tag::Value as u8;
-/// The entry of a place that is the right child of the previous insertion.
+/// The encoded entry for a list position that is the right child of the previous insertion, as when text is
+/// typed from left to right.
 const CONTINUATION: &[u8] = &[Tag::Place as u8, STEP, 4, 2, 0, 2, 0];
 
-/// `None` unless the packed form is shorter.
+/// Packs the plain encoding of a record. Returns `None` if the result would not be shorter.
 pub(super) fn pack(plain: &[u8]) -> Option<Vec<u8>> {
     let mut packed = alloc::vec![PACKED];
     let mut rest = plain;
     while !rest.is_empty() {
         let element = first_element(rest)?;
-        // Elements with the same beginning have the same length.
+        // Counts the consecutive elements that begin with `start`. That prefix includes the length, so they
+        // are all the same size and we can step through them in fixed chunks.
         let count_like = |start: &[u8]| {
             let similar = rest.chunks_exact(element.len()).take_while(|other| other.starts_with(start));
             similar.zip(1..=MAX_COUNT).last().map_or(1, |(_, count)| count)
@@ -58,7 +62,7 @@ pub(super) fn pack(plain: &[u8]) -> Option<Vec<u8>> {
     (packed.len() < plain.len()).then_some(packed)
 }
 
-/// The plain encoding, and the form that `bytes` had.
+/// Returns the plain encoding of `bytes`, expanding them if they are packed, and which form they were in.
 pub(super) fn unpack(bytes: Vec<u8>) -> Coding<(Vec<u8>, Form)> {
     match bytes.strip_prefix(&[PACKED]) {
         Some(packed) => Ok((expand(packed).ok_or("a packed record is damaged")?, Form::Packed)),
@@ -87,7 +91,8 @@ fn expand(mut rest: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The first entry, key, name or end of a plain encoding, with its tag.
+/// The bytes of the first element of a plain encoding, including its tag: an entry, a key, a field name or
+/// `END`.
 fn first_element(bytes: &[u8]) -> Option<&[u8]> {
     let (&tag, body) = bytes.split_first()?;
     let rest = match tag {

@@ -1,7 +1,9 @@
 //! Values and keys that their type rejects, such as an enum variant of a later release (forward compatibility).
 //!
-//! A store holds them as bytes, beside the entries that it can read. They join and are removed by their dots, and they are encoded in
-//! their original positions. So all releases have the same bytes, and readers of the older one see such an entry as absent.
+//! A store keeps such values as bytes, next to the entries that it can decode. Joins and removals need only
+//! their dots, so they work as usual. When the store is encoded, the bytes go back to their original
+//! positions. So all releases produce the same encoding, while readers on the older release see these entries
+//! as absent.
 
 use alloc::vec::Vec;
 
@@ -80,14 +82,16 @@ impl Unread {
         }
     }
 
-    /// The latest of these writes to a last-writer-wins register. Each begins with its timestamp, which every release can read.
+    /// The timestamp and dot of the latest undecodable write to a last-writer-wins register. Each write is
+    /// encoded with its timestamp first, so we can read that part even if we cannot read the value.
     #[inline]
     pub(in crate::crdt) fn latest_write(&self) -> Option<(Timestamp, Dot)> {
         let writes = self.0.as_ref()?.values();
         writes.filter_map(|(dot, bytes)| Some((postcard::from_bytes(bytes).ok()?, dot))).max()
     }
 
-    /// Reads the values of a store. Returns those that `V` accepts, and retains the others.
+    /// Reads the values of a store. Returns the ones that decode as `V`, and keeps the others in `self` as
+    /// bytes.
     pub(super) fn read_values<V: DeserializeOwned, C: FromIterator<(Dot, V)>>(
         &mut self,
         reader: &mut Reader<'_>,
@@ -104,14 +108,15 @@ impl Unread {
         Ok(known.collect())
     }
 
-    /// Reads and retains the store of an unknown key.
+    /// Reads the store under a key that we cannot decode, and keeps both in `self`.
     pub(super) fn read_key(&mut self, key: &[u8], reader: &mut Reader<'_>) -> Coding {
         let store = reader.store()?;
         self.0.get_or_insert_default().add_key(key, store);
         Ok(())
     }
 
-    /// Writes these elements and those of `write_known` as one sorted store.
+    /// Writes our undecodable elements together with the ones that `write_known` produces, merged into one
+    /// sorted store.
     pub(super) fn write_with(
         &self,
         writer: &mut Writer,

@@ -38,7 +38,8 @@ pub struct ListFollower {
     runs: Vec<ShownRun>,
 }
 
-/// The first item of a run, and the offsets of those that exist.
+/// A run of consecutively inserted items: the dot of its first item, and the offsets of the items that are
+/// visible.
 type ShownRun = (Dot, Bits);
 
 /// One change of a view: the arguments of [`Vec::splice`].
@@ -67,7 +68,8 @@ impl ListFollower {
         let remaining = items.enumerate().filter_map(|(was, item)| Some((was, list.index_of(ItemId(item))?)));
         let unmoved = longest_ascending(&remaining.collect::<Vec<_>>());
 
-        // All that lies between two unmoved items is replaced.
+        // Emit one splice for each stretch between two unmoved items in which something was removed or
+        // inserted.
         let mut splices = Vec::new();
         let mut passed = 0;
         for (was, index) in unmoved.into_iter().chain([ends]) {
@@ -86,7 +88,8 @@ fn count_items(runs: &[ShownRun]) -> usize {
     runs.iter().map(|(_, offsets)| offsets.len() as usize).sum()
 }
 
-/// Removes the equal runs at both ends. Returns the number of items before the rest, and the rest of each.
+/// Strips the runs that `old` and `new` have in common at the front and at the back. Returns the number of
+/// items in the common front, and the remaining middle of each.
 fn differing<'a>(old: &'a [ShownRun], new: &'a [ShownRun]) -> (usize, &'a [ShownRun], &'a [ShownRun]) {
     let front = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let from_back = old[front..].iter().rev().zip(new[front..].iter().rev());
@@ -94,9 +97,10 @@ fn differing<'a>(old: &'a [ShownRun], new: &'a [ShownRun]) -> (usize, &'a [Shown
     (count_items(&old[..front]), &old[front..old.len() - back], &new[front..new.len() - back])
 }
 
-/// The most pairs whose second numbers ascend (patience sorting).
+/// The longest subsequence of `pairs` whose second elements are increasing (patience sorting).
 fn longest_ascending(pairs: &[(usize, usize)]) -> Vec<(usize, usize)> {
-    // For each length, the pair that ends a sequence with the lowest number.
+    // `ends[n]` is the index of the pair with the smallest second element that ends an increasing subsequence
+    // of length `n + 1`.
     let mut ends: Vec<usize> = Vec::new();
     let mut previous = Vec::with_capacity(pairs.len());
     for (at, (_, number)) in pairs.iter().enumerate() {

@@ -1,23 +1,33 @@
-//! Garbage collection in a list: which places no replica needs any more.
+//! Garbage collection in a list: finds the places (positions in the tree, see `list.rs`) that no replica
+//! needs any more.
 //!
-//! A new place directly follows a visible item, or the start. Its parent is that item or its *successor*: the next place, which may be
-//! a tombstone. Each change that is still to arrive was made by a replica that had the stable state. So its parent was visible or a
-//! successor in that state, or is newer. These places are *pinned*. A collection retains them with their ancestors.
+//! A tombstone can be removed only if no insertion that is still in flight uses it as a parent. A new place
+//! goes directly after a visible item, or at the start of the list. Its parent is either that item's place or
+//! the item's *successor*: the next place, which may be a tombstone. Every change that can still arrive was
+//! made by a replica that had the stable state. So its parent was a visible item or a successor in the stable
+//! state, or is newer than that state. We call these places *pinned*. A collection keeps them and their
+//! ancestors.
 //!
 //! # Seals
-//! A successor would remain for ever. So a collection adds a *seal* behind it, and behind the ancestors that only it needs. A replica
-//! that has the seal skips these places. A later collection finds the seal stable, and removes them. A new seal changes which place
-//! replicas name, and another collector may not have pinned that one. So seals are added only while all events are stable. While a list
-//! has unstable places, replicas may differ in what they skip, so no seal is removed.
+//! By that rule alone, a tombstone that is a successor would stay for ever. So a collection adds a *seal*: a
+//! marker place behind the successor and behind the ancestors that only the successor needs. A replica that
+//! has the seal skips these places when it picks a parent. A later collection finds that the seal is stable,
+//! and removes them.
+//!
+//! A new seal changes which parent replicas pick, and a concurrent collector may not have pinned that parent.
+//! So seals are added only while all events are stable. While a list has unstable places, replicas may differ
+//! in which places they skip, so no seal is removed.
 //!
 //! # Bridges
-//! In a queue, each place is the parent of the next, so all are ancestors. A place is *passive* if it is not pinned, and only one of
-//! its children remains. No replica will give it another child. Of a long path of passive places, only the top matters, because
-//! its dot orders the path among its siblings. A *bridge* replaces the rest: it is the child of the top, and adopts the place
-//! below the path.
+//! In a queue, each place is the parent of the next, so every tombstone is an ancestor of a live item. A
+//! place is *passive* if it is not pinned and only one of its children is kept. No replica will give it
+//! another child. In a long path of passive places, only the top one matters, because its dot orders the path
+//! among its siblings. A *bridge* is a marker place that replaces the rest of the path: it is a child of the
+//! top, and becomes the parent of the place below the path.
 //!
-//! An older release does not follow bridges. Without them, only the path above all pinned places is removed. That leaves a single
-//! orphan, which has the same order in every release.
+//! An older release does not understand bridges. While one may be running, we remove only the path that lies
+//! above all pinned places. That leaves a single place without a parent, whose subtree has the same order in
+//! every release.
 
 use alloc::vec::Vec;
 use core::iter::{once, successors};
@@ -29,20 +39,21 @@ use crate::clock::{CausalContext, Dot};
 use crate::crdt::Collector;
 use crate::crdt::bits::Bits;
 
-/// So many passive places in a row remain. They mostly belong to one run, which costs less than a bridge.
+/// A path of up to this many passive places (see the module header) is kept. Such places mostly belong to one
+/// run, which takes less space than a bridge.
 const MAX_PASSIVE: usize = 16;
 
-/// What a collection changes.
+/// The result of a collection in one list: the places to remove, and the seals and bridges to add.
 #[derive(Default)]
 pub(super) struct Garbage {
     pub(super) unused: Vec<Dot>,
     pub(super) markers: Vec<Marker>,
 }
 
-/// A seal or a bridge that has no dot yet.
+/// A seal or a bridge (see the module header) that is to be added, and has not been given a dot yet.
 pub(super) struct Marker {
     parent: (Dot, Side),
-    /// The sealed successor, or the adopted place.
+    /// For a seal, the tombstone that it seals. For a bridge, the place that becomes its child.
     target: Dot,
     number: u64,
 }
@@ -60,7 +71,9 @@ impl Garbage {
         let mut garbage = if collector.is_all_stable {
             needs.at_rest(tree)
         } else {
-            // A removal leaves no entry to ask about. While it is unstable, a replica may still insert beside the removed item.
+            // Some events are unstable, and they may include removals. Until a removal is stable, another
+            // replica may still insert beside the removed item, but the item has left no entry that would
+            // tell us so. So we need the entries of the stable state, and cannot collect without them.
             needs.since(collector.stable_entries?)?
         };
         needs.shorten_paths(collector, &mut garbage);
@@ -69,18 +82,20 @@ impl Garbage {
     }
 }
 
-/// The index after each gap between items, and the place before it.
+/// Yields every point at which an item can be inserted: the index, and the place of the visible item before
+/// it (`None` at the start).
 fn gaps(tree: &Tree) -> impl Iterator<Item = (usize, Option<Spot>)> {
     once(None).chain(tree.shown(0..tree.len()).map(Some)).enumerate()
 }
 
-/// The places that must remain.
+/// Works out which places a collection must keep.
 struct Needs<'a> {
     tree: &'a Tree,
     places: &'a Places,
-    /// The pinned places and their ancestors.
+    /// The places to keep: those that an insertion in flight may use as its parent, and their ancestors.
     retained: SpotSet,
-    /// The retained places that are not passive.
+    /// The kept places that are pinned or have several kept children. A bridge may replace only the paths
+    /// between them.
     junctions: SpotSet,
     /// The number of retained places without a parent.
     tops: usize,
@@ -91,17 +106,20 @@ impl<'a> Needs<'a> {
         Self { tree, places, retained: SpotSet::new(tree), junctions: SpotSet::new(tree), tops: 0 }
     }
 
-    /// The garbage of a list that may have changed since the stable state, which had the entries `stable`.
+    /// Finds the garbage of a list that may have changed since the stable state. `stable` has the dots of
+    /// that state's entries.
     fn since(&mut self, stable: &CausalContext) -> Option<Garbage> {
         let places = self.places;
         let is_marker = |dot, place: &Place| place.is_bridge() || places.get(place.item(dot)).is_some();
-        // After a later collection, the stable tree cannot be rebuilt.
+        // An unstable seal or bridge means that a collection has run since the stable state. It may have
+        // removed places, so we cannot rebuild the stable tree. Skip this list.
         if places.heads.iter().any(|(dot, place)| !stable.contains(dot) && is_marker(dot, place)) {
             return None;
         }
         let (older, newer): (Vec<_>, Vec<_>) = places.iter().partition(|(dot, _)| stable.contains(*dot));
         let older = older.into_iter().map(|(dot, place)| (dot, place.clone())).collect();
-        // A seal names a place as its item, and that place is a stable entry too.
+        // A seal is encoded as a move whose "item" is the sealed place, and that dot is in `stable` too.
+        // Exclude the dots of places, or the seal would count as a visible item.
         let mut existed = |item| stable.contains(item) && places.get(item).is_none();
         let then = Tree::of(&older, &mut existed);
         if newer.is_empty() {
@@ -121,31 +139,37 @@ impl<'a> Needs<'a> {
         Some(Garbage { unused: self.unused(), markers: Vec::new() })
     }
 
-    /// The garbage of a list whose places are all stable. `then` shows the items of the stable state.
+    /// Finds the garbage of a list whose places are all stable. `then` is the index with the items that were
+    /// visible in the stable state.
     fn at_rest(&mut self, then: &Tree) -> Garbage {
         for spot in then.shown(0..then.len()) {
             self.pin(then.dot(spot));
         }
         let used = self.retained.len();
-        // Without items, all replicas name the same successor. Its children remain siblings in the same order when it is gone.
+        // In an empty list we need not keep any tombstone as a parent. All concurrent insertions use the same
+        // one. Once it is gone, they are orphans sorted by dot, which is the order that they had as siblings.
         let gap_count = if then.len() == 0 { 0 } else { then.len() + 1 };
         let mut seals = Vec::new();
         for (index, previous) in gaps(then).take(gap_count) {
             let Some(target) = then.successor(previous, index).map(|spot| then.dot(spot)) else { continue };
             if let Some(top) = self.pin(target) {
-                // The parent of the seal begins its path, so no bridge replaces it.
+                // Attach the seal to `top`, the highest place that is kept only for `target`. A bridge never
+                // replaces the top of a path, so the seal cannot lose its parent.
                 seals.push(Marker { parent: (self.tree.dot(top), Side::Right), target, number: 0 });
             }
         }
         let unused = self.unused();
-        // Seals must not use up the space that a collection frees. They wait for the next one, unless many places wait with them.
+        // If we would add at least as many seals as we remove places, this collection would not shrink the
+        // list. Postpone the seals to the next collection, unless the unsealed tombstones amount to more than
+        // two places per gap.
         if (1..=seals.len()).contains(&unused.len()) && self.retained.len() - used <= 2 * gap_count {
             seals.clear();
         }
         Garbage { unused, markers: seals }
     }
 
-    /// Pins a place. Returns the highest place that only this call has retained.
+    /// Marks `place` and all its ancestors as kept. Returns the highest place that was not kept before this
+    /// call, if any.
     fn pin(&mut self, place: Dot) -> Option<Spot> {
         let mut spot = self.tree.find(place)?;
         self.junctions.insert(spot);
@@ -159,7 +183,8 @@ impl<'a> Needs<'a> {
             };
             spot = parent;
         }
-        // This place was retained before, so it is pinned or has another child.
+        // We have reached a place that was already kept. So it is pinned or has another kept child, and a
+        // bridge must not replace it.
         self.junctions.insert(spot);
         top
     }
@@ -181,7 +206,8 @@ impl<'a> Needs<'a> {
             .collect()
     }
 
-    /// Adds the long paths of passive places to the garbage, with their [bridges](self#bridges).
+    /// Adds each long chain of passive tombstones to `garbage`, together with the [bridge](self#bridges) that
+    /// replaces it.
     fn shorten_paths(&self, collector: Collector<'_>, garbage: &mut Garbage) {
         for junction in self.tree.spots().filter(|spot| self.junctions.contains(*spot)) {
             let ancestors = successors(self.parent(junction), |(spot, _)| self.parent(*spot));
@@ -200,15 +226,17 @@ impl<'a> Needs<'a> {
         }
     }
 
-    /// A new bridge wins over the present one. Of two concurrent collections, the one with more stable events wins: it may have removed
-    /// the parent of the other bridge.
+    /// The number for a new bridge to `target`. If a place has several bridges, the highest number wins.
+    ///
+    /// The new bridge must beat the existing one. Between two concurrent collections, the one with more
+    /// stable events must win, because it may have removed the parent of the other's bridge.
     fn bridge_number(&self, target: Dot, collector: Collector<'_>) -> u64 {
         let above_present = self.tree.bridge_number(target).map_or(0, |number| number.saturating_add(1));
         FIRST_BRIDGE.saturating_add(collector.stable.len()).max(above_present)
     }
 }
 
-/// Some places of one tree.
+/// A set of places in one `Tree`, as a bit set for each run.
 struct SpotSet(Vec<Bits>);
 
 impl SpotSet {

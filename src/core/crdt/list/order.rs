@@ -1,7 +1,11 @@
-//! A sequence of marks, each of which shows up to 64 items: an order-statistic tree.
+//! An order-statistic tree that maps between list indices and places.
 //!
-//! The tree is a treap with links to parents, so a mark knows its rank, and a range moves as a whole. Each operation takes
-//! logarithmic time, and none is recursive.
+//! It holds a sequence of *marks*. `tree.rs` gives each run of places three marks: one for the run itself,
+//! and two for the start and the end of its subtree. A run's own mark *shows* up to 64 visible items, as a
+//! bit set of offsets. The other marks show nothing.
+//!
+//! The tree is a treap with parent links, so we can compute the rank of a mark and move a range of marks as a
+//! whole. Each operation takes logarithmic time, and none is recursive.
 
 use alloc::vec::Vec;
 use core::iter::successors;
@@ -9,14 +13,15 @@ use core::ops::Range;
 
 use crate::crdt::bits::{Bits, Members};
 
-/// A member of the sequence. Marks are numbered from 1, in the order of their creation.
+/// The id of an element of the sequence (see the module header). Marks are numbered from 1, in the order of
+/// their creation.
 pub(super) type Mark = u32;
 
 pub(super) const NONE: Mark = 0;
 pub(super) const LEFT: usize = 0;
 pub(super) const RIGHT: usize = 1;
 
-/// One place of a run.
+/// The address of one place in the index: the mark of its run, and its offset within that run.
 #[derive(Clone, Copy)]
 pub(super) struct Spot {
     pub(super) mark: Mark,
@@ -27,33 +32,36 @@ pub(super) struct Spot {
 struct Node {
     parent: Mark,
     children: [Mark; 2],
-    /// The shown spots in this subtree.
+    /// The number of visible items in this subtree of the treap.
     count: u32,
     shown: Bits,
-    /// Whether this subtree has the own mark of a run of places.
+    /// Whether this subtree of the treap contains a mark for which `is_place` is true.
     has_place: bool,
 }
 
 #[derive(Clone)]
 pub(super) struct Order {
-    /// By mark. The node of [`NONE`] has no children, and counts nothing.
+    /// Indexed by mark. The node for [`NONE`] is a sentinel with no children and a count of zero.
     nodes: Vec<Node>,
     root: Mark,
 }
 
-/// A parent has a higher priority than its children. A hash needs no random source.
+/// The treap priority of a mark: a parent's is higher than its children's. We hash the mark because the core
+/// has no source of randomness.
 const fn priority(mark: Mark) -> u32 {
     let mixed = mark.wrapping_mul(0x9E37_79B1);
     let mixed = (mixed ^ (mixed >> 15)).wrapping_mul(0x85EB_CA6B);
     (mixed ^ (mixed >> 13)).wrapping_mul(0xC2B2_AE35)
 }
 
-/// Whether this is the own mark of a run of places, and not a bound of its subtree.
+/// Whether `mark` stands for a run of places, rather than for the start or the end of a run's subtree. Each
+/// run has three consecutive marks, and its own is the middle one.
 const fn is_place(mark: Mark) -> bool {
     mark > 1 && mark % 3 == 1
 }
 
-/// Grows a full vector by an eighth. The index is the largest part of a text, so doubling would leave much of its memory unused.
+/// Pushes a value, growing a full vector by an eighth instead of doubling it. The index takes most of the
+/// memory of a text, so doubling would waste a lot.
 pub(super) fn push_sparingly<T>(vector: &mut Vec<T>, value: T) {
     const MIN_GROWTH: usize = 4;
     if vector.len() == vector.capacity() {
@@ -63,16 +71,18 @@ pub(super) fn push_sparingly<T>(vector: &mut Vec<T>, value: T) {
 }
 
 impl Order {
-    /// A sequence of the hidden mark 1.
+    /// Creates a sequence that contains only mark 1, which shows no item.
     pub(super) fn new() -> Self {
         Self { nodes: alloc::vec![Node::default(); 2], root: 1 }
     }
 
-    /// A sequence in linear time. `links` has for each mark the one before it, and its shown offsets. The last mark is 1.
-    /// Returns `None` unless all marks are on the way from there to [`NONE`].
+    /// Builds the sequence in linear time from a linked list. `links[mark]` has the preceding mark and the
+    /// visible offsets, and mark 1 is the last in the sequence. Returns `None` if following the links from
+    /// there to [`NONE`] does not visit every mark.
     pub(super) fn linked(links: &[(Mark, Bits)]) -> Option<Self> {
         let mut order = Self { nodes: alloc::vec![Node::default(); links.len()], root: NONE };
-        // The path from the root to the first mark so far. The marks on it are not counted yet.
+        // We build from back to front. `edge` is the left spine of the treap so far, from the root down. The
+        // counts of its nodes are computed when they leave the spine.
         let (mut edge, mut mark, mut reached) = (Vec::new(), 1, 1);
         while mark != NONE {
             let (previous, shown) = links[mark as usize];
@@ -99,12 +109,12 @@ impl Order {
         &mut self.nodes[mark as usize]
     }
 
-    /// The number of shown spots.
+    /// The number of visible items.
     pub(super) fn len(&self) -> usize {
         self.node(self.root).count as usize
     }
 
-    /// The shown spot that has `rank` shown spots before it.
+    /// The place of the visible item at index `rank`.
     pub(super) fn select(&self, mut rank: usize) -> Option<Spot> {
         let mut mark = self.root;
         while mark != NONE {
@@ -122,18 +132,18 @@ impl Order {
         None
     }
 
-    /// The shown spots with these ranks, which must exist.
+    /// The places of the visible items at the indices `ranks`, all of which must exist.
     pub(super) fn shown(&self, ranks: Range<usize>) -> Shown<'_> {
         Shown { order: self, ranks, ends: [LEFT, RIGHT].map(|_| (NONE, Bits::NONE.into_iter())) }
     }
 
-    /// The marks that show anything, in order.
+    /// The marks that have at least one visible item, in list order.
     pub(super) fn shown_marks(&self) -> impl Iterator<Item = Mark> {
         let first = self.select(0).map(|spot| spot.mark);
         successors(first, |mark| Some(self.next_shown(*mark, RIGHT)).filter(|next| *next != NONE))
     }
 
-    /// The nearest mark on one side of `mark`, shown or not.
+    /// The mark directly before (`LEFT`) or after (`RIGHT`) `mark`, whether or not it has visible items.
     pub(super) fn beside(&self, mark: Mark, side: usize) -> Mark {
         let mut nearest = self.node(mark).children[side];
         if nearest == NONE {
@@ -145,7 +155,7 @@ impl Order {
         nearest
     }
 
-    /// The nearest shown mark on one side of `mark`.
+    /// The nearest mark on the given `side` of `mark` that has a visible item.
     fn next_shown(&self, mut mark: Mark, side: usize) -> Mark {
         let shows = |mark: Mark, side: usize| self.node(self.node(mark).children[side]).count > 0;
         loop {
@@ -163,7 +173,8 @@ impl Order {
         }
     }
 
-    /// The nearest place on one side of `mark`, shown or not. [`NONE`] if there is none.
+    /// The nearest run of places on the given `side` of `mark`, whether or not it has visible items. Returns
+    /// [`NONE`] if there is none.
     pub(super) fn next_place(&self, mut mark: Mark, side: usize) -> Mark {
         let has_place = |mark: Mark, side: usize| self.node(self.node(mark).children[side]).has_place;
         loop {
@@ -181,17 +192,19 @@ impl Order {
         }
     }
 
-    /// The first place, shown or not. [`NONE`] if there is none.
+    /// The first run of places, whether or not it has visible items. Returns [`NONE`] if there is none.
     pub(super) fn first_place(&self) -> Mark {
         let mut first = self.root;
         while let child @ 1.. = self.node(first).children[LEFT] {
             first = child;
         }
-        // The first mark is a bound of a subtree.
+        // The very first mark only delimits a subtree and is not a run itself, so the search can start after
+        // it.
         self.next_place(first, RIGHT)
     }
 
-    /// The nearest ancestor on one side of `mark`.
+    /// The nearest ancestor in the treap that comes before (`LEFT`) or after (`RIGHT`) `mark` in the
+    /// sequence.
     fn ancestor(&self, mut mark: Mark, side: usize) -> Mark {
         while self.node(mark).parent != NONE && self.side(mark) == side {
             mark = self.node(mark).parent;
@@ -199,7 +212,7 @@ impl Order {
         self.node(mark).parent
     }
 
-    /// The number of shown spots before `mark`.
+    /// The number of visible items before `mark`.
     pub(super) fn rank(&self, mut mark: Mark) -> usize {
         let mut rank = self.node(self.node(mark).children[LEFT]).count;
         while let parent @ 1.. = self.node(mark).parent {
@@ -211,7 +224,7 @@ impl Order {
         rank as usize
     }
 
-    /// The offsets that a mark shows.
+    /// The offsets of the visible items in the run `mark`.
     pub(super) fn offsets(&self, mark: Mark) -> Bits {
         self.node(mark).shown
     }
@@ -226,9 +239,9 @@ impl Order {
         }
     }
 
-    /// Creates a hidden mark directly before `next`.
+    /// Inserts a new mark without visible items directly before `next`, and returns it.
     pub(super) fn insert_before(&mut self, next: Mark) -> Mark {
-        // Memory ends long before the numbers do.
+        // This cannot overflow in practice: memory runs out long before there are 2^32 marks.
         let mark = Mark::try_from(self.nodes.len()).unwrap_or(Mark::MAX);
         push_sparingly(&mut self.nodes, Node::default());
         let (mut parent, mut side) = (next, LEFT);
@@ -297,7 +310,8 @@ impl Order {
         self.recount(mark);
     }
 
-    /// Cuts the tree of `mark` in two, with `mark` at the edge of the part `side`. Returns both roots.
+    /// Splits the treap that contains `mark` in two, and returns the left and the right root. `mark` becomes
+    /// the last mark of the left part if `side` is `LEFT`, and otherwise the first mark of the right part.
     fn split(&mut self, mut mark: Mark, side: usize) -> [Mark; 2] {
         let mut parts = [mark; 2];
         parts[1 - side] = core::mem::take(&mut self.node_mut(mark).children[1 - side]);
@@ -316,7 +330,7 @@ impl Order {
         parts
     }
 
-    /// Joins two trees into one, which becomes the root.
+    /// Concatenates two treaps, makes the result the whole sequence, and returns its root.
     fn concat(&mut self, left: Mark, right: Mark) -> Mark {
         let (mut parts, mut parent, mut side) = ([left, right], NONE, LEFT);
         while !parts.contains(&NONE) {
@@ -333,11 +347,13 @@ impl Order {
     }
 }
 
-/// Walks from one shown spot to the next, which is faster than to select each.
+/// Iterates over the places of visible items by walking from each to the next, which is faster than calling
+/// `select` for every index.
 pub(super) struct Shown<'a> {
     order: &'a Order,
     ranks: Range<usize>,
-    /// The latest mark of the walk towards each side, and its remaining offsets.
+    /// The cursors for iterating backwards (`LEFT`) and forwards (`RIGHT`): the current mark, and its offsets
+    /// that are still to be returned.
     ends: [(Mark, Members); 2],
 }
 

@@ -1,7 +1,11 @@
-//! Places as entries: what replicas store and exchange about the order of a list.
+//! Places (positions in a list) as CRDT entries: what replicas store and exchange about the order of a list.
 //!
-//! Two kinds of places belong to no item: [seals and bridges](super::garbage). Each is written as a move of the dot of another
-//! place. No item has that dot, so a release that does not know them reads them as tombstones.
+//! A *continuation* is the place of an item that was inserted directly after the same actor's previous
+//! insertion, as in typing. Any other place is a *head*.
+//!
+//! Garbage collection adds two kinds of places that belong to no item: [seals and bridges](super::garbage).
+//! Each is encoded as a move whose "item" is the dot of another place. No real item has that dot, so a
+//! release that does not know these kinds treats them as tombstones.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,13 +14,15 @@ use crate::clock::Dot;
 use crate::crdt::table::{Difference, Table};
 use crate::crdt::{Change, Join};
 
-/// An insertion takes so many events: one for its place, and one for its item.
+/// The number of events that one insertion creates: one for its place, and one for its item.
 pub(in crate::crdt) const STRIDE: u64 = 2;
 
-/// A move with at least this number is a bridge. No item is moved so often.
+/// A place whose move number is at least this large is a bridge (see `garbage.rs`). No real item is moved
+/// that often.
 pub(super) const FIRST_BRIDGE: u64 = 1 << 62;
 
-/// The place of an item that directly follows the previous insertion of its actor. Most places of a text are such.
+/// The place of an item that was inserted directly after the same actor's previous insertion. Most places in
+/// a text are like this, so we store only their dots.
 const CONTINUATION: &Place = &Place { anchor: Anchor::RightOf(Link::Back(STRIDE)), moved: None };
 
 /// A position in a list, for one item. It outlives the item, since other places may be its children.
@@ -24,8 +30,8 @@ const CONTINUATION: &Place = &Place { anchor: Anchor::RightOf(Link::Back(STRIDE)
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::crdt) struct Place {
     anchor: Anchor,
-    /// The item that has moved here, and the number of this move among its moves. `None` for the first place of an item, whose
-    /// dot directly precedes that of the item.
+    /// For a move, the item and a number that is higher for each later move of that item. `None` for the
+    /// place that an item was inserted at, in which case the item's dot is the one after the place's.
     moved: Option<Box<(Link, u64)>>,
 }
 
@@ -44,11 +50,12 @@ pub(super) enum Side {
     Right,
 }
 
-/// A dot, as seen from the dot of a place. Most links are short, in memory and when they are encoded.
+/// A reference from a place to another dot. It is relative where possible, which keeps most links small in
+/// memory and when encoded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 enum Link {
-    /// So many events earlier, by the same actor.
+    /// The dot this many events earlier, by the same actor.
     Back(u64),
     To(Box<Dot>),
 }
@@ -68,20 +75,22 @@ impl Link {
     }
 }
 
-/// The dot that is so many insertions after `dot`.
+/// The dot that comes `insertions` insertions after `dot`, by the same actor.
 #[inline]
 pub(super) fn later(dot: Dot, insertions: u32) -> Dot {
     Dot { seq: dot.seq.saturating_add(STRIDE * u64::from(insertions)), ..dot }
 }
 
-/// How many insertions from `first` on begin before `end`. `None` for another actor, and for an earlier or a very distant dot.
+/// How many consecutive insertions, starting at `first`, have a dot before `end`. Returns `None` if `end`
+/// belongs to another actor, precedes `first`, or is too far away for a `u32`.
 #[inline]
 fn insertions_between(first: Dot, end: Dot) -> Option<u32> {
     let events = end.seq.checked_sub(first.seq).filter(|_| end.actor == first.actor)?;
     events.div_ceil(STRIDE).try_into().ok()
 }
 
-/// Each method takes the dot of the place itself.
+/// A place stores its links relative to its own dot, but does not store that dot. So each of these methods
+/// takes it as `dot`.
 impl Place {
     pub(super) fn new(dot: Dot, parent: Option<(Dot, Side)>, moved: Option<(Dot, u64)>) -> Self {
         let anchor = match parent {
@@ -106,19 +115,21 @@ impl Place {
         }
     }
 
-    /// What decides among the moves of an item: the greatest wins. `None` for its first place, and for a bridge.
+    /// The key by which the moves of an item are compared: the greatest wins. Returns `None` for the place
+    /// that an item was inserted at, and for a bridge.
     pub(super) fn as_move(&self, dot: Dot) -> Option<(u64, Dot)> {
         self.number().filter(|_| !self.is_bridge()).map(|number| (number, dot))
     }
 }
 
 impl Place {
-    /// The number of a move, a seal or a bridge.
+    /// The move number, which seals and bridges have too. `None` for the place that an item was inserted at.
     pub(super) fn number(&self) -> Option<u64> {
         self.moved.as_deref().map(|(_, number)| *number)
     }
 
-    /// The same move, as if the item had been moved so many more times before.
+    /// Raises the move number by `moves`, so that this move wins over concurrent moves of the same item with
+    /// a lower number.
     pub(super) fn outranking(mut self, moves: u64) -> Self {
         if let Some((_, number)) = self.moved.as_deref_mut() {
             *number = number.saturating_add(moves).min(FIRST_BRIDGE - 1);
@@ -136,14 +147,15 @@ impl Place {
     }
 }
 
-/// The places of a list. Of a run of insertions, only the first has a value.
+/// The places of a list. Continuations (see the module header) all have the same value, so we store only
+/// their dots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::crdt) struct Places {
     pub(in crate::crdt) heads: Table<Place>,
     pub(in crate::crdt) continuations: Table<()>,
 }
 
-/// The dots must ascend.
+/// The iterator must yield the places in ascending order of their dots.
 impl FromIterator<(Dot, Place)> for Places {
     fn from_iter<I: IntoIterator<Item = (Dot, Place)>>(places: I) -> Self {
         let mut heads = Vec::new();
@@ -159,7 +171,8 @@ impl FromIterator<(Dot, Place)> for Places {
 }
 
 impl Places {
-    /// `None` if a head is a continuation: equal places must be equal values.
+    /// Validates decoded places. Returns `None` if `heads` contains a continuation, or a dot is in both
+    /// tables. Each set of places must have only one representation, so that equal lists compare equal.
     #[cfg(feature = "serde")]
     pub(in crate::crdt) fn checked(heads: Table<Place>, continuations: Table<()>) -> Option<Self> {
         let mut continuation_at = continuations.cursor();
@@ -186,8 +199,8 @@ impl Places {
         })
     }
 
-    /// As [`iter`](Self::iter), with adjacent continuations in groups: the first place of each group, and its length. Each of the
-    /// ascending `cuts` that is a place begins a group.
+    /// Like [`iter`](Self::iter), but yields consecutive continuations as one group: the first dot, the
+    /// place, and the length of the group. A new group starts at each dot in `cuts`, which must be sorted.
     pub(super) fn groups(&self, cuts: &[Dot]) -> impl Iterator<Item = (Dot, &Place, u32)> {
         let mut cuts = cuts.iter().copied().peekable();
         let mut heads = self.heads.iter().peekable();
@@ -206,7 +219,8 @@ impl Places {
         })
     }
 
-    /// Adds a new place of an actor, and so many continuations of it.
+    /// Adds the place of a new insertion, followed by the places of `continuations` further items that are
+    /// inserted directly after it.
     pub(super) fn append(&mut self, dot: Dot, place: Place, continuations: u32) {
         self.add(dot, place);
         self.continuations.append(later(dot, 1), continuations, core::iter::repeat(()));
@@ -225,7 +239,7 @@ impl Places {
         }
     }
 
-    /// Supersedes places, and returns those of the delta.
+    /// Removes the places with these dots, and returns the `Places` for the delta.
     pub(super) fn remove(&mut self, dots: &[Dot], change: &mut Change<'_>) -> Self {
         let heads = self.heads.remove(dots, change);
         Self { heads, continuations: self.continuations.remove(dots, change) }
@@ -242,7 +256,8 @@ impl Places {
     }
 }
 
-/// The new places ascend, so most parents precede their children.
+/// Combines the differences of the two tables. The new places are sorted by dot, so that most parents are
+/// added to the index before their children.
 fn united(mut first: Difference, second: Difference) -> Difference {
     first.gone.extend(second.gone);
     first.new.extend(second.new);

@@ -1,4 +1,5 @@
-//! A splice: removes and inserts adjacent items run by run, with the dots and places that single operations would create.
+//! `ListOp::Splice`: removes and inserts adjacent items a whole run at a time. It creates exactly the dots
+//! and places that the equivalent single operations would, so any release can join the delta.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,7 +37,8 @@ impl<T: Clone> List<T> {
             let dot = change.next_event();
             let place = tree.place_at(index, dot, None, change.has_older_collectors());
 
-            // A new place has no child, so each further value continues it, until the run is full.
+            // The new place has no children yet, so each further value simply becomes the right child of the
+            // previous one. Add as many as fit into the run.
             let continuations = tree.add_continued(dot, &place, further);
             let count = 1 + continuations;
             change.advance(STRIDE * u64::from(count));

@@ -3,8 +3,9 @@
 //! Each place is a left or a right child of an earlier one. The list is the tree in order, with siblings sorted by dot. A run of
 //! insertions forms one subtree, so a concurrent run cannot get between its items.
 //!
-//! [`Tree`] is an index of the places, in [runs](Run). Each run has three marks in an [`Order`]: where its subtree begins, itself, and
-//! where its subtree ends. A place whose parent is missing is at the end of the list, until the parent arrives.
+//! [`Tree`] is an in-memory index of the places, grouped into [runs](Run) of consecutive insertions. Each run
+//! has three marks in an [`Order`]: the start of its subtree, the run itself, and the end of its subtree. A
+//! place whose parent is missing is an *orphan*, and stays at the end of the list until the parent arrives.
 
 mod build;
 
@@ -19,43 +20,47 @@ use crate::clock::Dot;
 use crate::crdt::bits::Bits;
 use crate::crdt::table::Dots;
 
-/// The mark that follows the children of the root.
+/// The mark that follows the subtrees of all top-level places. The orphans come after it.
 const ROOTS_END: Mark = 2;
-/// The last mark, which follows the places without a parent.
+/// The last mark of all. It follows the orphans: the places whose parent is missing.
 const ORPHANS_END: Mark = 1;
-/// The own mark of the first run.
+/// The mark of the first run that is created. Marks 3 and 5 delimit its subtree.
 const FIRST: Mark = 4;
 
-/// A run is named by its own mark. Its subtree begins at the mark with the previous number, and ends at that with the next.
+/// The index of a list's places. A run is identified by its mark `m`. Its subtree starts at mark `m - 1` and
+/// ends at mark `m + 1`.
 #[derive(Clone)]
 pub(super) struct Tree {
     order: Order,
-    /// In the order of their marks.
+    /// The runs, indexed by the `run_number` of their mark.
     runs: Vec<Run>,
-    /// The mark of each run, by its first place.
+    /// Maps the dot of each run's first place to the run's mark.
     marks: BTreeMap<RunKey, Mark>,
-    /// Each run, by the mark that follows all its siblings, and by its dot. The last sibling may be missing, so that an only child
-    /// costs nothing.
+    /// Finds where a new child goes among its siblings. The key is the mark that follows all the siblings,
+    /// and the run's first dot. The last sibling may be left out, so that an only child needs no entry.
     siblings: BTreeMap<(Mark, Dot), Mark>,
-    /// The runs whose parents are missing, by parent and dot, with their sides.
+    /// The runs whose parent is missing, keyed by the parent's dot and their own. The value also says on
+    /// which side of the parent they belong.
     orphans: BTreeMap<(Dot, Dot), (Mark, Side)>,
-    /// The number and the place of the winning move of each moved item.
+    /// For each moved item, the number and the place of its winning move. A sealed place maps to its seal in
+    /// the same way.
     moves: BTreeMap<Dot, (u64, Dot)>,
-    /// The winning bridge of each place that has one.
+    /// For each place that a bridge has adopted (see `garbage.rs`), the winning bridge.
     bridges: BTreeMap<Dot, Bridge>,
-    /// The items that a repair is about to move.
+    /// The displaced items that `return_strays` is about to move back (see `strays.rs`).
     pub(super) strays: Vec<Stray>,
 }
 
-/// A place and its continuations, which are adjacent in the list. Only the first has left children, and only the last has right
-/// ones outside the run. A removal clears a bit, and does not split the run.
+/// Up to 64 places from consecutive insertions, each the right child of the one before. Only the first may
+/// have left children, and only the last may have right children outside the run. Removing an item just
+/// clears a bit in `Order`, and does not split the run.
 #[derive(Clone, Copy)]
 struct Run {
-    /// The first place, and its item.
+    /// The dot of the run's first place. `item` is the dot of that place's item.
     place: Dot,
     item: Dot,
     len: u32,
-    /// Whether the place is a move, a seal or a bridge. It is alone in its run then.
+    /// Whether the place is a move, a seal or a bridge. Such a place always forms a run by itself.
     is_move: bool,
 }
 
@@ -71,7 +76,8 @@ impl Run {
     }
 }
 
-/// A dot, with the odd numbers sorted after the even ones. So the places of a run have consecutive keys.
+/// A dot whose sequence number is rotated so that all odd numbers sort after all even ones. The places of a
+/// run have dots that are two apart, so they get consecutive keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RunKey(Dot);
 
@@ -94,17 +100,18 @@ struct Bridge {
     side: Side,
 }
 
-/// The run whose subtree ends at `mark`.
+/// If `mark` is the end of a run's subtree, returns that run's own mark.
 fn ending_at(mark: Mark) -> Option<Mark> {
     (mark > FIRST && mark % 3 == 2).then(|| mark - 1)
 }
 
-/// The mark that follows the children of a run on one side.
+/// The mark that follows a run's children on `side`: the run's own mark for left children, and the end of its
+/// subtree for right children.
 fn children_end(run: Mark, side: Side) -> Mark {
     run + Mark::from(side == Side::Right)
 }
 
-/// Runs are numbered from 0, in the order of their marks.
+/// The index in `Tree::runs` of the run with this mark.
 #[inline]
 pub(super) const fn run_number(mark: Mark) -> usize {
     mark as usize / 3 - 1
@@ -141,7 +148,7 @@ impl Tree {
         later(self.run(spot.mark).item, spot.offset)
     }
 
-    /// Where the place with this dot is.
+    /// Looks up the run and the offset of the place with this dot.
     pub(super) fn find(&self, place: Dot) -> Option<Spot> {
         let key = RunKey::of(place);
         let (first, &mark) = self.marks.range(..=key).next_back()?;
@@ -154,12 +161,13 @@ impl Tree {
         self.marks.values().flat_map(|&mark| (0..self.run(mark).len).map(move |offset| Spot { mark, offset }))
     }
 
-    /// The places of the items at those of the indices that exist.
+    /// The places of the visible items at `indices`. Indices beyond the end of the list are ignored.
     pub(super) fn shown(&self, indices: Range<usize>) -> impl DoubleEndedIterator<Item = Spot> {
         self.order.shown(indices.start..indices.end.min(self.len()))
     }
 
-    /// The runs that show an item, in order: the item of the first place, and the shown offsets.
+    /// For each run with a visible item, in list order: the item dot of its first place, and the offsets of
+    /// its visible items.
     pub(super) fn shown_runs(&self) -> impl Iterator<Item = (Dot, Bits)> {
         self.order.shown_marks().map(|mark| (self.run(mark).item, self.order.offsets(mark)))
     }
@@ -168,7 +176,7 @@ impl Tree {
         self.order.select(index).map(|spot| self.item(spot))
     }
 
-    /// The items at those of the indices that exist.
+    /// The dots of the visible items at `indices`. Indices beyond the end of the list are ignored.
     pub(super) fn items(&self, indices: Range<usize>) -> impl DoubleEndedIterator<Item = Dot> {
         self.shown(indices).map(|spot| self.item(spot))
     }
@@ -178,7 +186,8 @@ impl Tree {
         self.order.offsets(spot.mark).contains(spot.offset).then(|| self.rank(spot))
     }
 
-    /// The number of items before the place of an item, which may be removed.
+    /// The number of visible items before the place of `item`. This also works for a removed item, as long as
+    /// its tombstone exists.
     pub(super) fn items_before(&self, item: Dot) -> Option<usize> {
         self.place_of(item).map(|spot| self.rank(spot))
     }
@@ -187,18 +196,20 @@ impl Tree {
         self.order.rank(spot.mark) + self.order.offsets(spot.mark).rank(spot.offset)
     }
 
-    /// For each place whose parent only `before` has: the indices of the items of its subtree there.
+    /// Finds the places whose parent existed in `before` but is gone now. For each, returns the indices that
+    /// the items of its subtree had in `before`.
     pub(super) fn orphaned_since(&self, before: &Self) -> impl Iterator<Item = Range<usize>> {
         self.orphans.keys().filter_map(move |(parent, place)| {
             before.find(*parent)?;
             let spot = before.find(*place)?;
-            // Only the first place of a run has left children.
+            // Only the first place of a run can have left children. So the subtree of any later place starts
+            // at that place itself.
             let start = if spot.offset == 0 { before.order.rank(spot.mark - 1) } else { before.rank(spot) };
             Some(start..before.order.rank(spot.mark + 1))
         })
     }
 
-    /// The present place of an item.
+    /// The current place of an item: its winning move, or else the place that it was inserted at.
     pub(super) fn place_of(&self, item: Dot) -> Option<Spot> {
         if let Some((_, place)) = self.moves.get(&item) {
             return self.find(*place);
@@ -234,7 +245,8 @@ impl Tree {
         self.order.show(mark, self.order.offsets(mark).with(offset, is_shown));
     }
 
-    /// The parent of a place: its bridge if it has one.
+    /// The parent of a place. If a bridge has adopted the place (see `garbage.rs`), the bridge replaces the
+    /// original parent.
     pub(super) fn parent(&self, dot: Dot, place: &Place) -> Option<(Dot, Side)> {
         self.bridges.get(&dot).map(|bridge| (bridge.dot, bridge.side)).or_else(|| place.parent(dot))
     }
@@ -247,7 +259,8 @@ impl Tree {
         self.find(self.moves.get(&self.dot(spot))?.1)
     }
 
-    /// The next place, shown or not. `None` stands for the start, and for the end.
+    /// The place that follows `spot` in list order, including tombstones. Pass `None` to get the first place.
+    /// Returns `None` after the last one.
     pub(super) fn after(&self, spot: Option<Spot>) -> Option<Spot> {
         let mark = match spot {
             Some(spot) if !self.ends_run(spot) => return Some(Spot { offset: spot.offset + 1, ..spot }),
@@ -261,13 +274,14 @@ impl Tree {
         spot.offset + 1 == self.run(spot.mark).len
     }
 
-    /// Whether `spot` is the last place in the subtree of `top`, or else in the list.
+    /// Whether `spot` is the last place in the subtree of `top`, or in the whole list if `top` is `None`.
     fn is_last_below(&self, spot: Spot, top: Option<Spot>) -> bool {
         let end = top.map_or(ORPHANS_END, |top| top.mark + 1);
         self.ends_run(spot) && self.order.next_place(end, LEFT) == spot.mark
     }
 
-    /// The place after `previous`, if it is a descendant of that. At the start, the first place.
+    /// The place that follows `previous`, provided that it is in the subtree of `previous`. If `previous` is
+    /// `None`, returns the first place of the list.
     pub(super) fn first_descendant(&self, previous: Option<Spot>) -> Option<Spot> {
         if previous.is_some_and(|spot| self.is_last_below(spot, previous)) {
             return None;
@@ -275,24 +289,29 @@ impl Tree {
         self.after(previous)
     }
 
-    /// As [`first_descendant`](Self::first_descendant), but skips sealed places. `previous` shows the item before `index`.
+    /// Like [`first_descendant`](Self::first_descendant), but skips tombstones that a collection has sealed
+    /// (see `garbage.rs`). `previous` is the place of the visible item before `index`.
     pub(super) fn successor(&self, previous: Option<Spot>, index: usize) -> Option<Spot> {
         let next = self.first_descendant(previous)?;
         let Some(seal) = self.seal_of(next) else { return Some(next) };
-        // Damaged data, or the insertion of a retired replica, can leave a seal in another gap between items.
+        // Skipping to the seal is right only if no visible item lies in between. Corrupt data, or an
+        // insertion by a retired replica, can violate that. So check that we stay at `index`.
         let is_in_gap = |mark: Mark| self.order.rank(mark) == index;
         if self.is_last_below(seal, previous) && is_in_gap(previous.map_or(ROOTS_END, |spot| spot.mark + 1)) {
             return None;
         }
-        // A seal is alone in its run, so the place after it begins one.
+        // A seal forms a run by itself, so the place after it starts a run, and `spot.mark - 1` is the start
+        // of that place's subtree.
         let unsealed = self.after(Some(seal)).filter(|spot| is_in_gap(spot.mark) && is_in_gap(spot.mark - 1));
         Some(unsealed.unwrap_or(next))
     }
 
-    /// A new place with the dot `dot`, directly after the item before `index`. It precedes the tombstones there, so a replacement
-    /// remains before what others have inserted behind the replaced items.
+    /// Computes the place for an insertion or a move to `index`, with the dot `dot`. It goes directly after
+    /// the preceding visible item, before any tombstones. So text that replaces removed items stays before
+    /// whatever others have concurrently inserted behind those items.
     ///
-    /// With `avoids_tombstones`, its parent is one of its two visible neighbours, which no release collects.
+    /// With `avoids_tombstones`, the parent is always one of the two visible neighbours, because an older
+    /// release might collect a tombstone without warning.
     pub(super) fn place_at(
         &self,
         index: usize,
@@ -316,7 +335,8 @@ impl Tree {
         Place::new(dot, parent, moved.map(|item| (item, number(item))))
     }
 
-    /// Adds a place. `exists` is whether the list has its item. A bridge takes effect only in a [new index](Self::of).
+    /// Adds a place to the index. `exists` says whether the list has the place's item. A bridge does not take
+    /// effect until the [index is rebuilt](Self::of).
     pub(super) fn add(&mut self, dot: Dot, place: &Place, exists: bool) {
         let spot = self.extend_run(dot, place).unwrap_or_else(|| self.begin_run(dot, place));
         if !place.is_bridge() {
@@ -325,7 +345,8 @@ impl Tree {
         self.adopt_orphans(dot);
     }
 
-    /// Adds the place of a new item, and as many of `wanted` continuations as fit into its run. Returns how many.
+    /// Adds the place of a new item, and the places of up to `wanted` items inserted directly after it, as
+    /// many as fit into its run. Returns the number of these further places.
     pub(super) fn add_continued(&mut self, dot: Dot, place: &Place, wanted: usize) -> u32 {
         let stays_alone = wanted == 0 || self.is_awaited(dot..later(dot, Bits::CAPACITY));
         self.add(dot, place, true);
@@ -340,7 +361,8 @@ impl Tree {
         count
     }
 
-    /// Whether another place names one of these new dots. That takes damaged data, or two processes with one epoch.
+    /// Whether an existing place already refers to one of these new dots. That can happen only with corrupt
+    /// data, or if two processes share an epoch.
     fn is_awaited(&self, dots: Range<Dot>) -> bool {
         self.orphans.range((dots.start, Dot::default())..(dots.end, Dot::default())).next().is_some()
             || self.moves.range(dots.clone()).next().is_some()
@@ -361,7 +383,8 @@ impl Tree {
         self.show_at(spot, exists);
     }
 
-    /// Appends a continuation to the run of its parent, if that has no other right child.
+    /// Fast path for typing: if `place` directly continues its parent's run, and the parent has no other
+    /// right child, appends it to that run.
     fn extend_run(&mut self, dot: Dot, place: &Place) -> Option<Spot> {
         let (parent, _) = self.parent(dot, place).filter(|_| place.is_continuation())?;
         let Spot { mark, offset } = self.find(parent)?;
@@ -386,7 +409,8 @@ impl Tree {
         Spot { mark, offset: 0 }
     }
 
-    /// Creates the three marks of a run before these marks, and returns its own.
+    /// Creates the three marks of a new run (subtree start, run, subtree end), each before the corresponding
+    /// mark in `before`. Returns the middle one.
     fn insert_run(&mut self, run: Run, before: [Mark; 3]) -> Mark {
         let [_, mark, _] = before.map(|next| self.order.insert_before(next));
         self.marks.insert(RunKey::of(run.place), mark);
@@ -394,7 +418,9 @@ impl Tree {
         mark
     }
 
-    /// Splits the run of `parent` so that it can have a child on this side. Returns the mark that follows those children.
+    /// Splits the run of `parent` if necessary, because only the first place of a run can have left children
+    /// and only the last can have right ones. Returns the mark that follows the children on `side`, or
+    /// `ORPHANS_END` if `parent` is missing.
     fn make_room(&mut self, parent: Dot, side: Side) -> Mark {
         let Some(mut spot) = self.find(parent) else { return ORPHANS_END };
         match side {
@@ -405,7 +431,8 @@ impl Tree {
         children_end(spot.mark, side)
     }
 
-    /// Makes the places from `spot` on a new run, which takes over the right children. Returns its mark.
+    /// Splits a run so that `spot` starts a new one, which takes over the right children. Returns the new
+    /// run's mark.
     fn split(&mut self, spot: Spot) -> Mark {
         let head = spot.mark;
         let len = self.run(head).len - spot.offset;
@@ -427,7 +454,8 @@ impl Tree {
         tail
     }
 
-    /// The mark before which the subtree of `dot` belongs, among the siblings that precede `end`.
+    /// The mark before which to insert the subtree of `dot`, so that siblings stay sorted by dot. `end` is
+    /// the mark that follows all the siblings.
     fn next_sibling(&mut self, end: Mark, dot: Dot) -> Mark {
         let Some(last) = ending_at(self.order.beside(end, LEFT)) else { return end };
         self.siblings.insert((end, self.run(last).place), last);
@@ -442,7 +470,8 @@ impl Tree {
             self.orphans.remove(&(of, dot));
             let end = self.make_room(parent, side);
             let next = self.next_sibling(end, dot);
-            // Only damaged data has a place that is its own ancestor. It remains at the end.
+            // The move fails if the orphan would become its own ancestor, which only corrupt data can cause.
+            // It then stays at the end of the list.
             if self.order.move_before(mark - 1, mark + 1, next) {
                 self.siblings.remove(&(ORPHANS_END, dot));
                 self.siblings.insert((end, dot), mark);

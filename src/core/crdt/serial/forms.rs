@@ -1,7 +1,8 @@
 //! The two [forms](crate::crdt::packing) of lists and histories.
 //!
-//! Each is a struct of two fields. In the packed form, the first field is a *marker*: a value that is invalid in the plain form, and
-//! that names the version. So an older release rejects the value, and this one knows the type of the second field.
+//! Both forms are a struct of two fields. In the packed form, the first field is a *marker*: a value that
+//! would be invalid in the plain form, and that encodes the format version. So an older release rejects a
+//! packed value, and this release can tell from the first field how to decode the second.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -24,17 +25,20 @@ use crate::crdt::store::Derived;
 use crate::crdt::table::Table;
 use crate::id::NodeId;
 
-/// A marker has this actor without any entry or event. Its epoch is the version.
+/// The marker of the packed form is this actor with no entries or events, which is invalid in the plain form.
+/// The epoch is the format version.
 const MARKER: Actor = Actor { node: NodeId(0), epoch: Epoch(2) };
 const NO_EVENTS: DotRange = DotRange { actor: MARKER, first: 0, last: 0 };
 
-/// A list with no more continuations than this is about as short in the plain form.
+/// A list with at most this many continuations (consecutive insertions, see `list/place.rs`) gains little
+/// from packing, so we write it in the plain form.
 const FEW_CONTINUATIONS: usize = 8;
 
 const LIST: Layout = Layout { name: "List", fields: &["items", "places"] };
 const HISTORY: Layout = Layout { name: "History", fields: &["seen", "overtaken"] };
 
-/// The entries of each actor. Each has the distance of its number from the previous one, which is short when it is encoded.
+/// Entries grouped by actor. Each stores the difference between its sequence number and the previous entry's,
+/// which encodes in fewer bytes.
 type ByActor<V> = Vec<(Actor, Vec<(u64, V)>)>;
 
 #[derive(Serialize, Deserialize)]
@@ -84,7 +88,8 @@ impl<T> List<T> {
         let heads = heads.dots.into_table(|_| heads.values)?;
         let continuations = continuations.into_table(|count| alloc::vec![(); count])?;
         let places = Places::checked(heads, continuations).ok_or("a run of places has two beginnings")?;
-        // A packed list is part of a delta, which needs no index, or of a state, which builds it.
+        // Don't build the index here. A delta does not need one, and a state builds it afterwards in
+        // `set_form`.
         let mut list = Self::unindexed(items.dots.into_table(|_| items.values)?, places);
         list.form.0 = Form::Packed;
         Ok(list)
@@ -122,14 +127,16 @@ fn entries<V, C: FromIterator<(Dot, V)>>(actors: ByActor<V>) -> Result<C, &'stat
     actors.into_iter().flat_map(with_dots).collect()
 }
 
-/// A causal context in a binary format, or a marker.
+/// Has the same binary encoding as a `CausalContext`, but is not validated, so that it can also hold the
+/// marker of the packed form.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "CausalContext")]
 struct Ranges {
     runs: SmallVec<[DotRange; 1]>,
 }
 
-/// The first field of a history. `None` is the marker.
+/// The first field of a serialised `History`: the seen events, or `None` if it was the marker of the packed
+/// form.
 struct Seen(Option<CausalContext>);
 
 impl<'de> Deserialize<'de> for Seen {
@@ -169,7 +176,7 @@ impl<'de> Deserialize<'de> for History {
     }
 }
 
-/// The names of a struct in its plain form.
+/// The struct name and the two field names that serde sees in the plain form.
 #[derive(Clone, Copy)]
 struct Layout {
     name: &'static str,

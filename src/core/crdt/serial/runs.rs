@@ -1,6 +1,8 @@
-//! Ascending dots as runs.
+//! Run-length encoding of a sorted set of dots.
 //!
-//! An insertion into a list takes two events. So the dots of adjacent items, and those of adjacent places, *alternate*.
+//! An insertion into a list takes two events, one for the place and one for the item. So the dots of
+//! consecutively inserted items are two apart, and so are the dots of their places. We call such dots
+//! *alternating*.
 
 use alloc::vec::Vec;
 
@@ -11,7 +13,8 @@ use crate::clock::{Actor, CausalContext, Dot, DotRange};
 use crate::crdt::list::STRIDE;
 use crate::crdt::table::Table;
 
-/// The most alternating dots in one run. Each takes memory, so a few bytes must not claim any number of them.
+/// The limit on the length of a run of alternating dots. Each decoded dot takes memory, so without a limit a
+/// few corrupt bytes could make us allocate any amount.
 const MAX_ALTERNATING: u64 = 64;
 
 const DAMAGED: &str = "the runs of dots are damaged";
@@ -20,8 +23,9 @@ const DAMAGED: &str = "the runs of dots are damaged";
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Runs(Vec<(Actor, Vec<Run>)>);
 
-/// The distance of the first dot from the end of the previous run, and a *shape*. Below [`MAX_ALTERNATING`], so many alternating dots
-/// follow. From there on, the excess is the number of consecutive dots that follow.
+/// A run as a pair: the distance of its first dot from the end of the previous run, and its *shape*. A shape
+/// below [`MAX_ALTERNATING`] is the number of further dots, in steps of two. Otherwise,
+/// `shape - MAX_ALTERNATING` is the number of further dots, in steps of one.
 type Run = (u64, u128);
 
 impl Runs {
@@ -51,7 +55,8 @@ impl Runs {
         Self(actors)
     }
 
-    /// The first and the last dot of each run, and whether it alternates. They ascend.
+    /// Decodes each run into its range of dots, and whether it has only every second dot of that range. The
+    /// ranges are in ascending order.
     fn spans(self) -> Result<Vec<(DotRange, bool)>, &'static str> {
         require(is_ascending(self.0.iter().map(|(actor, _)| actor)), DAMAGED)?;
         let mut spans = Vec::new();
@@ -80,7 +85,8 @@ impl Runs {
         Ok(context)
     }
 
-    /// `values` receives the number of dots, and must return as many values.
+    /// Pairs the dots with values to form a table. `values` is called with the number of dots, and must
+    /// return exactly that many values.
     pub(super) fn into_table<V>(
         self,
         values: impl FnOnce(usize) -> Vec<V>,

@@ -15,7 +15,8 @@ use crate::id::{NodeId, RequestId};
 pub enum Timer {
     /// Some node may have other events.
     Sync,
-    /// No message from before the start is on its way any more.
+    /// `Config::max_message_delay` has passed since the start, so no message from before the start is still
+    /// in flight.
     Recheck,
 }
 
@@ -227,7 +228,8 @@ impl<S: DotStore> Changes<S> {
 
 #[cfg(feature = "std")]
 impl<S: DotStore> Changes<S> {
-    /// The keys that these changes will change in a part of `state`. `None` for a whole state, which may change any.
+    /// The keys that joining these changes would change in one `part` of `state`. Returns `None` for a whole
+    /// state, which may change any key.
     pub(crate) fn keys<P: crate::crdt::Keys>(
         &self,
         state: &Crdt<S>,

@@ -68,7 +68,8 @@ pub struct Config {
     pub fan_out: usize,
 }
 
-/// The first interval may end at once.
+/// The default is 2 because the sync timer may already be running when we send, so the first interval can end
+/// immediately.
 const fn resend_after_intervals() -> u32 {
     2
 }

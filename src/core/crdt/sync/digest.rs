@@ -7,11 +7,12 @@ use super::{Generation, Membership};
 use crate::clock::{CausalContext, DotRange};
 use crate::id::NodeId;
 
-/// A digest with more epochs beyond one for each node is long.
+/// A digest counts as long, and is sent as a hash (see `short.rs`), if it has more than this many epochs in
+/// addition to one per node.
 const MAX_EARLIER_EPOCHS: usize = 4;
-/// So is a digest with more epochs, generations and decisions in all.
+/// A digest also counts as long if it has more than this many epochs, generations and decisions in total.
 const MAX_ENTRIES: usize = 64;
-/// An odd number without a pattern: 2^128 divided by the golden ratio.
+/// The multiplier of the hash: an odd number with well-mixed bits, 2^128 divided by the golden ratio.
 const MULTIPLIER: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 
 pub(super) type DigestHash = [u8; 16];
@@ -32,21 +33,24 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Whether `other` has something that this replica can join and does not have.
+    /// Whether `other` has something that this digest lacks: a newer membership decision, a newer pruning, or
+    /// further events. Events count only if both sides have the same prunings, because they cannot be joined
+    /// otherwise.
     pub(super) fn lacks(&self, other: &Self) -> bool {
         has_newer(&other.decisions, &self.decisions)
             || has_newer(&other.generations, &self.generations)
             || self.generations == other.generations && !self.seen.is_superset(&other.seen)
     }
 
-    /// Whether messages have its [short form](super::short).
+    /// Whether this digest is so long that messages carry its [hash](super::short) instead.
     pub(super) fn is_long(&self) -> bool {
         is_long(&self.seen, self.generations.len() + self.decisions.len())
     }
 
-    /// Replaces the events of the epochs that `events` names.
+    /// For each epoch that occurs in `events`, replaces this digest's events by the ones in `events`.
     pub(super) fn with_epochs(mut self, events: &CausalContext) -> Self {
-        // Usually the epochs have only grown, and the union replaces them in place.
+        // Usually `events` is a superset of what we have for these epochs, so the union below is enough.
+        // Otherwise, drop our events of these epochs first.
         if !events.runs().iter().all(|run| run.first == 1 && self.seen.last(run.actor) <= run.last) {
             self.seen = self.seen.of_actors(|actor| events.last(actor) == 0);
         }
@@ -55,21 +59,24 @@ impl Digest {
     }
 }
 
-/// Hashes digests, and reuses its work on the runs that precede the first difference from the last digest.
+/// Hashes digests incrementally. The hash is a chain over the sorted ranges of events, and we cache the chain
+/// of the previous digest. Only the ranges from the first difference onwards are hashed again.
 ///
-/// It compares each digest with the runs that it has hashed. So its content never changes a result, and nothing has to invalidate it.
-/// The hash is a chain over the sorted runs, so those behind a changed one are hashed again.
+/// Each call compares the new digest with the cached ranges. So the cache cannot affect the result, and never
+/// has to be invalidated.
 #[derive(Clone, Default)]
 pub(super) struct DigestHasher {
-    /// The numbers of runs, generations and decisions, with which the chain begins.
+    /// How many ranges, generations and decisions the cached digest has. The hash chain starts with these
+    /// numbers.
     lengths: [u64; 3],
     runs: Vec<DotRange>,
-    /// The value of the chain after each of these runs.
+    /// The intermediate hash after each range in `runs`.
     chain: Vec<u128>,
 }
 
 impl DigestHasher {
-    /// The result is part of the wire format. It is no protection against an attacker: replicas trust each other.
+    /// The hash is part of the wire format, so the algorithm must not change. It is not cryptographic,
+    /// because replicas trust each other.
     pub(super) fn hash(&mut self, digest: &Digest) -> DigestHash {
         let runs = digest.seen.runs();
         let lengths = [runs.len(), digest.generations.len(), digest.decisions.len()].map(|len| len as u64);
@@ -107,7 +114,8 @@ fn absorb(mut hash: u128, words: &[u64]) -> u128 {
     hash
 }
 
-/// Whether a digest with these events, and so many generations and decisions, is long.
+/// Whether a digest is long enough to be sent as a hash. `other_entries` is its number of generations and
+/// decisions.
 pub(super) fn is_long(seen: &CausalContext, other_entries: usize) -> bool {
     let runs = seen.runs();
     runs.len() + other_entries > MAX_ENTRIES

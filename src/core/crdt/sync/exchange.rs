@@ -19,7 +19,8 @@ impl<S: DotStore> AntiEntropy<S> {
         ends: EpochEnds,
         cx: &mut impl Context<Self>,
     ) {
-        // While the disk hangs, changes are dropped, and requested again later.
+        // If too many entries are waiting for an fsync, drop the received changes. Our digest will still lack
+        // them, so we request them again later.
         if !self.is_full() {
             let before = self.log_end;
             self.join_decisions(&digest.decisions, cx);
@@ -30,14 +31,17 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         let mine = self.digest();
         let (lacks_here, lacks_there) = (mine.lacks(&digest), digest.lacks(&mine));
-        // No changes were pushed behind a transfer, so none are on their way.
+        // We push no changes to a peer while it has a chunked transfer to confirm. So whatever it still lacks
+        // is not in flight, and we can send that without announcing it first (see `flight.rs`).
         let follows_transfer = self.awaits_transfer(from);
         self.confirm_flight(from, &digest);
-        // Not the union with what was known: a node that was restored from a backup has less than before.
+        // Replace the peer's previous digest instead of merging the two. A peer that was restored from a
+        // backup has fewer events than it reported before.
         self.known.insert(from, digest);
         self.note_digest(from, mine);
         let reply = match purpose {
-            // An answer contains all that was asked for. If events are missing all the same, the timer asks again.
+            // An answer contains everything that we asked for, so it never triggers another `Ask`. If we
+            // still lack events after an answer, the sync timer asks again.
             Purpose::Push | Purpose::Ask if lacks_here => Some(Purpose::Ask),
             Purpose::Ask => Some(Purpose::Answer),
             Purpose::Answer if lacks_there => Some(Purpose::Push),
@@ -52,13 +56,15 @@ impl<S: DotStore> AntiEntropy<S> {
         self.collect_garbage(cx);
         self.ask_collector(cx);
         self.ask_bridges(from, cx);
-        // While the disk writes, an answer would wait in memory.
+        // During an fsync, `cx.send` would queue the reply in memory, and replies could pile up behind a hung
+        // disk. So leave the reply in `owed` then, and `on_written` sends it.
         if self.unwritten == 0 {
             self.send_owed(cx);
         }
     }
 
-    /// Joins the changes of a replica that has `digest`.
+    /// Joins and persists the changes that `from` has sent. `digest` is the sender's digest from the same
+    /// message.
     fn join(
         &mut self,
         from: NodeId,
@@ -69,7 +75,8 @@ impl<S: DotStore> AntiEntropy<S> {
     ) {
         let is_early = match changes {
             Changes::State(snapshot) => return self.join_snapshot(snapshot, ends, cx),
-            // Causal delivery: the delta will arrive again, together with the changes before it.
+            // Causal delivery: if the sender has events that neither we nor this delta have, the delta may
+            // depend on them. Drop the delta. We will get it again together with the missing events.
             Changes::Delta(ref delta) => {
                 !delta.events().is_superset(&digest.seen.difference(self.state().seen()))
             }
@@ -85,7 +92,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         if let Some(moves) = before.and_then(|before| self.return_strays(&before)) {
             self.unsent.join(&moves);
-            // One entry has both. After a crash between two entries, nobody would know where the strays belong.
+            // Persist the received changes and our repair moves in one log entry. If a crash kept only the
+            // former, we would no longer know where the displaced items belong (see `list/strays.rs`).
             match &mut changes {
                 Changes::Delta(delta) => delta.join(&moves),
                 Changes::Patch(patch) => _ = patch.rest.join(&moves),
@@ -95,6 +103,8 @@ impl<S: DotStore> AntiEntropy<S> {
         self.record(changes, cx);
     }
 
+    /// Whether `changes` would remove some but not all positions of a list, as a garbage collection does.
+    /// That can displace items, which we then have to move back (see `list/strays.rs`).
     fn cuts_a_list(&self, changes: &Changes<S>) -> bool {
         match changes {
             Changes::Delta(delta) if self.has_lists && !delta.history.overtaken.is_empty() => {
@@ -107,15 +117,17 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Moves back the items of lists that have lost their position since `before`. The caller persists the moves.
+    /// Moves back the list items whose parent position was collected since the state `before` (see
+    /// `list/strays.rs`). Returns the moves, which the caller must persist.
     pub(super) fn return_strays(&mut self, before: &Crdt<S>) -> Option<Delta<S>> {
         let may_be_older = self.has_unproven_collector();
         self.own.0.expect_older_collectors(may_be_older);
         Some(self.data.state.return_strays(before, &mut self.own.0)).filter(|moves| !moves.is_empty())
     }
 
-    /// The log is durable up to `upto`. What is sent now waits for the present write at most, so never more than one message
-    /// for each node waits.
+    /// Handles our own `Written` message, which proves that the log is durable up to `upto`, and sends what
+    /// we have held back. These messages wait for at most one more fsync, and we get here only once per
+    /// fsync, so they cannot pile up behind a hung disk.
     pub(super) fn on_written(&mut self, upto: u64, cx: &mut impl Context<Self>) {
         let unwritten = self.log_end.saturating_sub(upto);
         self.unwritten = usize::try_from(unwritten).unwrap_or(usize::MAX);
@@ -128,17 +140,19 @@ impl<S: DotStore> AntiEntropy<S> {
         self.collect_garbage(cx);
     }
 
-    /// Sends each neighbour the own new changes, and the news from other nodes.
+    /// Sends each neighbour our new changes and, in a large group, the changes that we relay for other nodes.
     fn push(&mut self, cx: &mut impl Context<Self>) {
         let (own, news) = (take(&mut self.unsent), take(&mut self.relay.news));
         if own.is_empty() && news.is_empty() {
             return;
         }
         for peer in self.neighbours() {
-            // Nothing returns to its sender: under load, two neighbours would exchange an ever larger delta.
+            // Don't relay changes back to the peer that sent them. Otherwise, under load, two neighbours
+            // would bounce an ever larger delta between them.
             let mut relayed = news.iter().filter(|(from, _)| **from != peer).peekable();
             let has_news = !own.is_empty() || relayed.peek().is_some();
-            // A node that is owed a message gets these changes with it. During a transfer, they would arrive too early.
+            // Skip a peer to which we owe a reply, because that reply will contain these changes. Also skip
+            // it during a chunked transfer: it would drop the changes, since it still lacks earlier ones.
             if has_news && !self.owed.contains_key(&peer) && !self.is_transferring(peer) {
                 let mut delta = own.clone();
                 relayed.for_each(|(_, other)| delta.join(other));
@@ -151,14 +165,16 @@ impl<S: DotStore> AntiEntropy<S> {
 
     fn send_owed(&mut self, cx: &mut impl Context<Self>) {
         for (peer, reply) in take(&mut self.owed_announcements) {
-            // Unlike an answer, a push makes the peer ask for what it lacks.
+            // An announcement carries no changes, so send it as a `Push`. The peer responds to a `Push` by
+            // asking for what it lacks, which it does not do after an `Answer`.
             let purpose = if reply == Purpose::Answer { Purpose::Push } else { reply };
             self.send(peer, purpose, Changes::None, cx);
         }
         for (peer, purpose) in take(&mut self.owed) {
             let changes = self.known.get(&peer).map_or(Changes::None, |known| self.lacking(known));
             let has_changes = !matches!(changes, Changes::None);
-            // After a mismatch, these changes would be sent again only once they count as lost.
+            // If the peer cannot reconstruct our digest from its hash, it drops the message, and we would
+            // resend the changes only after a timeout. Where that may happen, send the whole digest.
             let may_mismatch = |known| self.has_long_digest() && !self.is_guessable_from(known, cx);
             if has_changes && self.known.get(&peer).is_some_and(may_mismatch) {
                 self.send_whole(peer, purpose, changes, cx);
@@ -171,7 +187,7 @@ impl<S: DotStore> AntiEntropy<S> {
             }
         }
         for peer in take(&mut self.short.asking) {
-            // Each transfer contains the whole digest.
+            // These peers have asked for our whole digest. A transfer in progress already contains it.
             if !self.is_transferring(peer) {
                 self.send_whole(peer, Purpose::Ask, Changes::None, cx);
             }
@@ -188,7 +204,8 @@ impl<S: DotStore> AntiEntropy<S> {
     fn send(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
         let message = match self.short_exchange(to, purpose, &changes, cx) {
             Some(short) => short,
-            // Only a peer that has asked for the digest fetches it in chunks.
+            // A message without changes is sent in one piece. We start a chunked transfer for a bare digest
+            // only if the peer has sent `AskDigest`.
             None if matches!(changes, Changes::None) => {
                 Message::Exchange { digest: self.digest(), purpose, changes }
             }
@@ -199,27 +216,31 @@ impl<S: DotStore> AntiEntropy<S> {
 
     /// Sends an exchange with the whole digest, in chunks if it is long.
     fn send_whole(&mut self, to: NodeId, purpose: Purpose, changes: Changes<S>, cx: &mut impl Context<Self>) {
-        // An answer with a long, whole digest would show an older release. A push needs no reply either.
+        // The receiver takes an `Answer` with a long, unhashed digest as a sign that we run an older release
+        // (see `note_whole`). Send a `Push` instead, which does not demand a reply either.
         let purpose =
             if purpose == Purpose::Answer && self.has_long_digest() { Purpose::Push } else { purpose };
         let whole = self.offer_if_long(to, self.whole_exchange(self.digest(), purpose, changes), cx);
         cx.send(to, whole);
     }
 
-    /// A digest that exceeds a message travels only once the driver knows the capabilities of its receiver. A driver of datagrams
-    /// asks for them in place of the first message, which should not be the first change.
+    /// At startup, sends each neighbour an empty push if our whole digest does not fit into one message. Such
+    /// a digest can be sent only once the driver knows that the peer reads short digests. A datagram driver
+    /// drops the first message and asks for the peer's capabilities instead, and that message should not be
+    /// our first change.
     pub(super) fn greet_neighbours(&mut self, cx: &mut impl Context<Self>) {
         if self.has_long_digest() && self.room_beside_digest(cx).is_none() {
             self.neighbours().into_iter().for_each(|peer| self.send(peer, Purpose::Push, Changes::None, cx));
         }
     }
 
-    /// A sole member sends its digest to the retired replicas: its disk may be a backup from before their admission.
+    /// If we are the only member, sends our digest to the retired replicas. We may have started from a backup
+    /// that predates their readmission, and they would then have changes that we lack.
     pub(super) fn greet_retired(&mut self, cx: &mut impl Context<Self>) {
         if self.is_alone() && self.unwritten == 0 {
             let retired: Vec<NodeId> =
                 self.decisions.keys().copied().filter(|node| *node != self.me).collect();
-            // An answer gets a reply only from a replica that has more.
+            // Use `Answer`, so that only a replica that has something we lack will reply.
             retired.into_iter().for_each(|peer| self.send(peer, Purpose::Answer, Changes::None, cx));
         }
     }
@@ -238,7 +259,9 @@ impl<S: DotStore> AntiEntropy<S> {
         if let Some(group) = self.recent.group(known, &missing) {
             Changes::Delta(group)
         } else {
-            // After a pruning, an event can stand for any removal.
+            // `Crdt::patch` would shorten the patch with the journal, but the journal does not cover
+            // prunings: the event that a replica creates for a pruning can stand for any removal. So let the
+            // patch cover all our events.
             Changes::Patch(self.state().patch_within(known, self.state().seen()))
         }
     }
@@ -248,14 +271,16 @@ impl<S: DotStore> AntiEntropy<S> {
         self.syncs = false;
         self.age_flights();
         self.age_transfers(cx);
-        // While the disk writes, the digest would wait in memory.
+        // During an fsync, `cx.send` would queue the digests in memory, where they could pile up behind a
+        // hung disk. Skip this interval.
         if self.unwritten == 0 {
             self.next_to_ask().into_iter().for_each(|peer| self.send(peer, Purpose::Ask, Changes::None, cx));
         }
     }
 
     pub(super) fn set_sync_timer(&mut self, cx: &mut impl Context<Self>) {
-        // Exchanges with retired replicas need the timer too.
+        // `is_in_sync` considers only members. Check the flights and transfers too, because those with
+        // retired replicas also need the timer.
         let is_idle = self.is_in_sync()
             && self.flights.values().all(|flight| flight.left == 0)
             && self.incoming.values().all(|incoming| !incoming.is_open());

@@ -1,4 +1,5 @@
-//! Log compaction by bytes: a few large values must not fill the disk before the log has enough entries.
+//! Log compaction by size. With only a limit on the number of entries, a few large values could fill the
+//! disk.
 //!
 //! Sizes are measured with the [codec](Context::codec) of the driver. Without one, only the entries count.
 
@@ -9,7 +10,8 @@ use super::{AntiEntropy, Changes};
 use crate::crdt::DotStore;
 use crate::machine::Context;
 
-/// A log is compacted once it exceeds these bytes, and two to three times the state.
+/// A log below this size is not compacted for its size. Above it, the log must also be two to three times as
+/// large as the state (see `count_entry`).
 const MIN_LOG_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -18,14 +20,17 @@ pub(super) struct LogSize {
     pub(super) bytes: u64,
     /// The size of the state when it was last measured.
     state_bytes: u64,
-    /// The patches that recovery has replayed, until the start has counted them.
+    /// How many patches recovery has replayed. `estimate_log` takes this count at startup.
     pub(super) replayed_patches: u64,
 }
 crate::id::no_nodes_inside!(LogSize);
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// Estimates the log of earlier runs, since recovery has no codec. The retained deltas are a sample of its entries. A patch counts
-    /// as a whole state, and takes as long to replay. Those deltas are encoded too.
+    /// Estimates the size of the recovered log. This runs at startup, because recovery has no codec to
+    /// measure it with.
+    ///
+    /// We take the recent deltas as a sample of the entries, and keep them in encoded form from now on. Each
+    /// patch counts as a whole state, because it takes as long to replay.
     pub(super) fn estimate_log(&mut self, cx: &impl Context<Self>) {
         let patches = take(&mut self.log_size.replayed_patches);
         if cx.codec().is_none() {
@@ -44,14 +49,17 @@ impl<S: DotStore> AntiEntropy<S> {
         self.log_size.bytes = mean.saturating_mul(self.log_entries).saturating_add(patch_bytes);
     }
 
-    /// Counts a new entry. Returns whether the log has outgrown the state.
+    /// Adds a new entry to the size of the log. Returns whether the log is now so large, compared with the
+    /// state, that it should be compacted.
     pub(super) fn count_entry(&mut self, entry_bytes: u64, cx: &impl Context<Self>) -> bool {
         if entry_bytes == 0 {
             return false;
         }
         let bytes = self.log_size.bytes.saturating_add(entry_bytes);
         self.log_size.bytes = bytes;
-        // The two factors differ, so a growing state is measured again only once its log has grown by half.
+        // `measure_state` encodes the whole state, so call it only if the log exceeds three times the last
+        // measurement. We compact at twice the new measurement, so if we don't, the log must grow by half
+        // before we measure again.
         bytes > MIN_LOG_BYTES && bytes / 3 > self.log_size.state_bytes && bytes / 2 > self.measure_state(cx)
     }
 
@@ -62,7 +70,8 @@ impl<S: DotStore> AntiEntropy<S> {
     }
 }
 
-/// `None` without a codec, and for a whole state: those have a limit of their own.
+/// Encodes a log entry to measure it. Returns `None` without a codec, and for a whole state, because
+/// `discard_after_prunings` limits those entries separately.
 pub(super) fn encode_entry<S: DotStore>(
     entry: &Changes<S>,
     cx: &impl Context<AntiEntropy<S>>,

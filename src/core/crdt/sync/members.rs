@@ -40,7 +40,8 @@ impl<S: DotStore> AntiEntropy<S> {
         self.decisions.contains_key(&node) || self.config.replicas.contains(&node)
     }
 
-    /// Whether these nodes and the known ones are within the limit together.
+    /// Whether we would stay within `max_replicas` if we added `nodes` to the replicas that we know,
+    /// including the retired ones.
     pub(super) fn has_room_for<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
         let new = nodes.into_iter().filter(|node| !self.is_replica(**node)).count();
         new == 0 || new + self.undecided().count() + self.decisions.len() <= self.config.max_replicas
@@ -66,6 +67,7 @@ impl<S: DotStore> AntiEntropy<S> {
             self.note_news(self.me, None);
             return cx.notify(Notice::Changed { id });
         };
+        // A refusal changes nothing, so it need not wait for an fsync.
         cx.notify_immediate(Notice::Refused { id, reason });
     }
 
@@ -81,9 +83,11 @@ impl<S: DotStore> AntiEntropy<S> {
             let mine = self.decisions.entry(*node).or_insert(*decision);
             *mine = (*mine).max(*decision);
         }
-        // The round waits for the previous members.
+        // The current round of garbage collection waits for the old set of members, and would miss a new one.
+        // Abandon it.
         self.round = None;
-        // The empty entry counts against the limit of unwritten changes.
+        // Append an empty log entry, so that the cell write below counts against `max_unwritten`, and our
+        // messages are held back until it is durable.
         self.record(Changes::None, cx);
         cx.persist(Record::Put { cell: MEMBERS, value: Cell::Members(self.decisions.clone()) });
         cx.notify(Notice::Members { members: self.members().collect() });

@@ -1,6 +1,8 @@
-//! Changes are [packed](crate::crdt::Delta::packed) as they leave the machine, and unpacked as they enter it.
+//! Changes are [packed](crate::crdt::Delta::packed) only as they leave the machine, for the disk or for a
+//! peer that supports packing. They are unpacked as they enter it.
 //!
-//! So nothing that a replica retains or relays has a form that an older peer cannot decode.
+//! So what a replica stores in memory and relays is not tied to the packed form, which an older peer cannot
+//! decode.
 
 use super::{AntiEntropy, Changes, Message, Snapshot};
 use crate::crdt::DotStore;
@@ -9,7 +11,7 @@ use crate::crdt::packing::Form;
 use crate::machine::Capabilities;
 
 impl<S: DotStore> Message<S> {
-    /// The form for a peer with [`RUNS`](crate::versions::RUNS).
+    /// Packs the lists in this message, for a peer that has the [`RUNS`](crate::versions::RUNS) capability.
     pub(super) fn packed(mut self, peer: Capabilities) -> Self {
         match &mut self {
             Self::Exchange { changes, .. } => changes.pack(),
@@ -33,7 +35,7 @@ impl<S: DotStore> Changes<S> {
         }
     }
 
-    /// `None` if packing is of no use.
+    /// A packed copy, or `None` if packing is not worth it because the changes are small or have no list.
     pub(super) fn packed(&self) -> Option<Self> {
         match self {
             Self::None => None,
@@ -68,7 +70,8 @@ impl<S: DotStore> Snapshot<S> {
 }
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// Without lists, the disk remains readable for an older release.
+    /// The log entry for `changes`. It is packed only if the state has lists, so that an older release can
+    /// still read the disk of a replica that has none.
     pub(super) fn entry_for_disk(&self, changes: &Changes<S>) -> Changes<S> {
         self.has_lists.then(|| changes.packed()).flatten().unwrap_or_else(|| changes.clone())
     }

@@ -1,21 +1,29 @@
-//! Pruning: a node removes its earlier epochs from the causal context.
+//! Pruning: a node removes its earlier epochs from the causal context, which would otherwise grow with every
+//! restart.
 //!
-//! A node *closes* its earlier epochs once their events are stable. It sums their entries in each counter, and forgets each epoch that
-//! has no entry left. This begins a new *generation* of the node. Only a node itself prunes its epochs, so prunings need no consensus, and
-//! the changes of an absent node remain recognisable however long it is away.
+//! A node *closes* its earlier epochs once their events are stable (see `stability.rs`). In each counter, it
+//! sums the entries of these epochs into one. Then it *forgets* each epoch that has no entry left, by
+//! removing it from the causal context. Each pruning starts a new *generation* of that node. A node prunes
+//! only its own epochs. So prunings need no consensus, and the changes of an absent node remain recognisable
+//! however long it is away.
 //!
-//! A forgotten event would look new. So replicas exchange deltas and patches only if their generations are equal. Otherwise they merge
-//! complete states, and for the epochs of each node, the side with its later generation decides.
+//! A forgotten event would look new if it arrived again. So two replicas exchange deltas and patches only if
+//! they agree on the generation of every node. Otherwise they merge whole states, and for the epochs of each
+//! node, the side that has the later generation of that node decides.
 //!
-//! **A sole member defers.** Its disk may be a backup, which has only the beginning of its last epoch. A replica that was admitted later
-//! has the rest, and no digest reveals that. So a sole member closes only the epochs that had ended at its previous pruning.
+//! **A sole member defers closing by one pruning.** It may have started from a backup that has only the first
+//! events of an epoch. A replica that was admitted after the backup has the rest, but the sole member does
+//! not know of it, and does not wait for its digest. So a sole member closes only the epochs that had already
+//! ended at its previous pruning.
 //!
-//! **Why replicas converge.** A replica that enters other generations creates an event without a delta, which stands for its whole state
-//! at that moment. Others get this event only with a patch. So among replicas with equal generations, the state is again a
+//! **Why replicas converge.** Whenever a replica prunes or adopts a pruning, it creates an event that has no
+//! delta and stands for its whole state at that moment. Others can get this event only through a patch or a
+//! whole state, which brings that state along. So among replicas with equal generations, the state is again a
 //! function of the events. This argument needs neither stability nor intact disks.
 //!
-//! **Entries retain their dots.** A returning replica sends its changes under their old dots. Under new ones, an
-//! increment would count twice if only its acknowledgement was lost.
+//! **Entries keep their dots.** A replica that returns after a pruning sends its changes under their original
+//! dots. If it reissued them under new dots, an increment that had arrived, but whose acknowledgement was
+//! lost, would count twice.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -29,9 +37,10 @@ use crate::durable::Record;
 use crate::id::NodeId;
 use crate::machine::Context;
 
-/// The fewest runs between two prunings of a node, unless they are configured.
+/// With adaptive pruning, a node waits for at least this many epochs between two prunings.
 pub(super) const MIN_EPOCHS: usize = 32;
-/// The members of a large group share so many epochs. A replica holds them in memory once for each member.
+/// With adaptive pruning, the budget of unpruned epochs that is divided among the members. It is limited
+/// because a replica keeps every member's digest in memory, and each digest lists all epochs.
 const GROUP_EPOCHS: usize = 8192;
 
 /// Names one pruning of a node. A later one is greater.
@@ -40,7 +49,8 @@ const GROUP_EPOCHS: usize = 8192;
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Generation {
     number: u64,
-    /// A node that was restored from a backup can use a number again. More of its events are stable the second time.
+    /// Breaks ties. A node that was restored from a backup can use the same `number` again, and the second
+    /// pruning then has more stable events.
     pub(super) stable_events: u64,
     pub(super) author: Epoch,
 }
@@ -59,7 +69,7 @@ impl Generation {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(in crate::crdt) struct Pruning {
     generation: Generation,
-    /// The epochs that had ended, without those that earlier prunings had forgotten.
+    /// The epochs that this pruning has closed. Epochs that earlier prunings had forgotten are not listed.
     closed: BTreeSet<Epoch>,
 }
 crate::id::no_nodes_inside!(Generation, Pruning);
@@ -91,12 +101,14 @@ impl<S: DotStore> Snapshot<S> {
         self.prunings.get(&actor.node).is_some_and(|pruning| pruning.closed.contains(&actor.epoch))
     }
 
-    /// Whether `newer` has pruned epochs of `node` that this state may have, and no longer lists them.
+    /// Whether `newer` is at least two prunings of `node` ahead of us. A state lists only the closed epochs
+    /// of the latest pruning, so we cannot tell which of our epochs the earlier ones have removed.
     fn is_outdated(&self, newer: &Self, node: NodeId) -> bool {
         newer.generation(node).is_some_and(|generation| generation.number > self.next_number(node))
     }
 
-    /// Closes the epochs of the events `ended`, in the run `me` of their node.
+    /// Prunes the epochs that occur in `ended`: sums their counter entries, forgets each epoch that has no
+    /// entry left, and records the new generation. `me` is the pruning node with its current epoch.
     fn close(&mut self, me: Actor, ended: &CausalContext, stable_events: u64) -> Generation {
         self.state.store.sum_entries(ended);
         let live = self.state.live();
@@ -106,16 +118,21 @@ impl<S: DotStore> Snapshot<S> {
         generation
     }
 
-    /// Whether a later pruning of `other` has closed the epoch and retains it, but without some events that this state has.
+    /// Whether `other` has a later pruning that closed the epoch `actor` before its real end: the epoch is
+    /// still in `other`, but we have further events of it. This happens if the pruning node had lost those
+    /// events with a disk.
     fn was_cut_short(&self, other: &Self, actor: Actor) -> bool {
         self.generation(actor.node) < other.generation(actor.node)
             && other.is_closed(actor)
             && (1..self.state.seen().last(actor)).contains(&other.state.seen().last(actor))
     }
 
-    /// The epochs that the later prunings of `other` have removed or cut short. No pruning has closed the present run `me`.
+    /// Our events of the epochs that we must drop when we adopt the later prunings of `other`, because these
+    /// have forgotten the epoch or cut it short (see `was_cut_short`). Our current epoch `me` is still in
+    /// use, so it is never dropped.
     ///
-    /// An epoch that was cut short remains whole, unless there are counters: its later totals would overlap a sum.
+    /// If there are no counters, we keep an epoch that was cut short. With counters we cannot: our entry is a
+    /// running total, part of which `other` has already added to a sum, so that part would count twice.
     fn obsolete_epochs(&self, other: &Self, me: Actor, has_counters: bool) -> CausalContext {
         let is_behind = |actor: Actor| self.generation(actor.node) < other.generation(actor.node);
         let unknown = self.state.seen().difference(other.state.seen()).of_actors(is_behind);
@@ -126,10 +143,13 @@ impl<S: DotStore> Snapshot<S> {
         })
     }
 
-    /// Whether the later prunings of `other` drop a change that their authors may never have had.
+    /// Whether adopting the later prunings of `other` would drop a change that the pruning node may never
+    /// have had, because it lost a disk.
     ///
-    /// Its `ends` show what they had. An older release passes none on. The very next pruning of another node is then trusted,
-    /// since every member adopts that, and has confirmed it.
+    /// `ends` tells us which events the pruning nodes had (see `ends.rs`), but an older release does not pass
+    /// the ends on. Without them, we trust a pruning if it is by another node and directly follows the one
+    /// that we know. That is the normal case for every member, and the pruning node has waited for each
+    /// member's confirmation.
     fn may_lose_changes(&self, other: &Self, ends: &EpochEnds, me: Actor, has_counters: bool) -> bool {
         let is_next = |node| other.generation(node).is_some_and(|it| it.number == self.next_number(node));
         let is_trusted = |node| !ends.has_node(node) && node != me.node && is_next(node);
@@ -140,11 +160,13 @@ impl<S: DotStore> Snapshot<S> {
             || !self.state.live().intersection(&doubtful).is_empty()
     }
 
-    /// Forgets what the later prunings of `other` have removed or changed.
+    /// Prepares a merge with `other`: drops the events and entries that its later prunings have removed or
+    /// changed, and takes over their generations.
     fn adopt_prunings(&mut self, other: &Self, me: Actor, has_counters: bool) {
         let is_behind = |actor: Actor| self.generation(actor.node) < other.generation(actor.node);
         let mut obsolete = self.obsolete_epochs(other, me, has_counters);
-        // An entry that both have may be a sum there. The merge inserts it again.
+        // If both sides have an entry with the same dot, `other` may have turned it into a sum, and a merge
+        // would keep our stale value. So forget our copy, and let the merge insert the one from `other`.
         obsolete.union(&self.state.live().of_actors(is_behind).intersection(&other.state.live()));
         self.state.forget(obsolete);
         for (node, pruning) in &other.prunings {
@@ -160,7 +182,8 @@ fn epochs(events: &CausalContext) -> BTreeSet<Epoch> {
 }
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// Whether this run of the own node had ended at its latest pruning.
+    /// Whether `actor`, one of our own epochs, had already ended at our latest pruning. That pruning has
+    /// either closed it or deferred it.
     fn is_before_pruning(&self, actor: Actor) -> bool {
         let deferred = self.deferred.as_ref().filter(|(by, _)| self.data.generation(self.me) == Some(*by));
         self.data.is_closed(actor) || deferred.is_some_and(|(_, epochs)| epochs.contains(&actor.epoch))
@@ -171,25 +194,29 @@ impl<S: DotStore> AntiEntropy<S> {
         self.state().seen().runs_of_node(self.me)
     }
 
-    /// The events of this node's earlier runs.
+    /// The events of our own earlier epochs, which are the candidates for pruning.
     pub(super) fn ended_events(&self) -> CausalContext {
         let me = self.actor();
         self.state().seen().of_actors(|actor| actor.node == me.node && actor != me)
     }
 
-    /// Whether this run has an event, and enough runs have ended since the latest pruning.
+    /// Whether we should prune: either enough of our epochs have ended since the last pruning, or summing the
+    /// counters would save much space (see `summing.rs`).
     pub(super) fn has_enough_epochs(&self) -> bool {
         self.summing.is_due || self.has_more_epochs_than(self.epochs_between_prunings())
     }
 
-    /// Whether this run has an event, and `count` runs have ended since the latest pruning.
+    /// Whether our current epoch has an event, and at least `count` of our epochs have ended since our latest
+    /// pruning.
     pub(super) fn has_more_epochs_than(&self, count: usize) -> bool {
         let own = self.own_epochs();
         let since = own.iter().filter(|run| !self.is_before_pruning(run.actor));
         own.len() > count && self.state().seen().last(self.actor()) > 0 && since.count() > count
     }
 
-    /// Each pruning endangers the changes of a backup, so it is rare unless some member lists all epochs in each message.
+    /// How many epochs to wait between two prunings. Each pruning makes it more likely that a node restored
+    /// from a backup loses changes, so by default we prune rarely. We prune sooner if a member runs an older
+    /// release, because it lists all epochs in every message.
     fn epochs_between_prunings(&self) -> usize {
         match self.config.prune_after_epochs {
             Config::ADAPTIVE_PRUNING if self.has_older_member() => MIN_EPOCHS,
@@ -198,25 +225,31 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// One member's share of the epochs that a group retains.
+    /// How many unpruned epochs each member may accumulate: an equal share of `GROUP_EPOCHS`, within fixed
+    /// bounds.
     pub(super) fn epochs_of_a_member(&self) -> usize {
         (GROUP_EPOCHS / self.members().count().max(1)).clamp(MIN_EPOCHS, Config::ADAPTIVE_PRUNING)
     }
 
-    /// Closes earlier epochs of this node. Returns false, and changes nothing, if they are not stable.
+    /// Prunes our earlier epochs. Returns false, and changes nothing, unless all their events and an event of
+    /// our current epoch are in `stable`.
     pub(super) fn prune(&mut self, stable: &CausalContext, cx: &mut impl Context<Self>) -> bool {
         let me = self.actor();
         let ended = self.ended_events();
-        // An event of this run proves that the digests are not older than the run, which may have begun from a backup.
+        // We may have started from a backup, and a digest delayed from before that start could hide events
+        // that we have lost. If an event of our current epoch is stable, every member's digest is from after
+        // the start.
         if stable.last(me) == 0 || !stable.is_superset(&ended) {
             return false;
         }
         let generation = if self.is_alone() {
             let old = ended.of_actors(|actor| self.is_before_pruning(actor));
-            // With fewer stable events, it loses against a confirmed pruning of the same number.
+            // No other member has confirmed this pruning, so claim only the events in `old` as stable. If a
+            // confirmed pruning with the same number exists, its higher `stable_events` then wins.
             let generation = self.data.close(me, &old, old.len());
             let deferred = epochs(&ended.difference(&old));
-            // If a crash loses the state that follows, the cell names no present generation, and is ignored.
+            // This cell is written before the pruned state. If a crash loses the state, the cell names a
+            // generation that we don't have, and `is_before_pruning` ignores it.
             cx.persist(Record::Put { cell: DEFERRED, value: Cell::Deferred(generation, deferred.clone()) });
             self.deferred = Some((generation, deferred));
             generation
@@ -228,7 +261,8 @@ impl<S: DotStore> AntiEntropy<S> {
         true
     }
 
-    /// Merges the state of another replica, if it has a later generation of some node.
+    /// Merges the whole state of another replica if it contains a pruning that is later than ours for some
+    /// node. Otherwise ignores it.
     pub(super) fn join_snapshot(
         &mut self,
         mut theirs: Snapshot<S>,
@@ -251,14 +285,18 @@ impl<S: DotStore> AntiEntropy<S> {
         self.adopt_ends(ends);
         self.data.state.join_all(&theirs.state.store, &theirs.state.history, Scope::States);
         if let Some(before) = before {
-            // The state that is persisted next contains the moves.
+            // We can drop the returned delta, because `enter_generation` persists the whole state, including
+            // these moves.
             self.return_strays(&before);
         }
         self.enter_generation(cx);
     }
 
-    /// Persists the state after a generation has changed.
+    /// Finishes a pruning, whether ours or adopted: resets everything that refers to the old generations, and
+    /// persists the whole state.
     fn enter_generation(&mut self, cx: &mut impl Context<Self>) {
+        // Create an event without a delta, which stands for our whole state. Otherwise two replicas that have
+        // dropped different entries could have equal digests and never reconcile (see the module header).
         self.data.state.history.seen.insert(Change::new(&mut self.own.0).event());
         self.unsent = Delta::default();
         self.relay.news.clear();

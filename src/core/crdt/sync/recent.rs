@@ -1,6 +1,8 @@
-//! The latest deltas of a replica, bounded in number and in bytes.
+//! A cache of the latest deltas, bounded in number and in bytes, from which we answer peers that are slightly
+//! behind.
 //!
-//! With a codec, they are retained as bytes. As a value, a delta has the whole struct of each record in which it sets one field.
+//! If the driver provides a codec, the deltas are kept in encoded form. That is often much smaller: a decoded
+//! delta contains the whole struct of each record, even if it sets only one field.
 
 use alloc::borrow::Cow;
 use alloc::collections::VecDeque;
@@ -13,11 +15,13 @@ use crate::crdt::store::Derived;
 use crate::crdt::{Delta, DotStore};
 use crate::machine::Codec;
 
-/// The most bytes of all retained deltas.
+/// The limit on the total size of the cached deltas.
 const MAX_BYTES: u64 = 8 << 20;
-/// A list is retained as packed runs, but an answer unpacks it, with a dot and a parent for each item.
+/// The memory that we charge for each event of a packed delta. Such a delta is small in the cache, but to
+/// answer a peer we unpack it, and each list item then has its own dot and parent.
 const UNPACKED_EVENT_BYTES: u64 = 64;
-/// Recovery has no codec, so it retains values. They may write or remove so many entries together.
+/// Recovery has no codec, so it caches decoded deltas and cannot measure their bytes. Instead, it limits the
+/// total number of entries that they write or remove.
 const MAX_REPLAYED_ENTRIES: u64 = 1 << 14;
 
 /// The latest changes, own and received: what other nodes are most likely to lack.
@@ -34,9 +38,9 @@ pub(super) struct Recent<S> {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 struct Retained<S> {
     events: CausalContext,
-    /// What it counts for. Without a codec, 0.
+    /// The size that counts against `MAX_BYTES`, or 0 if there is no codec to measure it.
     bytes: u64,
-    /// About how many entries it writes or removes.
+    /// An estimate of how many entries the delta writes or removes.
     entries: u64,
     content: Content<S>,
 }
@@ -53,9 +57,10 @@ impl<S: DotStore> Recent<S> {
         Self { deltas: VecDeque::new(), bytes: 0, entries: 0 }
     }
 
-    /// The deltas that a node with the events `known` lacks, as one. `None` unless they have all events of `missing`.
+    /// Joins the cached deltas that a peer with the events `known` lacks into one. Returns `None` if they do
+    /// not cover all of `missing`, in which case the peer needs a patch.
     pub(super) fn group(&self, known: &CausalContext, missing: &CausalContext) -> Option<Delta<S>> {
-        // Nothing is decoded for a node that needs a patch.
+        // Check the coverage first, so that we don't decode deltas only to find that the peer needs a patch.
         let mut events = CausalContext::default();
         self.beyond(known).for_each(|retained| events.union(&retained.events));
         if !events.is_superset(missing) {
@@ -85,7 +90,8 @@ impl<S: DotStore> Recent<S> {
         self.deltas.iter().filter_map(Retained::delta)
     }
 
-    /// Adds a delta, and drops the oldest ones that exceed a limit. `entry` is its entry in the log.
+    /// Caches a delta, and evicts the oldest ones while a limit is exceeded. `entry` is the delta's encoded
+    /// log entry, if there is a codec.
     pub(super) fn push(&mut self, delta: &Delta<S>, entry: Option<Encoded<S>>, max_deltas: usize) {
         let retained = Retained::new(delta, entry);
         self.bytes = self.bytes.saturating_add(retained.bytes);
@@ -96,7 +102,8 @@ impl<S: DotStore> Recent<S> {
         }
     }
 
-    /// Bounds the memory of a recovery. The latest delta remains, as a sample of the log.
+    /// Evicts old deltas during recovery, to bound its memory. Always keeps the latest delta, which
+    /// `estimate_log` uses as a sample of the log.
     pub(super) fn limit_replayed(&mut self) {
         while self.deltas.len() > 1 && self.entries > MAX_REPLAYED_ENTRIES {
             self.drop_oldest();
@@ -123,7 +130,7 @@ impl<S: DotStore> Retained<S> {
         Self { events, bytes: entry.len().saturating_add(unpacking), entries, content: Content::Bytes(entry) }
     }
 
-    /// It may be packed. `None` if the codec does not read it back.
+    /// The delta, which may be in packed form. Returns `None` if the codec cannot decode it.
     fn delta(&self) -> Option<Cow<'_, Delta<S>>> {
         match &self.content {
             Content::Value(delta) => Some(Cow::Borrowed(delta)),
@@ -132,11 +139,12 @@ impl<S: DotStore> Retained<S> {
     }
 }
 
-/// Changes as bytes. A codec encodes only messages, so they are inside a push without a digest.
+/// Encoded changes. The driver's codec encodes only messages, so we wrap the changes in a push with an empty
+/// digest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Encoded<S> {
     bytes: Vec<u8>,
-    /// Whether they are a packed delta.
+    /// Whether `bytes` holds a packed delta.
     is_packed: bool,
     codec: Derived<Codec<Message<S>>>,
 }

@@ -1,4 +1,5 @@
-//! The durable state of a replica: the changes in a log, and now and then the whole state in a cell.
+//! The durable state of a replica: a log of changes, and a snapshot of the whole state in a cell, which is
+//! written when the log is compacted.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +102,7 @@ impl<S: DotStore> AntiEntropy<S> {
         })
     }
 
-    /// The records of a new disk that has `state`.
+    /// The records that initialise a new store with `state`.
     #[cfg(feature = "std")]
     pub(crate) fn first_records(
         owner: Identity,
@@ -115,7 +116,7 @@ impl<S: DotStore> AntiEntropy<S> {
         ]
     }
 
-    /// Persists changes that were joined to the state.
+    /// Appends changes that we have just joined to the log, and compacts the log if it has grown too large.
     pub(super) fn record(&mut self, changes: Changes<S>, cx: &mut impl Context<Self>) {
         if !self.identity_persisted {
             self.identity_persisted = true;
@@ -140,12 +141,13 @@ impl<S: DotStore> AntiEntropy<S> {
             || is_whole && self.log_prunings >= self.config.discard_after_prunings
         {
             cx.persist(if is_whole {
-                // Recovery replaces all earlier state by this entry.
+                // The entry that we just appended is a whole state, and recovery replaces everything before
+                // it. So we need no separate snapshot.
                 Record::Remove { cell: STATE }
             } else {
                 Record::Put { cell: STATE, value: Cell::State(self.data.for_disk()) }
             });
-            // The last entry remains: it says where the log continues.
+            // Keep the last entry, so that recovery knows at which index the log continues.
             cx.persist(Record::Discard { log: LOG, upto: self.log_end.saturating_sub(1) });
             (self.log_entries, self.log_prunings) = (1, 0);
             self.log_size.bytes = 0;
@@ -153,6 +155,8 @@ impl<S: DotStore> AntiEntropy<S> {
         if !matches!(changes, Changes::None) {
             cx.notify(Notice::Joined { changes });
         }
+        // `cx.send` delivers this message to ourselves only once the entry is fsynced. One such message is in
+        // flight at a time: if more entries follow, `on_written` sends the next.
         if self.unwritten == 0 {
             cx.send(self.me, Message::Written { upto: self.log_end });
         }
@@ -163,7 +167,8 @@ impl<S: DotStore> AntiEntropy<S> {
         if let Changes::Delta(delta) = changes {
             self.recent.push(delta, encoded, self.config.max_recent_deltas);
         } else if let Changes::State(_) = changes {
-            // Deltas of earlier generations may contain pruned events.
+            // A whole state means a pruning. The cached deltas may contain events that it has forgotten,
+            // which would look new to a peer, so drop them.
             self.recent = Recent::new();
             self.log_prunings = self.log_prunings.saturating_add(1);
         }
@@ -174,7 +179,7 @@ impl<S: DotStore> AntiEntropy<S> {
             Changes::State(snapshot) => self.data.clone_from(snapshot),
             _ => _ = changes.join_into(&mut self.data.state),
         }
-        // Recovery has no codec, so the start encodes the deltas.
+        // Recovery has no codec, so cache the delta in decoded form. `estimate_log` encodes it at startup.
         self.remember(changes, None);
         self.recent.limit_replayed();
         self.log_size.replayed_patches += u64::from(matches!(changes, Changes::Patch(_)));
@@ -224,7 +229,8 @@ where
         Ok(replica)
     }
 
-    /// A linear congruential step, which visits all epochs before it repeats one.
+    /// Derives the next epoch by a step of a full-period linear congruential generator, which produces every
+    /// 64-bit value before it repeats one.
     fn renew(incarnation: &mut Incarnation) {
         incarnation.epoch.0 = incarnation.epoch.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
     }
@@ -234,7 +240,8 @@ where
         let member = self.config.member(self.me);
         let stored = Self::recover(Incarnation { member, epoch }, image, 0);
         let Ok(stored) = stored else { return Err("recovery fails") };
-        // A state with NaN differs from itself. Only its dots can be compared.
+        // A state that contains NaN is not equal even to itself. In that case, compare only the dots of the
+        // entries.
         let is_same = stored.data == self.data
             || self.data.ne(&self.data) && stored.state().live() == self.state().live();
         if is_same

@@ -1,17 +1,21 @@
 //! Bounded fan-out: with more than [`Config::fan_out`](super::Config::fan_out) other members, changes travel along a spanning tree.
 //!
-//! The members form a heap in the order of their ids. A replica relays what is new to it to its other neighbours. Then an echo
-//! crosses each edge once in each direction, and names the *holders*: the members that have had exactly the sender's digest. So a
-//! change costs three messages for each member.
+//! The members, sorted by id, form a tree like a heap in an array. A replica relays what is new to it to its
+//! other neighbours in the tree. Then an *echo* (a `Holders` message) crosses each edge once in each
+//! direction. It names the *holders*: the members that have had exactly the sender's digest. So a change
+//! costs three messages per member.
 //!
-//! **The tree only saves messages.** A neighbour may confirm a change and fail before it relays it. So a replica is silent only once
-//! *all* members are holders. Until then, it asks the others directly and in rotation, and each answer names further holders.
+//! **Convergence does not rely on the tree.** A neighbour may confirm a change and crash before it relays the
+//! change. So a replica stops syncing only once *all* members are holders. Until then, it asks the remaining
+//! members directly, a few at a time, and each answer names further holders.
 //!
-//! **A holder may have been restored from a backup.** So each run first compares digests with every member directly. The *baseline*
-//! contains all that they had at that time. A report about a member counts only once that member itself has shown the baseline.
-//! After the last restore, all members therefore reach the baseline of that run, and reports of later digests are true.
+//! **A report can be stale, because a holder may since have been restored from a backup.** So after each
+//! start, we compare digests with every member directly. The *baseline* is our digest once we have everything
+//! that they had at that time. We trust a report about a member only after that member has itself sent us a
+//! digest that covers the baseline. So the node that was restored last brings all members up to its baseline,
+//! and reports about later digests are true.
 //!
-//! **Reports prove no stability.** Garbage collection asks each member for its own digest.
+//! **Reports are not used for garbage collection**, which asks each member for its own digest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -23,27 +27,32 @@ use crate::crdt::{Delta, DotStore};
 use crate::id::NodeId;
 use crate::machine::Context;
 
-/// The volatile state of a bounded fan-out. It remains empty in a small group.
+/// The in-memory state for relaying along the tree. It stays empty in a group that is small enough to send to
+/// all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Relay<S> {
-    /// What was joined since the last push, by its sender. The delta is empty for news of another kind.
+    /// What we have joined since the last push and must relay, by sender. The delta is empty if the news was
+    /// not a delta but, for example, a patch or a membership decision.
     pub(super) news: BTreeMap<NodeId, Delta<S>>,
     pub(super) echo: Echo,
-    /// The members of which this run has had all that a digest of theirs contained.
+    /// The members with which we have caught up since our start: each has sent us a digest, and we have
+    /// everything in it.
     pub(super) compared: BTreeSet<NodeId>,
-    /// The own digest when `compared` last grew.
+    /// Our digest at the time when `compared` last grew (see the module header).
     baseline: Digest,
-    /// Where the rotation continues.
+    /// Where `next_to_ask` continues its round-robin over the members.
     asked: Option<NodeId>,
 }
 
-/// What is known about the present digest. Each change resets it.
+/// Which members are known to have our current digest, and how far we have got in reporting that along the
+/// tree. Reset whenever our digest changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Echo {
     holders: BTreeSet<NodeId>,
-    /// The nodes that have reported holders, and the neighbours to which this replica has.
+    /// The nodes from which we have received a `Holders` report. `sent` has the neighbours to which we have
+    /// sent ours.
     received: BTreeSet<NodeId>,
     sent: BTreeSet<NodeId>,
 }
@@ -53,7 +62,7 @@ impl<S: DotStore> AntiEntropy<S> {
         self.others().nth(self.config.fan_out).is_some()
     }
 
-    /// The parent and the children in the tree. In a small group, all other members.
+    /// Our parent and children in the relay tree. In a small group, all other members.
     pub(super) fn neighbours(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.others().collect();
         let width = self.config.fan_out;
@@ -68,7 +77,8 @@ impl<S: DotStore> AntiEntropy<S> {
         parent.into_iter().chain(children).copied().collect()
     }
 
-    /// Notes news for the next push. Without a delta, the neighbours receive the digest, and ask for what they lack.
+    /// Queues what `from` has sent us, to be relayed with the next push. If `delta` is `None`, the neighbours
+    /// get only our digest, and then ask for what they lack.
     pub(super) fn note_news(&mut self, from: NodeId, delta: Option<&Delta<S>>) {
         if self.is_relaying() {
             let news = self.relay.news.entry(from).or_default();
@@ -76,7 +86,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Notes the digest that `from` has just sent. `mine` is the own one.
+    /// Updates the holders and the baseline (see the module header) after `from` has sent its digest. `mine`
+    /// is our current digest.
     pub(super) fn note_digest(&mut self, from: NodeId, mine: Digest) {
         if !self.is_relaying() {
             return;
@@ -113,9 +124,11 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Reports the holders to each neighbour, once all other neighbours have reported theirs.
+    /// Tells a neighbour which members have our digest, as soon as all our other neighbours have reported
+    /// theirs to us. The report then covers our whole side of the tree.
     pub(super) fn echo(&mut self, cx: &mut impl Context<Self>) {
-        // While the disk writes, the report would wait in memory.
+        // During an fsync, `cx.send` would queue the report in memory. Skip it for now: this runs again after
+        // every step.
         if self.unwritten > 0 || !self.is_relaying() {
             return;
         }
@@ -129,7 +142,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Adds the holders to an answer, if they are of use to `peer`.
+    /// Follows an answer to `peer` with the list of members that have our digest. That helps only if `peer`
+    /// has the same digest, and the list names somebody else too.
     pub(super) fn share_holders(&mut self, peer: NodeId, cx: &mut impl Context<Self>) {
         let holders = &self.relay.echo.holders;
         if holders.len() > 1 && holders.contains(&peer) {
@@ -142,7 +156,8 @@ impl<S: DotStore> AntiEntropy<S> {
         cx.send(to, report);
     }
 
-    /// Whether this replica must ask `peer` for its digest.
+    /// Whether we must ask `peer` for its digest: its last one differs from ours, and either no trusted
+    /// report says that it has caught up, or garbage collection needs its own confirmation.
     pub(super) fn needs_digest(&self, peer: NodeId) -> bool {
         !self.is_equal(peer) && (!self.is_holder(peer) || self.is_awaited(peer))
     }
@@ -163,7 +178,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         pending.sort_unstable_by_key(|peer| (*peer <= last, *peer));
         self.relay.asked = pending.first().copied();
-        // Members with distant ids know other holders, and are less likely to have failed together.
+        // Spread the questions over the range of ids. Members with distant ids are in different parts of the
+        // tree, so they know of different holders, and they are less likely to have failed together.
         let stride = pending.len().div_ceil(self.config.fan_out.max(1));
         pending.into_iter().step_by(stride).collect()
     }

@@ -1,12 +1,16 @@
-//! Short digests: a message names a long digest by its hash, so its length does not grow with the starts of the nodes.
+//! Short digests: a message carries the hash of a long digest instead of the digest, so that messages do not
+//! grow with every restart of a node.
 //!
-//! Beside the hash, the message has the events of each node's latest epoch. The receiver puts them into digests that it has, and
-//! compares the hashes. If one is equal, it has the sender's digest, and handles the message as if that had been sent.
+//! Along with the hash, the message lists the events of each node's latest epoch, which are the part of a
+//! digest that usually changes. The receiver substitutes these events into digests that it already has, and
+//! hashes each result. If a hash matches, the receiver has reconstructed the sender's digest, and handles the
+//! message as if that digest had been sent.
 //!
-//! **A hash proves only equality.** After a mismatch the message counts as lost, and the receiver asks for the whole digest. So causal
-//! order and stability rest on exact digests alone, and a poor guess costs only bytes.
+//! If no hash matches, the receiver drops the message and asks for the whole digest. So causal order and
+//! stability are only ever decided from exact digests, and a wrong guess costs only bandwidth.
 //!
-//! Only the driver knows whether a peer reads short digests. So a message retains the whole digest until it is encoded.
+//! Only the driver knows whether a peer can read short digests. So a short message keeps the whole digest in
+//! memory until it is encoded, and `for_peer` restores it for an older peer.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,10 +32,11 @@ const EPOCH_BYTES: usize = 32;
 #[cfg_attr(feature = "serde", serde(bound(deserialize = "S: DotStore + serde::Deserialize<'de>")))]
 pub struct ShortMessage<S> {
     hash: DigestHash,
-    /// All events of some epochs.
+    /// The sender's events of the most recently active epochs, from which the receiver reconstructs the
+    /// digest.
     latest: CausalContext,
     body: Body<S>,
-    /// The digest, for a peer that reads no short one. Never encoded.
+    /// The whole digest, in case the peer cannot read short ones. Never encoded.
     #[cfg_attr(feature = "serde", serde(skip))]
     whole: Derived<Option<Box<Digest>>>,
 }
@@ -44,9 +49,10 @@ pub struct ShortMessage<S> {
 pub(super) enum Body<S> {
     Exchange(Purpose, Changes<S>),
     Holders(BTreeSet<NodeId>),
-    /// The present run of the collector.
+    /// A `Message::Collector`, with the collector's current epoch. `Body::with` removes that epoch from the
+    /// digest.
     Collector(Actor),
-    /// An offer whose digest is empty.
+    /// The offer of a chunked transfer, with an empty digest as a placeholder.
     Offer(TransferMessage<S>),
 }
 
@@ -56,7 +62,9 @@ impl<S> Body<S> {
             Self::Exchange(purpose, changes) => Message::Exchange { digest, purpose, changes },
             Self::Holders(holders) => Message::Holders { digest, holders },
             Self::Collector(run) => {
-                // The collections of this run seal. Under load, the receiver would never have all of its events.
+                // The receiver waits until it has all events in this digest, in case one is a collection by
+                // an older release. Leave out the collector's current epoch: that runs a release that seals,
+                // and under load the receiver would never catch up with it.
                 digest.seen = digest.seen.of_actors(|actor| actor != run);
                 Message::Collector { digest }
             }
@@ -66,7 +74,7 @@ impl<S> Body<S> {
 }
 
 impl<S: DotStore> ShortMessage<S> {
-    /// The form for a peer that reads no short digests.
+    /// Converts this back to a message with the whole digest, for a peer that cannot read short digests.
     pub(super) fn into_whole(self) -> Option<Message<S>> {
         Some(self.body.with(*self.whole.0?))
     }
@@ -89,7 +97,8 @@ impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for
             2 => Body::Collector(u.arbitrary()?),
             _ => Body::Offer(u.arbitrary()?),
         };
-        // A random hash would match no digest.
+        // Hash a real digest, because a random hash would never match and the fuzzer would not get past that
+        // check.
         let digest: Digest = u.arbitrary()?;
         let hash = DigestHasher::default().hash(&digest);
         Ok(Self { hash, latest: digest.seen, body, whole: Derived(None) })
@@ -100,20 +109,20 @@ impl<'a, S: DotStore<Op: arbitrary::Arbitrary<'a>>> arbitrary::Arbitrary<'a> for
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Shortening {
-    /// For each replica, the epoch of which this run has last joined an event.
+    /// For each replica, the epoch of the last of its events that we joined since our start.
     latest: BTreeMap<NodeId, Epoch>,
     /// The peers whose latest exchange had a short digest.
     readers: BTreeSet<NodeId>,
-    /// The peers that have shown that they send no short digests.
+    /// The peers that have shown that they run an older release, which never shortens its digests.
     older: BTreeSet<NodeId>,
-    /// The peers that wait for the whole digest.
+    /// The peers that have sent `AskDigest` and are waiting for our whole digest.
     pub(super) asking: BTreeSet<NodeId>,
     #[cfg_attr(feature = "check", permute(skip))]
     hasher: Derived<DigestHasher>,
 }
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// The message with this body and digest. It is short if the digest is long.
+    /// Builds a message from `body` and `digest`. A long digest is replaced by its hash.
     pub(super) fn shortened(&mut self, body: Body<S>, digest: Digest, cx: &impl Context<Self>) -> Message<S> {
         if !digest.is_long() {
             return body.with(digest);
@@ -123,7 +132,8 @@ impl<S: DotStore> AntiEntropy<S> {
         Message::Short(ShortMessage { hash, latest, body, whole: Derived(Some(Box::new(digest))) })
     }
 
-    /// An exchange as one short message. `None` if it needs the whole digest, or chunks.
+    /// Builds an exchange with a short digest. Returns `None` if the whole digest should be sent instead, or
+    /// if the changes need a chunked transfer.
     pub(super) fn short_exchange(
         &mut self,
         to: NodeId,
@@ -131,7 +141,7 @@ impl<S: DotStore> AntiEntropy<S> {
         changes: &Changes<S>,
         cx: &impl Context<Self>,
     ) -> Option<Message<S>> {
-        // A patch or a state names all epochs anyway.
+        // A patch or a whole state lists all epochs anyway, so hashing the digest would save little.
         if matches!(changes, Changes::Patch(_) | Changes::State(_)) || !self.has_long_digest() {
             return None;
         }
@@ -140,19 +150,23 @@ impl<S: DotStore> AntiEntropy<S> {
             return Some(short);
         }
         let length = encoded_len(&short, cx);
-        // An older peer gets the digest too. If only the two together exceed a message, chunks still reach it.
+        // For an older peer, the driver replaces the hash by the whole digest, and the message may then be
+        // too long. If the digest and the changes would not fit together, use a chunked transfer, unless we
+        // know that the peer reads short digests.
         let may_need_chunks = !self.short.readers.contains(&to)
             && self.room_beside_digest(cx).is_some_and(|room| length > room);
         (length <= Self::chunk_bytes(cx) && !may_need_chunks).then_some(short)
     }
 
-    /// The bytes that the whole digest leaves of a message. `None` if it exceeds one.
+    /// How many bytes are left for changes in a message that carries our whole digest. Returns `None` if the
+    /// digest alone is too long for a message.
     pub(super) fn room_beside_digest(&self, cx: &impl Context<Self>) -> Option<usize> {
         let bare = Body::Exchange(Purpose::Ask, Changes::None).with(self.digest());
         cx.codec().map_or(usize::MAX, |codec| codec.max_bytes).checked_sub(encoded_len(&bare, cx))
     }
 
-    /// Whether a peer that has `theirs` can complete this replica's short digest from that alone.
+    /// Whether a peer whose digest is `theirs` can reconstruct our digest from its own and the events in our
+    /// short message.
     pub(super) fn is_guessable_from(&self, theirs: &Digest, cx: &impl Context<Self>) -> bool {
         let mine = self.digest();
         theirs.clone().with_epochs(&self.latest_events(&mine, cx)) == mine
@@ -175,7 +189,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Notes the epochs of changes that were just joined.
+    /// Records the epochs of the changes that we just joined as the latest of their nodes, so that our short
+    /// digests list them.
     pub(super) fn note_epochs(&mut self, changes: &Changes<S>) {
         if !self.has_long_digest() {
             return;
@@ -192,7 +207,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// The message that the sender has shortened. `None` after a mismatch.
+    /// Reconstructs the full message from a short one. Returns `None` if we cannot find a digest with the
+    /// right hash.
     pub(super) fn expand(
         &mut self,
         from: NodeId,
@@ -206,12 +222,13 @@ impl<S: DotStore> AntiEntropy<S> {
         }
         match message.body {
             Body::Exchange(..) | Body::Holders(_) => {
-                // The sender has another digest now, so the timer asks it until that is known.
+                // The sender's digest has changed to one that we don't know. Forget the old one, so that the
+                // sync timer keeps asking the sender until we learn the new one.
                 self.known.remove(&from);
-                // The question claims nothing about the disk.
+                // The question says nothing about our durable state, so it need not wait for an fsync.
                 cx.send_immediate(from, Message::AskDigest);
             }
-            // The next exchange repeats the question to the collector.
+            // Drop the reply. We send `AskCollector` again on the next exchange.
             Body::Collector(_) => {}
             Body::Offer(offer) => self.on_unknown_offer(from, &offer, cx),
         }
@@ -222,34 +239,38 @@ impl<S: DotStore> AntiEntropy<S> {
         let previous = self.known.get(&from).cloned();
         let from_previous = previous.and_then(|previous| self.complete(previous, message));
         from_previous.or_else(|| self.complete(self.digest(), message)).or_else(|| {
-            // After a start, the sender may lack the newest epochs altogether.
+            // The sender may have missed the latest epoch of a restarted node entirely, and its message then
+            // does not mention that epoch. So also try our digest without the latest epochs.
             let seen = self.state().seen().of_actors(|actor| !self.is_latest(actor));
             self.complete(Digest { seen, ..self.digest() }, message)
         })
     }
 
-    /// The sender's digest, if `guess` differs from it only in the epochs that the message names.
+    /// Substitutes the events listed in `message` into `guess`. If the result has the right hash, it is the
+    /// sender's digest.
     fn complete(&mut self, guess: Digest, message: &ShortMessage<S>) -> Option<Digest> {
         let digest = guess.with_epochs(&message.latest);
         (self.short.hasher.0.hash(&digest) == message.hash).then_some(digest)
     }
 
-    /// Notes that `from` has sent an exchange with its whole digest.
+    /// Records that `from` has sent an exchange with its whole digest, which may mean that it runs an older
+    /// release.
     pub(super) fn note_whole(&mut self, from: NodeId, digest: &Digest, purpose: Purpose) {
         self.short.readers.remove(&from);
-        // Only an answer proves that the sender knows this node's capabilities. This release shortens each long one.
+        // The current release never sends a long, unhashed digest in an `Answer`, so this sender is older.
+        // Other messages prove nothing, because the sender may not have known our capabilities yet.
         if purpose == Purpose::Answer && digest.is_long() {
             self.short.older.insert(from);
         }
     }
 
-    /// Whether the messages of some member grow with each epoch.
+    /// Whether some member runs a release without short digests, so that its messages grow with every epoch.
     pub(super) fn has_older_member(&self) -> bool {
         self.others().any(|member| self.short.older.contains(&member))
     }
 }
 
-/// 0 without a codec.
+/// The encoded size of `message`, or 0 if the driver has no codec.
 fn encoded_len<S: DotStore>(message: &Message<S>, cx: &impl Context<AntiEntropy<S>>) -> usize {
     cx.codec().and_then(|codec| (codec.encode)(message)).map_or(0, |bytes| bytes.len())
 }

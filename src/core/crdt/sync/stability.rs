@@ -1,8 +1,10 @@
 //! Causal stability: when garbage can be collected.
 //!
-//! A round begins with the events that the replica has. They are stable once each member has sent a digest that contains all of them,
-//! and no event that this replica lacks. Each change that is still to arrive was then made by a replica that had them. Changes during
-//! a round do not prolong it, so garbage is collected under load too.
+//! A *round* starts with the events that we have at that moment. These events are *stable* once every member
+//! has sent us a digest that contains all of them, and contains no event that we lack. Any change that
+//! reaches us afterwards was then made by a replica that already had the round's events, so it cannot be
+//! concurrent with them. New changes do not extend a round that is in progress, so garbage is collected under
+//! load too.
 
 use alloc::collections::BTreeSet;
 
@@ -12,19 +14,21 @@ use crate::crdt::{Collector, DotStore};
 use crate::id::NodeId;
 use crate::machine::Context;
 
-/// At rest, so many further collections remove all that a list has [sealed](crate::crdt::List#tombstones) or has left to seal.
+/// A list frees some tombstones in stages: one collection [seals](crate::crdt::List#tombstones) them, and a
+/// later one removes them. If nothing else changes, this many further collections finish the job.
 const MAX_REPEATS: u8 = 2;
 
-/// Events that are to become stable.
+/// A set of events for which we are waiting until every member has confirmed them (see the module header).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Round {
     events: CausalContext,
-    /// The entries that existed with exactly these events, if there are lists. A later removal leaves no other trace.
+    /// If the state has lists, the entries that existed when the round began. A list needs them to rebuild
+    /// its stable version, because an item that is removed later leaves no trace.
     entries: Option<CausalContext>,
-    /// The count of removed entries at that moment.
+    /// The value of `AntiEntropy::removed` when the round began.
     removed: u64,
-    /// The members that have not confirmed them yet.
+    /// The members that have not yet confirmed `events`.
     pending: BTreeSet<NodeId>,
 }
 
@@ -32,7 +36,8 @@ impl<S: DotStore> AntiEntropy<S> {
     /// Collects tombstones and prunes epochs, if either is due and the members allow it.
     pub(super) fn collect_garbage(&mut self, cx: &mut impl Context<Self>) {
         self.review_summing();
-        // The second round covers the changes that were made during the first.
+        // A round covers only the events that existed when it began. Once it completes, try a second one
+        // right away, for the changes that were made in the meantime.
         for _ in 0..2 {
             let Some(stable) = self.advance_round() else { return };
             if self.is_collection_due() {
@@ -62,22 +67,25 @@ impl<S: DotStore> AntiEntropy<S> {
             }
             self.publish(delta, cx);
         }
-        // What the collection itself has removed is no garbage.
+        // `publish` has counted the tombstones that we just collected as removed entries. They leave no new
+        // garbage, so keep only the removals that happened after the round began.
         self.removed = removed_since;
     }
 
-    /// One event can remove a long list, so the events alone do not measure the garbage.
+    /// Counts the entries that `changes` remove towards the next collection. A single event can clear a long
+    /// list, so the number of events alone would underestimate the garbage.
     pub(super) fn count_removed(&mut self, changes: &Changes<S>) {
         let removed = match changes {
             Changes::Delta(delta) if self.has_lists => delta.history.overtaken.as_context().len(),
-            // A patch does not show which of its removals are new.
+            // A patch does not say which of its removals are new to us, so count all of them.
             Changes::Patch(patch) if self.has_lists => patch.rest.seen().intersection(&patch.base).len(),
             _ => 0,
         };
         self.removed = self.removed.saturating_add(removed);
     }
 
-    /// One member collects for all. It is no single point of failure, since stability needs every member anyway.
+    /// The member that collects garbage for all: the one with the lowest id. This adds no single point of
+    /// failure, because a collection has to wait for every member anyway.
     pub(super) fn collector(&self) -> Option<NodeId> {
         self.members().min()
     }
@@ -121,6 +129,9 @@ impl<S: DotStore> AntiEntropy<S> {
         self.round.as_ref().is_some_and(|round| round.pending.contains(&peer))
     }
 
+    /// Whether a member's `digest` confirms the round's `events`. The member must have all of them, and we
+    /// must have everything that it has. Otherwise a change that it made before it saw `events` could still
+    /// be in flight, and could conflict with a tombstone that we are about to remove.
     fn confirms(&self, digest: &Digest, events: &CausalContext) -> bool {
         self.is_comparable(digest)
             && digest.seen.is_superset(events)

@@ -1,6 +1,8 @@
-//! Early pruning: a counter has an entry for each run that has changed it, until a [pruning](super::prune) sums them.
+//! Early pruning for counters. A counter has one entry for each epoch that has changed it, until a
+//! [pruning](super::prune) sums them.
 //!
-//! A pruning sends the whole state to each member, and makes backups age. So it comes early only if it saves much.
+//! A pruning sends the whole state to every member, and makes it more likely that a restore from a backup
+//! loses changes. So we prune ahead of schedule only if the sums save a lot of space.
 
 use alloc::vec::Vec;
 
@@ -10,22 +12,25 @@ use crate::crdt::DotStore;
 use crate::crdt::kernel::Part;
 use crate::id::NodeId;
 
-/// The usual size of a counter's entry on disk. An estimate lets a replica without a codec decide alike.
+/// The typical size of a counter entry on disk. We use a fixed estimate, so that the decision is the same
+/// with and without a codec.
 const ENTRY_BYTES: usize = 16;
-/// An early pruning saves at least 64 KiB.
+/// We prune early only if that saves at least this many entries, which take about 64 KiB.
 const MIN_SAVED_ENTRIES: usize = (64 << 10) / ENTRY_BYTES;
 
-/// The latest decision. It takes time in proportion to the state, so it is made again only for other epochs.
+/// Caches whether an early pruning is worth it. Finding out takes time in proportion to the state, so we
+/// decide again only when the number of our epochs changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Summing {
-    /// The number of own epochs at that time.
+    /// How many epochs of our own we had when we decided.
     epochs: usize,
     pub(super) is_due: bool,
 }
 crate::id::no_nodes_inside!(Summing);
 
 impl<S: DotStore> AntiEntropy<S> {
-    /// Decides whether to prune early, if this node has gained an epoch. The first event of each run adds one.
+    /// Decides again whether to prune early, if the number of our epochs has changed. That happens with the
+    /// first event after each start.
     pub(super) fn review_summing(&mut self) {
         let epochs = self.own_epochs().len();
         let may_be_early = self.config.prune_after_epochs == Config::ADAPTIVE_PRUNING && epochs > MIN_EPOCHS;
@@ -35,12 +40,14 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Decides again before an early pruning. The counters may have been removed while a member was absent.
+    /// Checks the cached decision again just before an early pruning. We may have waited a long time for an
+    /// absent member, and the counters may have been removed since.
     pub(super) fn confirm_summing(&mut self) {
         self.summing.is_due = self.summing.is_due && self.is_worth_summing();
     }
 
-    /// Whether the sums would replace half of this node's entries, and enough of them.
+    /// Whether summing the counters would remove at least half of this node's entries, and at least
+    /// `MIN_SAVED_ENTRIES`.
     fn is_worth_summing(&self) -> bool {
         let state = self.state();
         let before = count_entries(&state.store, self.me);

@@ -1,14 +1,17 @@
 //! State transfer: a long message travels in chunks, and resumes after lost messages and connections.
 //!
-//! The sender encodes the message with the [codec](Context::codec) of its driver, and offers it. The receiver fetches its chunks in
-//! order, and then handles the message like any late one. So a single value may be longer than a frame.
+//! The sender encodes the message with the [codec](Context::codec) of its driver, and sends an *offer* with
+//! the length. The receiver fetches the chunks in order, decodes the message, and handles it like any other
+//! delayed message. Chunks are plain bytes, so even a single value may be longer than a frame.
 //!
-//! The sender repeats the offer at most once per sync interval, and chunks only when a reply shows their loss: see `window.rs`.
-//! Correctness rests on ids and offsets alone.
+//! The sender repeats the offer at most once per sync interval, and retransmits chunks only when a reply
+//! shows that they were lost (see `window.rs`). Timing affects only efficiency: transfer ids and offsets
+//! alone decide which bytes the receiver accepts.
 //!
-//! Only the driver knows whether a peer reads [packed](super::packing) changes, or the [ends](super::ends) of epochs. So the sender
-//! encodes each form, under an id of its own.
-//! The offer is adapted to the peer, and the id in the reply selects the form.
+//! Only the driver knows whether a peer can read [packed](super::packing) changes or the [ends](super::ends)
+//! of epochs. So the sender encodes the message in each *form*, and gives each form its own transfer id.
+//! `for_peer` makes the offer name the newest form that the peer reads, and the id in the peer's reply tells
+//! the sender which form to send.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,9 +28,10 @@ use crate::versions::{EPOCH_ENDS, RUNS};
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// Both sides drop a transfer after so many sync intervals without a message.
 const ABANDONED_INTERVALS: u32 = 120;
-/// After so many sync intervals without a message, a transfer no longer delays those of other senders.
+/// After this many sync intervals without a message, an incoming transfer no longer makes other senders wait.
 const STALLED_INTERVALS: u32 = 4;
-/// Of the transfers with more chunks, a receiver fetches one at a time: they are likely to contain the same state.
+/// A receiver fetches only one transfer with more than this many chunks at a time, because long transfers
+/// from different peers probably contain the same state.
 const LONG_CHUNKS: usize = 4;
 
 /// One message of a transfer in chunks.
@@ -36,15 +40,17 @@ const LONG_CHUNKS: usize = 4;
 pub struct TransferMessage<S> {
     header: Header,
     body: Body,
-    /// The changes of a first offer, for a peer that cannot fetch chunks. Never encoded.
+    /// In the first offer, the changes themselves. A peer that cannot fetch chunks gets them as one message
+    /// instead (see `into_exchange`). Never encoded.
     #[cfg_attr(feature = "serde", serde(skip, default = "Option::default"))]
     whole: Option<Box<Changes<S>>>,
-    /// The header and the length of an offer in each newer form, the newest last. Never encoded.
+    /// Alternative headers and lengths for this offer, one for each newer form of the message, the newest
+    /// last. `prefer_form` picks one for the peer. Never encoded.
     #[cfg_attr(feature = "serde", serde(skip))]
     newer: Vec<(Form, Header, u64)>,
 }
 
-/// A form of a message that not every release reads.
+/// An encoding of a message that older releases cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Form {
     Packed,
@@ -65,8 +71,9 @@ impl Form {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 struct Header {
-    /// The run of the sender, and the number of the transfer in that run.
+    /// The sender's epoch, and the number of the transfer within that epoch.
     id: (Epoch, u64),
+    /// The alternating bit, which the receiver echoes in its reply (see `window.rs`).
     bit: bool,
 }
 
@@ -90,7 +97,7 @@ enum Body {
     },
 }
 
-/// What an offered message is to its receiver.
+/// What the receiver of an offer would gain by fetching it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
     Digest,
@@ -118,7 +125,8 @@ impl Header {
 }
 
 impl<S> TransferMessage<S> {
-    /// Offers the newest form that the peer reads.
+    /// Changes this offer to name the newest form of the message that a peer with these capabilities can
+    /// read.
     pub(super) fn prefer_form(&mut self, peer: Capabilities) {
         let newest = self.newer.iter().rfind(|(form, ..)| peer.contains(form.needs()));
         if let (Some(&(_, header, its_length)), Body::Offer { length, .. }) = (newest, &mut self.body) {
@@ -139,7 +147,8 @@ impl<S> TransferMessage<S> {
         self
     }
 
-    /// The form for a peer that cannot fetch chunks. Its answer ends the transfer.
+    /// Converts a first offer into one ordinary message, for a peer that cannot fetch chunks. The peer's
+    /// answer confirms the changes, which finishes the transfer.
     pub(super) fn into_exchange(self) -> Option<Message<S>> {
         let Body::Offer { digest, .. } = self.body else { return None };
         Some(Message::Exchange { digest, purpose: Purpose::Ask, changes: *self.whole? })
@@ -159,9 +168,11 @@ pub(super) struct Outgoing {
     id: (Epoch, u64),
     window: Window,
     bytes: Vec<u8>,
-    /// The same message in the forms that are newer than the one which the peer has asked for.
+    /// The same message in newer forms than `bytes`. We switch to one of them if the peer's reply names its
+    /// id.
     newer: Vec<(Form, Header, Vec<u8>)>,
-    /// Whether the peer has replied. The first offer waits for the disk, so the content is durable then.
+    /// Whether the peer has replied. The first offer is held back until the content is fsynced, so a reply
+    /// proves that the content is durable.
     is_answered: bool,
     pub(super) has_changes: bool,
 }
@@ -174,7 +185,7 @@ impl Outgoing {
         Header { id: self.id, bit: self.window.bit }
     }
 
-    /// Changes to a newer form, if a reply names it.
+    /// Switches to a newer form of the message, if the header of the peer's reply names one.
     fn select_form(&mut self, replied: Header) {
         if let Some(at) = self.newer.iter().position(|(_, header, _)| *header == replied)
             && let Some((_, header, bytes)) = self.newer.drain(..=at).next_back()
@@ -193,7 +204,7 @@ pub(super) struct Incoming {
     length: u64,
     bytes: Vec<u8>,
     reply: Reply,
-    /// Whether it has changes, in more than [`LONG_CHUNKS`] chunks.
+    /// Whether the transfer carries changes and needs more than [`LONG_CHUNKS`] chunks.
     is_long: bool,
     /// The sync intervals since the last message.
     idle: u32,
@@ -243,7 +254,8 @@ impl<S: DotStore> AntiEntropy<S> {
             packed = encode(&message.split_ends().0);
         }
         let id = self.next_header().id;
-        // A newer form has a greater id, so a receiver that gets several offers ends with the newest.
+        // Newer forms get greater ids. A receiver keeps the offer with the greatest id, so if it sees offers
+        // of several forms, it settles on the newest.
         let newer = [(Form::Packed, packed), (Form::WithEnds, with_ends)]
             .into_iter()
             .filter_map(|(form, bytes)| bytes.map(|bytes| (form, self.next_header(), bytes)))
@@ -297,7 +309,8 @@ impl<S: DotStore> AntiEntropy<S> {
         }
     }
 
-    /// Fetches an offer whose short digest has matched none. The chunks contain the whole digest.
+    /// Handles an offer whose hashed digest we could not reconstruct. We cannot tell whether we need the
+    /// message, so we fetch it. It contains the whole digest.
     pub(super) fn on_unknown_offer(
         &mut self,
         from: NodeId,
@@ -340,7 +353,8 @@ impl<S: DotStore> AntiEntropy<S> {
         bytes: &[u8],
         cx: &mut impl Context<Self>,
     ) {
-        // While the disk hangs, the complete message would be dropped.
+        // If too many entries are waiting for an fsync, `on_exchange` would drop the completed message. So
+        // accept no chunks until the disk catches up.
         let is_full = self.is_full();
         let Some(incoming) = self.incoming.get_mut(&from) else { return };
         let Reply::Fetch { offset: wanted } = incoming.reply else { return };
@@ -348,7 +362,8 @@ impl<S: DotStore> AntiEntropy<S> {
             return;
         }
         if offset > wanted {
-            // A chunk before this one is lost, so the sender need not wait for its next offer.
+            // An earlier chunk was lost. Reply now with the offset that we need, so that the sender
+            // retransmits without waiting for the next sync interval.
             return self.reply(from, header, cx);
         }
         incoming.bytes.extend_from_slice(bytes);
@@ -357,19 +372,22 @@ impl<S: DotStore> AntiEntropy<S> {
         self.reply(from, header, cx);
         let Some(complete) = complete else { return };
         if is_long {
-            // The senders that waited begin again, from the new digest.
+            // The transfers that we told to wait probably contain the same state. Close them. Their senders
+            // then start over from our new digest, and send only what we still lack.
             self.incoming
                 .values_mut()
                 .filter(|other| other.reply == Reply::Wait)
                 .for_each(|other| drop(other.close()));
         }
         match cx.codec().and_then(move |codec| (codec.decode)(&complete)).map(Message::split_ends) {
-            // The sender waits for a digest, so each transfer is answered.
+            // The sender needs our digest to confirm the transfer, so handle the message as an `Ask`,
+            // whatever its purpose was.
             Some((Message::Exchange { digest, changes, .. }, ends))
                 if self.has_room_for(digest.decisions.keys()) =>
             {
                 self.on_exchange(from, digest, Purpose::Ask, changes, ends, cx);
             }
+            // We dropped the message and changed nothing, so the notice need not wait for an fsync.
             _ => cx.notify_immediate(Notice::Rejected { from }),
         }
     }
@@ -383,12 +401,15 @@ impl<S: DotStore> AntiEntropy<S> {
         let Some(incoming) = self.incoming.get_mut(&to) else { return };
         incoming.idle = 0;
         if incoming.is_open() {
-            // On a slow link each transfer seems stalled now and then. One that has begun never waits for another.
+            // Only a transfer that is not fetching yet waits for another sender. On a slow link, every
+            // transfer looks stalled now and then, so two running transfers would otherwise keep interrupting
+            // each other.
             let waits = is_full || is_busy && incoming.is_long && incoming.reply == Reply::Wait;
             incoming.reply =
                 if waits { Reply::Wait } else { Reply::Fetch { offset: incoming.bytes.len() as u64 } };
         }
-        // Immediate: only a digest confirms changes.
+        // The reply need not wait for an fsync, because it only drives the transfer. The sender considers
+        // changes delivered only when our digest lists them.
         cx.send_immediate(to, header.with(Body::Reply(incoming.reply)));
     }
 
@@ -410,20 +431,26 @@ impl<S: DotStore> AntiEntropy<S> {
                 while let Some(chunk) = outgoing.window.take_chunk(length, chunk_bytes) {
                     let offset = chunk.start as u64;
                     let bytes = outgoing.bytes.get(chunk).unwrap_or_default().into();
+                    // A chunk need not wait for an fsync: the peer has replied to our offer, which was sent
+                    // only after the content was durable.
                     cx.send_immediate(from, outgoing.header().with(Body::Chunk { offset, bytes }));
                 }
             }
             Reply::Wait => {}
-            // The request that follows a digest is no repetition.
+            // This transfer carried only our digest, and the peer will now ask for changes for the first
+            // time. Remove the flight, or we would ignore that request as a duplicate.
             Reply::Done if !outgoing.has_changes => drop(self.flights.remove(&from)),
-            // Requests from before the end may still arrive.
+            // Requests that the peer sent before it finished may still arrive. Keep the flight for one more
+            // resend timeout, so that we ignore them.
             Reply::Done => (flight.transfer, flight.left) = (None, self.config.resend_after_intervals),
         }
     }
 
-    /// Counts one sync interval: repeats the offers, and drops abandoned transfers.
+    /// Runs once per sync interval: repeats our offers where needed, and drops incoming transfers whose
+    /// sender has gone silent.
     pub(super) fn age_transfers(&mut self, cx: &mut impl Context<Self>) {
-        // An offer changes the cache of hashes, and reads no flight.
+        // `offer` needs `&mut self` for its hash cache, so move the flights out while we iterate. It does not
+        // read them.
         let mut flights = take(&mut self.flights);
         for (peer, flight) in &mut flights {
             if let Some(outgoing) = &mut flight.transfer
@@ -431,6 +458,8 @@ impl<S: DotStore> AntiEntropy<S> {
                 && outgoing.window.take_offer(Self::chunk_bytes(cx))
             {
                 let offer = self.offer(outgoing, flight.digest.clone(), None, cx);
+                // The offer need not wait for an fsync, because its content is durable: either the peer has
+                // replied to the first offer, or no entry is waiting for the disk.
                 cx.send_immediate(*peer, offer);
             }
         }

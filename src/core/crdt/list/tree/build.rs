@@ -1,4 +1,5 @@
-//! Builds the index of all places at once: after a load or a collection.
+//! Builds the index of a list from all its places in one pass, for example after loading or after a
+//! collection.
 
 use alloc::vec::Vec;
 use core::mem::replace;
@@ -9,18 +10,19 @@ use crate::crdt::bits::Bits;
 use crate::crdt::list::order::{NONE, Order};
 use crate::crdt::list::place::{Place, Places, Side, later};
 
-/// Receives the first item of a run and its length, and returns the offsets of the items that the list has.
+/// Given the first item of a run and the run's length, returns the offsets of the items that have not been
+/// removed.
 type Existing<'a> = &'a mut dyn FnMut(Dot, u32) -> Bits;
 
 impl Tree {
-    /// The index of all places. `exists` is whether the list has an item.
+    /// Builds the index of `places`. `exists` says whether the list has a given item.
     pub(in crate::crdt::list) fn of(places: &Places, exists: &mut dyn FnMut(Dot) -> bool) -> Self {
         Self::by_runs(places, &mut |first, len| {
             (0..len).fold(Bits::NONE, |found, offset| found.with(offset, exists(later(first, offset))))
         })
     }
 
-    /// As [`of`](Self::of), with one question for each run.
+    /// Like [`of`](Self::of), but faster, because it calls `existing` once per run instead of once per item.
     pub(in crate::crdt::list) fn by_runs(places: &Places, existing: Existing<'_>) -> Self {
         Self::with_bridges(places).without_cycles(places, existing).unwrap_or_else(|| {
             let mut tree = Self::with_bridges(places);
@@ -31,7 +33,8 @@ impl Tree {
         })
     }
 
-    /// An empty index that has the winning bridges: the greatest by number, then by dot.
+    /// Creates an index that contains only the winning bridge for each adopted place: the one with the
+    /// highest number, with ties broken by dot.
     fn with_bridges(places: &Places) -> Self {
         let mut tree = Self::new();
         for (dot, place) in places.heads.iter().filter(|(_, place)| place.is_bridge()) {
@@ -44,8 +47,8 @@ impl Tree {
         tree
     }
 
-    /// Links the marks of each subtree before the mark that follows its siblings, and then builds the order at once.
-    /// Returns `None` for damaged data, in which a place is its own ancestor.
+    /// The fast way to build the index: chains all marks into a linked list in their final order, and builds
+    /// the `Order` from that in one pass. Returns `None` if corrupt data makes a place its own ancestor.
     fn without_cycles(mut self, places: &Places, existing: Existing<'_>) -> Option<Self> {
         let heads = self.form_runs(places);
         let marked = || self.runs.iter().zip((FIRST..).step_by(3));
@@ -99,7 +102,8 @@ impl Tree {
         heads
     }
 
-    /// The places that must begin a run, in ascending order: each has a left child, a sibling or a bridge.
+    /// The dots at which a new run must start, sorted: places that have a left child or a bridge, and places
+    /// whose parent has another right child.
     fn cuts(&self, places: &Places) -> Vec<Dot> {
         let parents = places.heads.iter().filter_map(|(dot, place)| place.parent(dot));
         let beside_children = parents.map(|(parent, side)| later(parent, u32::from(side == Side::Right)));
@@ -108,7 +112,7 @@ impl Tree {
         cuts
     }
 
-    /// The places of a run whose items exist, and have not moved away.
+    /// The offsets of the visible items in `run`: those that still exist and have not been moved elsewhere.
     fn shown_offsets(&self, run: &Run, existing: Existing<'_>) -> Bits {
         let moves = self.moves.range(run.item..=later(run.item, run.len - 1));
         let moved_away = moves.filter(|(_, (_, winner))| *winner != run.place);
