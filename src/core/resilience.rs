@@ -16,9 +16,10 @@
 //! | use them from threads, tokio or tower | `driver::admission` (features `std`, `tokio`, `tower`) |
 //!
 //! # Common rules
-//! - **An admission is a [`Token`]**, which ends once, with an [`Outcome`]. A late or second end changes nothing.
-//! - **The clock is passed in, and may go back.** Every wait is measured from the lowest reading since it began. So a
-//!   step back ends no wait, and loses at most the part of a wait that had passed.
+//! - **An admitted call gets a [`Token`]**, which the caller finishes once, with an [`Outcome`]. Finishing it
+//!   late or a second time changes nothing.
+//! - **The clock is passed in, and may go back.** Every wait is measured from the lowest clock reading since
+//!   the wait began. So a step back never cuts a wait short, and at worst restarts it.
 //! - **Jitter is passed in**: `choose(n)` returns a random number below `n`.
 //! - **A configuration file names only what differs from the defaults** (feature `serde`). An unknown key is an error.
 //!   A duration is `"250ms"`, `"1.5s"`, `"1h 30m"` or `{ secs = 1, nanos = 0 }`. A range is one duration, or has `min` and `max`.
@@ -48,8 +49,9 @@ pub use deadline::Deadline;
 pub use ratio::{Ratio, RatioError};
 pub use token::{FinishError, Generation, Outcome, Token};
 
-/// Moves `since` so that `now` becomes [`CANONICAL_NOW`](breaker::Breaker::CANONICAL_NOW). An age above `limit`
-/// becomes `limit`. A time after `now` stays as far after it.
+/// Makes the timestamp `since` relative, for the model checker: shifts it as if `now` were
+/// [`CANONICAL_NOW`](breaker::Breaker::CANONICAL_NOW). Ages above `limit` are capped at `limit`. A time in
+/// the future stays equally far ahead.
 fn canonicalize_time(since: Time, now: Time, limit: Duration) -> Time {
     let age = now.0.saturating_sub(since.0).min(nanos(limit));
     let ahead = since.0.saturating_sub(now.0);

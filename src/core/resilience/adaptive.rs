@@ -12,10 +12,11 @@
 //! | most calls were slow, or two were [overloaded](Signal::Overloaded) | falls by a quarter, at most once for each round trip |
 //! | otherwise, if half of the limit was in use | rises by one |
 //!
-//! The baseline follows a lower latency at any time. It follows a higher one if less than half of the limit is in
-//! use, or if the limit is at its minimum. So lasting overload cannot raise it. The price: if a busy service becomes
-//! slower for another reason, the limit visits its minimum before it rises again. So does any service of which
-//! a tenth of the calls time out, even without load: raise [`Config::min`] for it.
+//! The baseline always follows a drop in latency. It follows a rise only if less than half of the limit is in
+//! use, or if the limit is at its minimum, because queueing is then unlikely to be the cause. So lasting
+//! overload cannot raise the baseline. The price is that if a busy service slows down for another reason, the
+//! limit falls to its minimum before it rises again. The same happens to a service that times out on a tenth
+//! of its calls even without load: raise [`Config::min`] for such a service.
 //!
 //! *Mixed latencies*, such as the hits and misses of a cache, can make most calls of a round slow without any queue. So the
 //! baseline also rises if some calls are still fast, and the slow ones take as long as they did at twice the load. If their
@@ -40,7 +41,7 @@
 use crate::config::{ConfigError, require};
 use crate::time::Time;
 
-/// The signals of one round.
+/// The number of finished calls in one round. The limit is adjusted after each round.
 const ROUND: usize = 16;
 
 /// The start, the minimum and the sensitivity of an adaptive limit.
@@ -86,22 +87,26 @@ pub struct AdaptiveLimit {
     config: Config,
     max_calls: u32,
     limit: u32,
-    /// In nanoseconds; `None` until a round has had a success.
+    /// The latency without queueing, in nanoseconds. `None` until a round has had a successful call.
     baseline: Option<u64>,
-    /// A moving average of the rounds. The minimum of single rounds would sink for ever if latencies scatter.
+    /// A moving average of the rounds' latencies. Under load, the baseline is the minimum of this average.
+    /// The minimum of single rounds would keep sinking if latencies are noisy.
     recent: u64,
-    /// The lowest reading of the clock since the last decrease.
+    /// When the limit was last decreased. Moved back if the clock goes back.
     decreased: Time,
     round: Round,
     mix: Mix,
 }
 
-/// Finds out whether slow calls beside fast ones are slow by nature, or wait in a queue that the fast ones bypass.
+/// Handles a mix of fast and slow calls, such as cache hits and misses. Decides whether the slow calls are
+/// inherently slow, or wait in a queue that the fast ones bypass. If they are just as slow at half the load,
+/// there is no queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Mix {
-    /// The load and the latency of the busiest round with the present latency.
+    /// The concurrency and the latency of the busiest round that had about the current latency.
     busiest: Option<(u32, u64)>,
-    /// A latency that did not fall with the load. It is retained, because a run of fast calls can lower the baseline again.
+    /// A latency that stayed the same when the load halved. We remember it because a streak of fast calls can
+    /// lower the baseline again, and we would otherwise have to rediscover it.
     inherent: Option<u64>,
 }
 
@@ -109,7 +114,8 @@ impl Mix {
     /// Records a slow round that also had fast calls. Returns whether its `latency` is independent of the load.
     fn explains(&mut self, load: u32, latency: u64, tolerated: u128) -> bool {
         let is_alike = |other: u64| latency.abs_diff(other) <= other / 3;
-        // The limit holds a real queue near the tolerated latency. Only far above it, a wide scatter may pass as noise.
+        // If there is a real queue, the limit keeps the latency close to `tolerated`. So only far above that
+        // value do we treat widely differing latencies as noise rather than as a change.
         let is_far = u128::from(latency) > 8 * tolerated;
         let is_comparable =
             |other: u64| is_alike(other) || (is_far && latency.max(other) / 3 < latency.min(other));
@@ -127,12 +133,12 @@ impl Mix {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Round {
     signals: usize,
-    /// The first `successes` are the samples, in nanoseconds.
+    /// The latencies of the successful calls, in nanoseconds. Only the first `successes` elements are valid.
     latencies: [u64; ROUND],
     successes: usize,
     slow: usize,
     overloaded: usize,
-    /// The calls that began before the last decrease. They say nothing about the present limit.
+    /// How many of the calls began before the last decrease. They say nothing about the current limit.
     outdated: usize,
     most_running: u32,
 }
@@ -170,7 +176,7 @@ impl AdaptiveLimit {
     /// Counts a call that was admitted at `began`, after any wait in a queue, and ends `now`. `running` includes it.
     pub fn record(&mut self, signal: Signal, running: u32, began: Time, now: Time) {
         self.decreased = self.decreased.min(now);
-        // The clock went back, so the time of the call is unknown.
+        // If the clock has gone back, we don't know how long the call took, so ignore it.
         let Some(took) = now.0.checked_sub(began.0) else { return };
         let is_slow = self.baseline.is_some_and(|baseline| u128::from(took) > self.tolerated(baseline));
         let round = &mut self.round;
@@ -196,7 +202,8 @@ impl AdaptiveLimit {
         u128::from(baseline) * u128::from(self.config.tolerance_percent) / 100
     }
 
-    /// Whether a mix of calls explains a slow round, whose successes have the quartiles `fast` and `slow`.
+    /// Whether a slow round is explained by a mix of fast and inherently slow calls, rather than by a queue.
+    /// `fast` and `slow` are the lower and the upper quartile of the round's latencies.
     fn is_inherent(&mut self, load: u32, fast: u64, slow: u64) -> bool {
         let Some(baseline) = self.baseline else { return false };
         let tolerated = self.tolerated(baseline);

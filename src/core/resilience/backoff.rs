@@ -49,7 +49,8 @@ pub(super) fn longest(range: Delay) -> Duration {
     range.max.max(range.min)
 }
 
-/// Draws a wait from `range`, both ends included. Does not call `choose` if the range is a single value.
+/// Picks a random wait from `range`, including both ends. Does not call `choose` if the range is a single
+/// value.
 pub(super) fn draw(range: Delay, choose: impl FnOnce(u32) -> u32) -> Duration {
     let span = longest(range).saturating_sub(range.min).as_nanos();
     let steps = u32::try_from(span).map_or(JITTER_STEPS, |span| span.saturating_add(1).min(JITTER_STEPS));

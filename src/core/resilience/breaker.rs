@@ -33,15 +33,17 @@
 //! - **The limit on probes is exact.** At most [`Config::probes_in_flight`] tokens are outstanding in the
 //!   half-open state. The first caller after the open time is admitted as the first probe and counts towards
 //!   the limit. The breaker admits no more probes than the round still lacks outcomes.
-//! - **Every token ends once**: succeeded, failed, ignored or cancelled. A second end, an end in a later
-//!   [`Generation`] and the end of an unknown token change nothing and return a [`FinishError`].
-//! - **The breaker never gets stuck.** Once `open_for` has passed, the next caller is admitted. A token that is
-//!   not finished within [`Config::lease`] counts as failed: its place is free again, and the round continues
-//!   or reopens. (In resilience4j, a probe that never ended kept the breaker half-open for ever: #903.)
+//! - **Every token is finished once**: as succeeded, failed, ignored or cancelled. Finishing a token a second
+//!   time or in a later [`Generation`], or finishing an unknown token, changes nothing and returns a
+//!   [`FinishError`].
+//! - **The breaker never gets stuck.** Once `open_for` has passed, the next caller is admitted. A token that
+//!   is not finished within [`Config::lease`] counts as failed: its slot is free again, and the round
+//!   continues or reopens. (In resilience4j, a probe that never ended kept the breaker half-open for ever:
+//!   #903.)
 //! - **The clock is passed in, and may go back.** A reading below an earlier one causes no transition by
 //!   itself. The open time ends at the first reading that is `open_for` past the lowest reading since the
-//!   breaker opened; leases are measured likewise. So a step back, however large, loses at most the part of
-//!   *one* wait that had passed, and slightly unordered readings from many threads are harmless.
+//!   breaker opened, and leases are measured in the same way. So a step back, however large, at worst
+//!   restarts the current wait, and slightly unordered readings from many threads are harmless.
 //! - **Bounded memory, allocated once**: at most [`Config::max_in_flight`] tokens are outstanding, and
 //!   [`Breaker::new`] allocates the room for them.
 //!
@@ -51,18 +53,22 @@
 //! [`Config::probe_threshold`] corresponds to [`Config::threshold`]; at `1/probes` any failure reopens. An
 //! ignored or cancelled probe frees its place for another one.
 //!
-//! *A transition ends every outstanding token*, because it begins a new generation. [`docs/learn/decisions.md`] has the reasons for tokens.
+//! *A transition invalidates every outstanding token*, because it begins a new generation.
+//! [`docs/learn/decisions.md`] explains why the breaker uses tokens.
 //!
-//! *Outstanding tokens are stored, not only counted.* With a bare count, a second end of one token would pass
-//! as the end of another. Their number has a limit ([`Refusal::Full`]), so they have leases in every state.
+//! *Outstanding tokens are stored, not just counted.* With only a count, finishing one token twice would look
+//! like finishing another. Their number is limited ([`Refusal::Full`]), so tokens have leases in every state.
+//! Otherwise lost tokens could fill the table for good.
 //!
 //! [`docs/learn/decisions.md`]: ../../../quorate/manual/decisions/index.html
 //!
-//! *An expired lease needs no new generation.* Serials are unique within a generation, so the breaker
-//! recognises the late end of an expired token while the other probes of the round still count.
+//! *An expired lease needs no new generation.* Each token has a serial number that is unique within its
+//! generation. So the breaker recognises an expired token that is finished late, while the other probes of
+//! the round still count.
 //!
-//! *Only an outcome opens the breaker.* When old successes leave a time-based window, the failure rate of the rest
-//! rises. The breaker compares it at the next outcome.
+//! *Only an outcome opens the breaker.* When old successes leave a time-based window, the failure rate of the
+//! remaining outcomes rises. The breaker compares that rate with the threshold only when the next outcome
+//! arrives.
 //!
 //! *There is no timer.* Every call begins with [`Breaker::poll`], which expires leases and ends open times in
 //! the order in which they were due, and as of their due time.
@@ -153,13 +159,13 @@ pub struct Breaker {
     config: Config,
     generation: Generation,
     mode: Mode,
-    /// Closed unless the mode is normal.
+    /// Always `Phase::Closed` if `mode` is not `Mode::Normal`, even for `Mode::ForcedOpen`.
     phase: Phase,
     /// How often the open time has doubled since the breaker was closed.
     doublings: u32,
-    /// Empty unless closed.
+    /// The recent outcomes. Empty unless the breaker is closed.
     window: Window,
-    /// Empty while open.
+    /// The tokens of the calls in flight. Empty while the breaker is open.
     outstanding: Outstanding,
     #[cfg_attr(feature = "serde", serde(skip))]
     outage: Option<Outage>,
@@ -172,7 +178,7 @@ pub struct Breaker {
 enum Phase {
     Closed,
     Open {
-        /// The lowest reading of the clock since it opened.
+        /// When the breaker opened. Moved back if the clock goes back.
         since: Time,
         /// The first probe is admitted this long after `since`.
         wait: Duration,
@@ -219,7 +225,8 @@ impl Breaker {
         if self.phase != Phase::Closed || self.mode == Mode::ForcedOpen || self.is_full() {
             self.admits(now)?;
             if self.is_full() {
-                // This mode refuses nothing, so the oldest call remains uncounted.
+                // The table is full, but `admits` passed, so we are in a mode that never refuses a call. Make
+                // space by forgetting the oldest token, whose outcome will not be counted.
                 self.outstanding.end_oldest();
             }
         }
@@ -331,7 +338,8 @@ impl Breaker {
         Some(Event::LeaseExpired { token, change: self.count(sample, due, choose) })
     }
 
-    /// False only if [`poll`](Self::poll) would change nothing: the test on the hot path.
+    /// A cheap check for the hot path. If it returns false, [`poll`](Self::poll) would change nothing. It may
+    /// return true unnecessarily.
     #[inline]
     fn needs_poll(&self, now: Time) -> bool {
         match self.phase {
@@ -346,7 +354,8 @@ impl Breaker {
     }
 
     fn has_expired_lease(&self, now: Time) -> bool {
-        // The first test usually spares the search among extended leases.
+        // No lease can have expired unless the oldest has reached the base length. Test that first, to avoid
+        // searching the extended leases in the common case.
         self.outstanding
             .oldest()
             .is_some_and(|oldest| has_passed(self.config.base_lease(), oldest.since, now))
@@ -362,7 +371,8 @@ impl Breaker {
         self.outstanding.len() >= self.config.max_in_flight as usize
     }
 
-    /// Counts an outcome as of `at`, and makes the transition that it causes.
+    /// Counts an outcome that occurred at time `at`, and opens or closes the breaker if the outcome calls for
+    /// it.
     fn count(&mut self, sample: Sample, at: Time, choose: impl FnOnce(u32) -> u32) -> Option<Change> {
         self.age_outage(1);
         match &mut self.phase {
@@ -376,7 +386,8 @@ impl Breaker {
                 *slow += u32::from(sample.slow);
                 if self.has_round_failed() { Some(self.open(at, choose)) } else { self.close_if_decided() }
             }
-            // No token is outstanding while open.
+            // Unreachable in practice: opening invalidates all tokens, so no outcome arrives while we are
+            // open.
             Phase::Open { .. } => None,
         }
     }
@@ -385,7 +396,9 @@ impl Breaker {
     fn open(&mut self, at: Time, choose: impl FnOnce(u32) -> u32) -> Change {
         let (backoff, more) = (self.config.backoff(), self.doublings.saturating_add(1));
         let limit = self.open_time_limit();
-        // An announced outage that ends sooner is no reason to back off further.
+        // Double the open time when a half-open round fails. The exception is a service that has announced a
+        // pause shorter than the current backoff (see `outage.rs`): that failure is no reason to back off
+        // further.
         let backs_off = self.phase != Phase::Closed && limit >= backoff.range(self.doublings).min;
         if backs_off && backoff.range(more) != backoff.range(self.doublings) {
             self.doublings = more;
@@ -395,7 +408,7 @@ impl Breaker {
         Change::Opened { wait }
     }
 
-    /// Closes the breaker if the remaining probes cannot fail the round.
+    /// Closes the breaker if the half-open round would pass even if all of its remaining probes failed.
     fn close_if_decided(&mut self) -> Option<Change> {
         (!self.would_round_fail(self.probes_missing())).then(|| {
             self.enter(Phase::Closed);
@@ -403,6 +416,8 @@ impl Breaker {
         })
     }
 
+    /// Switches to `phase` and starts a new generation, which invalidates all outstanding tokens. Otherwise a
+    /// slow call from before the transition could be counted as a probe, or against the new window.
     fn enter(&mut self, phase: Phase) {
         if phase == Phase::Closed {
             self.doublings = 0;
@@ -426,7 +441,8 @@ impl Breaker {
         self.would_round_fail(0)
     }
 
-    /// Whether the round fails if `more` further probes are slow failures.
+    /// Whether the half-open round would reopen the breaker if `more` further probes were both slow and
+    /// failed.
     fn would_round_fail(&self, more: u32) -> bool {
         self.config.probe_threshold.is_reached_by(self.failures() + more, self.config.probes)
             || self.is_too_slow(self.slow_calls() + more, self.config.probes)
@@ -442,7 +458,7 @@ impl Breaker {
         self.config.probes.saturating_sub(self.calls())
     }
 
-    /// How many probes may be in flight now: no more than outcomes are missing.
+    /// How many probes may be in flight now: the configured limit, but no more than the round still needs.
     fn max_probes_now(&self) -> usize {
         self.config.probes_in_flight.min(self.probes_missing()) as usize
     }
@@ -558,7 +574,8 @@ impl Breaker {
             Phase::HalfOpen { .. } if in_flight > self.max_probes_now() => {
                 Err("more probes are in flight than may be")
             }
-            // A stored round may be decided, but incomplete. Its next outcome closes the breaker.
+            // Check only that the round is incomplete, not that it is undecided. A deserialised breaker may
+            // have a round that can no longer fail, and its next outcome then closes it.
             Phase::HalfOpen { .. } if self.probes_missing() == 0 => {
                 Err("the breaker is half-open although the round is complete")
             }
@@ -570,7 +587,8 @@ impl Breaker {
     }
 }
 
-/// The part of `wait` that has not passed between `since` and `now`. Integers are faster, unless it takes centuries.
+/// How much of `wait` is left at `now`, if it began at `since`. Uses `u64` nanoseconds, which are faster than
+/// `Duration`, unless `wait` is too long for them (centuries).
 #[inline]
 fn rest_of(wait: Duration, since: Time, now: Time) -> Duration {
     match u64::try_from(wait.as_nanos()) {
@@ -579,8 +597,8 @@ fn rest_of(wait: Duration, since: Time, now: Time) -> Duration {
     }
 }
 
-/// Whether `wait` has passed between `since` and `now`. Compares integers, which spares the hot path a
-/// division.
+/// Whether `wait` has passed between `since` and `now`. Compares nanoseconds directly, because building a
+/// `Duration` would cost a division on the hot path.
 #[inline]
 fn has_passed(wait: Duration, since: Time, now: Time) -> bool {
     u128::from(now.0.saturating_sub(since.0)) >= wait.as_nanos()

@@ -22,7 +22,7 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Deadline {
-    /// The lowest reading of the clock so far.
+    /// When the wait began. Moved back if the clock goes back.
     since: Time,
     wait: Duration,
 }
@@ -44,7 +44,7 @@ impl Deadline {
         left
     }
 
-    /// The same deadline, if `now` becomes the canonical time.
+    /// A copy for the model checker, shifted as if `now` were `Breaker::CANONICAL_NOW`.
     pub(super) fn canonicalize(self, now: Time) -> Self {
         Self { since: super::canonicalize_time(self.since, now, self.wait), ..self }
     }

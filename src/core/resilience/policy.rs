@@ -8,17 +8,23 @@
 //! ```
 //!
 //! # Promises
-//! - **Admission is atomic.** The policy asks every part, and then takes from all or from none. So the order above only
-//!   decides which reason a refusal names. Nested layers, in contrast, lose a cell whenever an inner layer refuses.
-//! - **No permit is lost.** A call has one token from its request to its end. [`Request::Finish`] frees its place and its
-//!   probe, whether the call waits or runs, and whatever the breaker has done meanwhile.
-//! - **Calls wait only for a place, a cell or the end of a [pause](Policy::pause)**, first come, first served. While the breaker
-//!   refuses, no call waits.
-//! - **A call that the quota cannot serve in time is refused at once.** Each call that waits before it claims one cell.
-//! - **A call is judged when it starts.** It never passes a breaker that opened while it waited, and its time in the queue
-//!   does not make it slow.
-//! - **A call that is shed takes nothing.** A [`Shedder`] finds the calls that have waited too long to meet their deadline.
-//! - **A call keeps its place after its lease has expired.** The breaker counts a failure, but the service is still busy.
+//! Below, a *place* is one of the bulkhead's `max_calls` slots, and a *cell* is one unit of the rate limit.
+//! - **Admission is atomic.** The policy first asks every part, and then charges either all of them or none.
+//!   So the order above only decides which reason a refusal names. With nested layers, in contrast, a cell is
+//!   lost whenever an inner layer refuses.
+//! - **No permit is lost.** A call has one token from its request until it finishes. [`Request::Finish`]
+//!   frees its place and its probe, whether the call is waiting or running, and whatever the breaker has done
+//!   meanwhile.
+//! - **Calls wait only for a place, a cell or the end of a [pause](Policy::pause)**, first come, first
+//!   served. While the breaker refuses calls, no call waits.
+//! - **A call that the quota cannot serve in time is refused immediately.** The estimate assumes one cell for
+//!   each call ahead of it in the queue.
+//! - **The breaker is consulted when a call starts.** So a call never passes a breaker that opened while it
+//!   waited, and its time in the queue does not count towards being slow.
+//! - **A call that is shed consumes nothing.** A [`Shedder`] finds the calls that have waited too long to
+//!   meet their deadline.
+//! - **A call keeps its place after its lease has expired.** The breaker counts a failure, but the service is
+//!   still busy with the call.
 //!
 //! ```
 //! use core::time::Duration;
@@ -63,7 +69,7 @@ pub struct Policy {
     queue: Queue<Stage>,
     quota: Option<Quota>,
     bucket: Bucket,
-    /// The end of the pause that the service asked for. No cell is available before it.
+    /// The end of the pause that the service has asked for. No call starts before then.
     #[cfg_attr(feature = "serde", serde(skip))]
     pause: Option<Deadline>,
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -75,7 +81,7 @@ pub struct Policy {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 enum Stage {
     Waiting(Attempt),
-    /// With the token of the breaker, if there is one.
+    /// Holds the token that the breaker issued for this call, if the policy has a breaker.
     Running(Option<Token>),
 }
 
@@ -90,7 +96,8 @@ crate::serial::deserialize_checked!(
 impl Machine for Policy {
     type Config = Config;
     type Message = Never;
-    /// Set while calls wait. Every request also does the work of the timer.
+    /// The timer is set while calls are waiting. Every request also processes whatever is due, just as the
+    /// timer does.
     type Timer = ();
     type Request = Request;
     type Cell = Never;
@@ -147,6 +154,8 @@ impl Policy {
         cx: &mut impl Context<Self>,
         sheds: impl Fn(&Candidate) -> bool,
     ) {
+        // A policy persists nothing, so there is no fsync to wait for, and every notice in this file can use
+        // `notify_immediate`.
         let (now, had_timer) = (cx.now(), self.waiting() > 0);
         self.pass_time(now, cx);
         self.serve_queue(now, cx, &sheds);
@@ -178,7 +187,7 @@ impl Policy {
         }
     }
 
-    /// Starts or dismisses waiting calls, up to the first one that must wait longer.
+    /// Starts or dismisses waiting calls in order, and stops at the first one that must keep waiting.
     fn serve_queue(&mut self, now: Time, cx: &mut impl Context<Self>, sheds: &impl Fn(&Candidate) -> bool) {
         while let Some((token, &Stage::Waiting(attempt))) = self.queue.first_waiting() {
             if let Some(reason) = self.refusal(attempt, now) {
@@ -199,7 +208,8 @@ impl Policy {
         }
     }
 
-    /// Describes the first waiting call, which has this token.
+    /// Describes the call at the head of the queue, whose token is `token`, so that the shedder can decide
+    /// whether to drop it.
     fn candidate(&self, token: Token, now: Time) -> Candidate {
         let mut waits = self.queue.waits(now);
         let (waited, left) = waits.next().unwrap_or_default();
@@ -245,7 +255,8 @@ impl Policy {
     }
 
     fn finish(&mut self, token: Token, outcome: Outcome, now: Time, cx: &mut impl Context<Self>) {
-        // The place is freed first, because the breaker may reject the outcome as late.
+        // Free the bulkhead slot before we tell the breaker. The breaker may reject the outcome because it
+        // has changed state since, and the slot must not leak then.
         let stage = match self.queue.end(&token) {
             Ok(stage) => stage,
             Err(reason) => return cx.notify_immediate(Notice::FinishRefused { token, reason }),
@@ -258,10 +269,12 @@ impl Policy {
         }
     }
 
-    /// The reasons for which a call does not wait.
+    /// Why the call must be refused outright, if the breaker or the retry budget rejects it. Calls never
+    /// queue for either.
     fn refusal(&self, attempt: Attempt, now: Time) -> Option<Refusal> {
         match self.breaker.as_ref().map(|breaker| breaker.admits(now)) {
-            // The breaker is full only if the bulkhead is, and calls may wait for the bulkhead.
+            // Ignore a full breaker. It has at least as many slots as the bulkhead, so the bulkhead is full
+            // too, and the call may queue for that.
             None | Some(Ok(()) | Err(breaker::Refusal::Full { .. })) => {}
             Some(Err(refusal)) => return Some(Refusal::Breaker(refusal)),
         }
@@ -269,6 +282,7 @@ impl Policy {
         unpaid.then_some(Refusal::Budget)
     }
 
+    /// How long until the rate limit has a cell (one unit) available and any pause is over.
     fn next_cell(&self, now: Time) -> Duration {
         let replenished = Duration::from_nanos(self.quota.map_or(0, |quota| self.bucket.wait(quota, 1, now)));
         replenished.max(self.pause_left(now))
@@ -278,20 +292,23 @@ impl Policy {
         self.pause.map_or(Duration::ZERO, |mut pause| pause.left(now))
     }
 
-    /// The time until a cell that no waiting call takes.
+    /// How long a new call would have to wait for the rate limit, given that each call already in the queue
+    /// takes one cell (one unit of the quota) first.
     fn spare_cell(&self, now: Time) -> Duration {
         let pause = self.pause_left(now);
         let Some(quota) = self.quota else { return pause };
         let interval = quota.interval();
         let claimed = interval.saturating_mul(u32::try_from(self.waiting()).unwrap_or(u32::MAX));
-        // A pause saves up no more than the burst.
+        // Cells accumulate during a pause, but only up to the burst. So if the pause outlasts the debt, count
+        // from the end of the pause.
         let all_replenished = Duration::from_nanos(self.bucket.debt(now)).max(pause).saturating_add(claimed);
         let all_served = all_replenished.saturating_sub(interval.saturating_mul(quota.burst() - 1));
         let all_gone = self.queue.last_timeout().map_or(Duration::MAX, |last| last.since(now));
         all_served.min(all_gone.saturating_add(interval)).max(pause)
     }
 
-    /// Charges a starting call to every part. All of them have agreed.
+    /// Charges a call that is starting to the retry budget, the rate limit and the breaker. The caller has
+    /// checked that all of them admit it.
     fn take_from_all(&mut self, attempt: Attempt, now: Time) -> Stage {
         match &mut self.budget {
             Some(budget) if attempt == Attempt::First => budget.deposit(),
@@ -304,7 +321,8 @@ impl Policy {
         Stage::Running(self.breaker.as_mut().and_then(|breaker| breaker.acquire(now, |_| 0).ok()))
     }
 
-    /// How soon time alone can end a wait: by a timeout, a new cell, or a lease whose expiry opens the breaker.
+    /// When to set the timer: the earliest time at which a waiting call times out, the rate limit lets one
+    /// start, or a lease expires, which may open the breaker. Returns `None` if no call is waiting.
     fn next_change(&self, now: Time) -> Option<Duration> {
         let timeout = self.queue.next_timeout()?.since(now);
         let cell = self.queue.has_place().then(|| self.next_cell(now));

@@ -8,24 +8,27 @@ use super::bulkhead::Config;
 use super::{FinishError, Generation, Token, canonicalize_time};
 use crate::time::Time;
 
-/// Each call has a slot from its arrival to its end, so running calls end in constant time, in any order.
+/// The running and waiting calls. Each call occupies a slot from its arrival until it finishes, so running
+/// calls can finish in any order in constant time.
 ///
-/// The serial of a token is its slot. Each arrival begins a generation, so the token of a slot's previous call does
-/// not fit, and tokens are ordered by arrival. Running calls are not counted: they are the occupied slots that do not wait.
+/// A token's serial is the index of its slot. Each arrival gets a new generation, so a stale token for the
+/// same slot does not match, and tokens sort in order of arrival. We keep no count of running calls: they are
+/// the occupied slots that are not waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Queue<T> {
     config: Config,
-    /// The places that a lower limit keeps empty.
+    /// By how much `set_limit` has lowered the concurrency limit below `config.max_calls`.
     #[cfg_attr(feature = "serde", serde(skip))]
     withheld: u32,
     next: Generation,
     slots: Vec<Option<(Generation, T)>>,
     /// The empty slots.
     free: Vec<usize>,
-    /// In the order of arrival. All running calls arrived before them.
+    /// The waiting calls, in order of arrival. Every running call arrived before all of them.
     waiting: VecDeque<Waiter>,
-    /// The same calls in the order of their timeouts. It spares each step a search of the queue.
+    /// The waiting calls again, sorted by timeout, so that finding the next timeout needs no scan of the
+    /// queue.
     timeouts: VecDeque<(Time, Token)>,
 }
 
@@ -33,7 +36,7 @@ pub(super) struct Queue<T> {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 struct Waiter {
     token: Token,
-    /// The lowest reading of the clock since its arrival.
+    /// When the call arrived. Moved back if the clock goes back.
     since: Time,
     max_wait: Duration,
 }
@@ -45,7 +48,7 @@ impl Waiter {
 }
 
 impl<T: Clone> Queue<T> {
-    /// `config` must be valid.
+    /// Creates an empty table and allocates all its memory. The caller must have validated `config`.
     pub(super) fn new(config: Config) -> Self {
         let (places, waiting) = (config.max_calls as usize, config.max_waiting as usize);
         Self {
@@ -89,7 +92,8 @@ impl<T: Clone> Queue<T> {
         self.withheld = self.config.max_calls.saturating_sub(limit.max(1));
     }
 
-    /// Whether a new call may start. It never overtakes a waiting call.
+    /// Whether a new call may start immediately: it is within the concurrency limit, and no call is waiting
+    /// ahead of it.
     pub(super) fn may_run(&self) -> bool {
         self.waiting.is_empty() && self.has_place()
     }
@@ -126,7 +130,8 @@ impl<T: Clone> Queue<T> {
         self.slots.get(slot_of(token))?.as_ref().map(|(_, data)| (token.clone(), data))
     }
 
-    /// Starts the first waiting call, with new data. There must be [a place](Self::has_place).
+    /// Starts the call at the head of the queue, and replaces its data. The caller must have checked
+    /// [`has_place`](Self::has_place).
     pub(super) fn start(&mut self, data: T) -> Option<Token> {
         let (token, _) = self.first_waiting()?;
         *self.slots.get_mut(slot_of(&token))? = Some((token.generation, data));
@@ -148,7 +153,7 @@ impl<T: Clone> Queue<T> {
         Ok(data)
     }
 
-    /// Ends one call whose wait is over.
+    /// Removes one waiting call that has timed out, and returns its token.
     pub(super) fn time_out(&mut self, now: Time) -> Option<Token> {
         self.observe(now);
         let token = self.timeouts.front().filter(|(due, _)| *due <= now)?.1.clone();
@@ -198,7 +203,8 @@ impl<T: Clone> Queue<T> {
         }
     }
 
-    /// The same calls in a new table, with times relative to `now`. `rename` converts their data.
+    /// A copy for the model checker, with the slots and generations renumbered and times relative to `now`.
+    /// `rename` maps each call's data.
     pub(super) fn canonicalize(&self, now: Time, rename: impl Fn(&T) -> T) -> Self {
         let (mut queue, mut waiting) = (Self::new(self.config), self.waiting.iter().peekable());
         for (token, data) in self.calls() {
@@ -213,7 +219,8 @@ impl<T: Clone> Queue<T> {
         queue
     }
 
-    /// An ended token names the first slot, so that a check notices if it is taken for the call there.
+    /// What `token` becomes in the copy made by `canonicalize`. A finished token points at slot 0 with an old
+    /// generation, so that the checker notices if a bug mistakes it for the call in that slot.
     pub(super) fn canonicalize_token(&self, token: &Token) -> Token {
         let generations = || self.slots.iter().flatten().map(|(generation, _)| *generation);
         let serial = generations().filter(|other| *other < token.generation).count() as u64;
@@ -224,7 +231,8 @@ impl<T: Clone> Queue<T> {
         }
     }
 
-    /// Returns the violated invariant, if there is one. `waits` tells a waiting call by its data.
+    /// Checks the invariants, and returns the violated one. `waits` says whether a call's data marks it as
+    /// waiting.
     pub(super) fn check(&self, waits: impl Fn(&T) -> bool) -> Result<(), &'static str> {
         self.config.validate().map_err(|_| "the bulkhead's configuration is invalid")?;
         let (calls, mut free) = (self.calls(), self.free.clone());

@@ -44,7 +44,7 @@ pub struct RateLimiter {
     bucket: Bucket,
     /// Only grants of this generation can be refunded.
     generation: Generation,
-    /// The cost of all grants so far, in nanoseconds. Wraps.
+    /// The total cost of all grants so far, as the nanoseconds needed to replenish them. Wraps around.
     granted: u64,
 }
 
@@ -53,7 +53,8 @@ pub struct RateLimiter {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Grant {
     generation: Generation,
-    /// `RateLimiter::granted` directly after this grant.
+    /// The value of `RateLimiter::granted` right after this grant. `refund` uses it to compute the cost of
+    /// all later grants.
     granted: u64,
     cost: u64,
     wait: u64,
@@ -91,7 +92,9 @@ impl RateLimiter {
     pub fn reserve(&mut self, cells: u32, max_wait: Duration, now: Time) -> Result<Grant, Refusal> {
         let wait = self.bucket.take(self.quota, cells, nanos(max_wait), now)?;
         if wait > 0 {
-            // The refund of an earlier grant would give the time of this reservation to a second caller.
+            // This reservation's start time assumes that earlier grants are used. Refunding one would let
+            // another caller take the same time, and together they would exceed the burst. So start a new
+            // generation, which makes earlier grants unrefundable.
             self.generation = self.generation.next();
         }
         let cost = self.quota.cost(cells);
@@ -104,7 +107,8 @@ impl RateLimiter {
     /// A grant is late, and changes nothing, after a change of the quota or a later reservation that had to wait.
     pub fn refund(&mut self, grant: Grant, now: Time) {
         if grant.generation == self.generation {
-            // Time replenishes the oldest cells first, so the debt of later grants remains.
+            // Cells are replenished oldest first. So only the debt beyond the cost of later grants can still
+            // belong to this grant, and we refund at most that.
             let later = self.granted.wrapping_sub(grant.granted);
             let debt = self.bucket.debt(now);
             self.bucket = Bucket::new(debt - debt.saturating_sub(later).min(grant.cost), now);

@@ -31,7 +31,7 @@ impl Ratio {
     #[must_use]
     #[inline]
     pub const fn is_reached_by(self, part: u32, whole: u32) -> bool {
-        // Products of two 32-bit numbers fit 64 bits.
+        // Cross-multiply to compare exactly. The product of two `u32` values cannot overflow a `u64`.
         whole > 0 && part as u64 * self.denominator as u64 >= self.numerator as u64 * whole as u64
     }
 }

@@ -217,7 +217,7 @@ pub struct Call {
     pause: Deadline,
     /// Whether the next attempt would go to a server that this call has not tried.
     has_alternative: bool,
-    /// How many attempts were declined for a quota.
+    /// How many attempts a server has declined because of a quota, as opposed to an outage.
     quota_refusals: u32,
     end: Option<End>,
 }
@@ -229,7 +229,8 @@ impl Call {
     #[must_use]
     pub const fn new(config: Config) -> Self {
         let over = Deadline::within(Duration::ZERO, Time::ZERO);
-        // The first reading is the lowest so far.
+        // We don't know the time yet. A `Deadline` counts from the lowest clock reading that it has seen, so
+        // starting at the maximum makes it count from the first `poll`.
         let deadline = Deadline::within(config.timeout, Time(u64::MAX));
         Self {
             config,
@@ -286,7 +287,8 @@ impl Call {
         self.has_alternative = has_alternative;
     }
 
-    /// Counts a result if it is a refusal for a quota, and no outage of a server. This precedes its report.
+    /// Counts an attempt that a server has declined because of a quota rather than an outage. Call this
+    /// before `report`, which uses the count to plan the retry.
     #[cfg(feature = "std")]
     pub(crate) const fn count_refusal(&mut self, class: Class, is_outage: bool) {
         if matches!(class, Class::Overloaded { .. }) && !is_outage {
@@ -297,20 +299,24 @@ impl Call {
     /// Reports an attempt that may have taken effect, and after which the service asks for a pause.
     #[cfg(feature = "std")]
     pub(crate) fn report_outage(&mut self, pause: Duration, now: Time, choose: impl FnOnce(u32) -> u32) {
-        // Only for an idempotent call is an attempt with an effect as good as a declined one.
+        // `Overloaded` implies that the attempt had no effect, and allows a retry. This attempt may have had
+        // one, so we can treat it that way only if the call is idempotent.
         let class =
             if self.config.idempotent { Class::Overloaded { retry_after: pause } } else { Class::Failed };
         self.report(Report::Ended(class), now, choose);
     }
 
-    /// Whether the next attempt evades the servers that have declined this call.
+    /// Whether the next attempt may skip the pause that a server asked for, because it will go to a different
+    /// server.
     fn evades_refusals(&mut self, now: Time) -> bool {
-        // A quota that two servers enforce is probably the caller's. Then waiting is the better use of a retry.
+        // If two servers have declined us for a quota, the quota is probably the caller's, and a third server
+        // would decline too. Then wait out the pause, provided that it ends before the deadline.
         let should_wait = self.quota_refusals >= 2 && self.pause.left(now) < self.left(now);
         self.has_alternative && !should_wait
     }
 
-    /// The pause before the next attempt. An evaded pause is retained, because a later attempt may return to its server.
+    /// How long the next attempt must wait for a pause that a server asked for. This is zero if it goes to
+    /// another server. We still keep `self.pause`, because a later attempt may return to the first server.
     fn binding_pause(&mut self, now: Time) -> Duration {
         if self.evades_refusals(now) { Duration::ZERO } else { self.pause.left(now) }
     }
@@ -356,7 +362,8 @@ impl Call {
         if self.attempts > self.config.max_retries {
             return Err(End::Exhausted);
         }
-        // The sum keeps the jitter: callers that got the same pause do not return together.
+        // Add the backoff to the pause instead of taking the maximum. That preserves the jitter, so callers
+        // that were given the same pause do not all return at the same moment.
         let wait = draw(backoff.range(self.attempts - 1), choose).saturating_add(self.binding_pause(now));
         if wait >= self.left(now) {
             return Err(End::Deadline);
@@ -366,8 +373,9 @@ impl Call {
     }
 }
 
-/// As a machine, a call notifies each [`Next::Begin`] and one [`Next::End`], and waits with its timer. Notices are
-/// immediate, because nothing is persisted.
+/// As a machine, a call emits a notice for each [`Next::Begin`] and for the final [`Next::End`], and uses its
+/// timer for waits. It persists nothing, so there is no fsync to wait for, and the notices use
+/// `notify_immediate`.
 impl Machine for Call {
     type Config = Config;
     type Message = Never;

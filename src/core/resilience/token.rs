@@ -1,4 +1,4 @@
-//! Tokens: each one admits one call and ends once.
+//! Tokens: each one admits one call, and is finished once with the outcome of that call.
 
 use core::fmt;
 
@@ -34,7 +34,8 @@ impl Generation {
 #[must_use = "a token occupies a place until it ends"]
 pub struct Token {
     pub(super) generation: Generation,
-    /// In a breaker, counts the tokens of the generation, from 1. In a bulkhead, the slot.
+    /// In a breaker, the number of the token within its generation, from 1. In a bulkhead or a policy, the
+    /// index of the call's slot.
     pub(super) serial: u64,
 }
 

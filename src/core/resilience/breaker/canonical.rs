@@ -1,5 +1,6 @@
-//! Canonical form of a breaker, for state-space exploration. Generations, serials and times only ever grow;
-//! here they become relative, so that the number of distinct states is finite.
+//! The canonical form of a breaker, for the model checker. Generations, token serials and times only ever
+//! grow, so the search would never reach the same state twice. The canonical form makes them relative, which
+//! leaves a finite number of distinct states.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,7 +9,7 @@ use super::{Breaker, Generation, Outstanding, Phase, Token};
 use crate::resilience::canonicalize_time;
 use crate::time::Time;
 
-/// The canonical generation of all tokens from earlier generations.
+/// In canonical form, the generation of every token from an earlier generation.
 const PAST: Generation = Generation(0);
 /// The canonical generation of the breaker itself.
 const PRESENT: Generation = Generation(1);
@@ -72,7 +73,9 @@ impl Breaker {
         outstanding: impl FnOnce(&Outstanding, &dyn Fn(Time) -> Time) -> Outstanding,
     ) -> Self {
         let longest = self.outstanding.iter().map(|lease| self.length_of(lease)).max().unwrap_or_default();
-        // With a time-based window, it matters for ever which outcomes an expired lease has met in it.
+        // Normally all sufficiently old leases behave alike, so we cap their age. With a time-based window
+        // they don't: an expired lease is counted as of its due time, and its exact age decides which other
+        // outcomes were in the window then.
         let lease = match self.config.max_age {
             Some(_) => Duration::MAX,
             None => longest.saturating_add(self.config.backoff().max),

@@ -18,7 +18,8 @@ pub const MAX_IN_FLIGHT: u32 = 1 << 16;
 /// How long a default lease lasts for a call without a timeout.
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A default lease outlasts the timeout of its call by this time, so that the caller reports the timeout first.
+/// A default lease lasts this much longer than the timeout of its call, so that the caller reports the
+/// timeout before the lease expires.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// When a breaker opens, for how long, and when it closes again.
@@ -143,7 +144,7 @@ impl Config {
         Self { window: failures, min_calls: failures, threshold: Ratio::ALL, ..Self::default() }
     }
 
-    /// The open times after each number of failed rounds.
+    /// The backoff that gives the open time after each number of failed half-open rounds.
     pub(super) fn backoff(&self) -> Backoff {
         Backoff { first: self.open_for, max: self.max_open_for.unwrap_or(longest(self.open_for)) }
     }

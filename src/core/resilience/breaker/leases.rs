@@ -1,4 +1,5 @@
-//! The table of outstanding tokens with their leases.
+//! The table of outstanding tokens. Each has a *serial*, which numbers it within its generation, and a
+//! *lease*: the time after which the call counts as failed if the caller has not finished it.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -8,9 +9,10 @@ use crate::time::Time;
 
 /// A serial that no token ever has.
 const NEVER: u64 = 0;
-/// In canonical form, the serial of every ended token of the current generation.
+/// In canonical form (see `canonical.rs`), the serial shared by all finished tokens of the current
+/// generation.
 const ENDED: u64 = 1;
-/// In canonical form, the first serial of an outstanding token.
+/// In canonical form, the serial of the oldest outstanding token.
 const FIRST: u64 = 2;
 
 /// One outstanding token.
@@ -18,9 +20,9 @@ const FIRST: u64 = 2;
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Lease {
     pub(super) serial: u64,
-    /// The lowest reading of the clock since the token was issued. The token's age is measured from here.
+    /// When the token was issued, moved back if the clock goes back. The token's age is measured from here.
     pub(super) since: Time,
-    /// The nanoseconds by which this lease is longer than the configured one.
+    /// By how many nanoseconds `extend_lease` has made this lease longer than the configured one.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) extension: u64,
 }
@@ -34,7 +36,8 @@ pub(super) struct Lease {
 pub(super) struct Outstanding {
     next: u64,
     older: VecDeque<Lease>,
-    /// `None` only if no token is outstanding. Every step reads it, which is faster outside of the ring.
+    /// The newest lease, or `None` if no token is outstanding. It is kept outside `older` because every call
+    /// reads it, and a field is faster to access than the ring buffer.
     youngest: Option<Lease>,
 }
 
@@ -44,7 +47,7 @@ impl Outstanding {
         Self { next: 1, older: VecDeque::with_capacity(capacity), youngest: None }
     }
 
-    /// Begins the next generation: ends all tokens.
+    /// Forgets all tokens and restarts the serials, for a new generation.
     pub(super) fn clear(&mut self) {
         self.next = 1;
         self.older.clear();
@@ -61,7 +64,7 @@ impl Outstanding {
         self.youngest.as_ref().map(|youngest| self.older.front().unwrap_or(youngest))
     }
 
-    /// The lease that expires first; of several, the oldest.
+    /// The lease that expires first. Ties go to the oldest.
     pub(super) fn next_to_expire(&self) -> Option<&Lease> {
         let order = |lease: &Lease| u128::from(lease.since.0) + u128::from(lease.extension);
         let mut first = self.oldest()?;
@@ -69,7 +72,8 @@ impl Outstanding {
             if order(lease) < order(first) {
                 first = lease;
             }
-            // No younger lease expires before one without an extension.
+            // Leases are sorted by start time, so no later one can expire before a lease that was not
+            // extended.
             if lease.extension == 0 {
                 break;
             }
@@ -79,7 +83,7 @@ impl Outstanding {
 
     /// Raises the extension of a token, if it is outstanding.
     pub(super) fn extend(&mut self, serial: u64, extension: u64) {
-        // A token is usually extended just after its admission.
+        // Search from the newest lease, because a token is usually extended right after it is issued.
         let mut youngest_first = self.older.iter_mut().chain(&mut self.youngest).rev();
         if let Some(lease) = youngest_first.find(|lease| lease.serial == serial) {
             lease.extension = lease.extension.max(extension);
@@ -95,8 +99,8 @@ impl Outstanding {
     #[inline]
     pub(super) fn admit(&mut self, now: Time) -> u64 {
         let serial = self.next;
-        // Wrapping would take 2^63 admissions within one generation: `check` refuses a state beyond half the
-        // range.
+        // This does not wrap in practice. `check` rejects a deserialised `next` above half the range, so it
+        // would take 2^63 admissions within one generation.
         self.next = self.next.wrapping_add(1);
         if let Some(older) = self.youngest.replace(Lease { serial, since: now, extension: 0 }) {
             self.older.push_back(older);
@@ -131,8 +135,9 @@ impl Outstanding {
         }
     }
 
-    /// True only if no lease begins after `now` and none has expired. To spare a multiplication, it takes 2^29 ns for
-    /// a second, so it may be false too early.
+    /// A conservative check that no lease has expired, and that none starts after `now` (as it would if the
+    /// clock went back). To avoid a multiplication, it treats 2^29 ns as a second, so it can return false
+    /// well before a lease expires.
     #[inline]
     pub(super) fn are_all_recent(&self, lease: Duration, now: Time) -> bool {
         let is_recent =
@@ -142,7 +147,8 @@ impl Outstanding {
             .is_none_or(|youngest| is_recent(youngest) && self.older.front().is_none_or(is_recent))
     }
 
-    /// Processes a reading of the clock. After it, no lease begins later than `now`.
+    /// Handles a clock that has gone back: moves the start of every lease that is later than `now` back to
+    /// `now`.
     pub(super) fn observe(&mut self, now: Time) {
         for lease in self.older.iter_mut().chain(&mut self.youngest).rev() {
             if lease.since <= now {
@@ -152,7 +158,8 @@ impl Outstanding {
         }
     }
 
-    /// The same tokens, renumbered from [`FIRST`]. `since` converts the start times.
+    /// A copy in canonical form (see `canonical.rs`), with the tokens renumbered from [`FIRST`]. `since` maps
+    /// each start time.
     pub(super) fn canonicalize(&self, since: impl Fn(Time) -> Time) -> Self {
         let mut canonical = Self { next: FIRST, ..Self::with_capacity(self.older.len()) };
         for lease in self.iter() {
@@ -162,7 +169,8 @@ impl Outstanding {
         canonical
     }
 
-    /// The same tokens with new serials, up to `last`, in the same order. `since` converts the start times.
+    /// A copy in which `serial` maps each token's serial, preserving their order, and `since` maps each start
+    /// time. `last` is the highest serial that counts as issued.
     pub(super) fn canonicalize_by(
         &self,
         serial: impl Fn(u64) -> u64,
@@ -180,7 +188,7 @@ impl Outstanding {
             Some(at) => FIRST + at as u64,
             None if serial == NEVER => NEVER,
             None if serial < self.next => ENDED,
-            // Not issued yet: keeps its distance from the next serial.
+            // This serial has not been issued yet. Keep it the same distance ahead of the next serial.
             None => (serial - self.next).saturating_add(FIRST + self.len() as u64),
         }
     }

@@ -94,6 +94,8 @@ impl Machine for Breaker {
             Input::Message { message, .. } => match message {},
             Input::Timer(timer) => match timer {},
         };
+        // A breaker persists nothing, so there is no fsync to wait for, and every notice can use
+        // `notify_immediate`.
         let now = cx.now();
         while let Some(event) = self.poll(now, |upto| cx.choose(upto)) {
             let change = match event {

@@ -4,11 +4,11 @@ use core::time::Duration;
 
 use super::{Breaker, Token};
 
-/// The latest refusal with a pause.
+/// The most recent call that the service rejected with a pause, such as `Retry-After`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Outage {
     pause: Duration,
-    /// The outcomes that were counted from this refusal on.
+    /// How many outcomes have been counted since, including that call's own.
     age: u32,
 }
 
@@ -31,7 +31,8 @@ impl Breaker {
         }
     }
 
-    /// The outage, unless its refusal has left the window.
+    /// The announced outage, as long as the call that reported it is still in the window or in the half-open
+    /// round.
     pub(super) fn current_outage(&self) -> Option<Outage> {
         self.outage.filter(|outage| outage.age <= self.calls())
     }

@@ -33,7 +33,7 @@ fn config() -> Config {
     }
 }
 
-/// A breaker, the time, and no jitter.
+/// A breaker under test, with a clock that the test controls and no jitter.
 struct Scenario {
     breaker: Breaker,
     now: u64,

@@ -112,7 +112,8 @@ impl Breaker {
         if self.phase != Phase::Closed || matches!(self.mode, Mode::Disabled | Mode::ForcedOpen) {
             return None;
         }
-        // These successes can only lower the failure rate.
+        // Fast path: the window already has `min_calls` outcomes and is below the threshold. Successes can
+        // only lower the failure rate, so add them all without checking whether to open.
         if !failed && self.config.max_age.is_none() && self.window.len() >= self.config.min_calls {
             self.age_outage(calls);
             self.window.record_successes(&self.config, calls);

@@ -19,7 +19,7 @@ pub(super) struct Sample {
 pub(super) struct Window {
     /// Oldest first.
     samples: VecDeque<Sample>,
-    /// For each sample, the lowest reading of the clock since it was recorded. Empty without `max_age`.
+    /// When each sample was recorded, moved back if the clock goes back. Empty without `max_age`.
     times: VecDeque<Time>,
     failures: u32,
     slow: u32,
@@ -45,7 +45,8 @@ impl Window {
         self.slow += u32::from(sample.slow);
     }
 
-    /// Adds fast successes to a window without `max_age`.
+    /// Adds `count` successes that were not slow. Only for a window without `max_age`, because it records no
+    /// times.
     #[inline]
     pub(super) fn record_successes(&mut self, config: &Config, count: u32) {
         let count = count.min(config.window);
@@ -57,7 +58,9 @@ impl Window {
         self.samples.extend(core::iter::repeat_n(Sample { failed: false, slow: false }, count as usize));
     }
 
-    /// Whether one more fast success would change nothing: the usual case.
+    /// Whether the window is count-based and full of successes that were not slow. Recording another such
+    /// success then changes nothing, so the caller can skip it. This is the common case for a healthy
+    /// service.
     #[inline]
     pub(super) fn is_full_of_successes(&self, config: &Config) -> bool {
         self.failures == 0 && self.slow == 0 && self.len() == config.window && self.times.is_empty()
@@ -72,7 +75,8 @@ impl Window {
         self.times.push_back(at);
     }
 
-    /// Processes a reading of the clock: removes the outcomes that are too old.
+    /// Removes the outcomes that have reached `max_age`. If the clock has gone back, first moves later
+    /// timestamps back to `now`.
     pub(super) fn expire(&mut self, config: &Config, now: Time) {
         let Some(max_age) = config.max_age else { return };
         self.times.iter_mut().rev().take_while(|since| **since > now).for_each(|since| *since = now);
@@ -115,7 +119,7 @@ impl Window {
         self.samples.iter().map(|sample| sample.failed)
     }
 
-    /// The same outcomes. `since` converts their times.
+    /// A copy for the canonical form (see `canonical.rs`), in which `since` maps each timestamp.
     pub(super) fn canonicalize(&self, since: impl Fn(Time) -> Time) -> Self {
         Self {
             samples: self.samples.clone(),

@@ -5,13 +5,15 @@ use core::time::Duration;
 use crate::resilience::{Outcome, Token};
 use crate::time::nanos;
 
-/// How many successes predict the time of the next attempt.
+/// How many recent successes we use to predict the duration of the next attempt.
 const SAMPLES: usize = 64;
 
-/// This many successes make up for one attempt that was cut short.
+/// An attempt is *cut* if it runs out of time because its call had waited in the queue. Each cut adds this
+/// much to `Shedder::cuts`, and each success subtracts one.
 const CUT: u32 = 16;
 
-/// From this balance of cuts on, the samples are regarded as outdated.
+/// Once `Shedder::cuts` reaches this value, so many attempts are running out of time that we no longer trust
+/// the samples.
 const OUTDATED: u32 = 3 * CUT;
 
 /// A waiting call that is about to start: see [`Policy::step_shedding`](super::Policy::step_shedding).
@@ -44,12 +46,14 @@ pub struct Candidate {
 /// token with the outcome from [`judge`](Self::judge).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Shedder {
-    /// A ring of nanoseconds.
+    /// A ring buffer with the durations of recent successes, in nanoseconds.
     samples: [Option<u64>; SAMPLES],
     next: usize,
-    /// Rises with each attempt that was cut short, and falls with each success.
+    /// A score that rises when an attempt runs out of time after waiting in the queue, and falls with each
+    /// success.
     cuts: u32,
-    /// The longest full time of those attempts. Impatient callers cannot make patient ones need more than this.
+    /// The longest full timeout among the attempts counted in `cuts`. We never require a call to have more
+    /// time left than this, so that callers with short deadlines cannot get calls with long deadlines shed.
     longest_cut: Duration,
 }
 
@@ -82,14 +86,16 @@ impl Shedder {
     /// Records an attempt that was `given` a part of its `full` time, and ended after `took`. A timeout is
     /// [`Outcome::Failed`]. Returns the outcome for the breaker: [`Outcome::Ignored`] if the wait explains the failure.
     pub fn judge(&mut self, outcome: Outcome, took: Duration, given: Duration, full: Duration) -> Outcome {
-        // An attempt that passes its deadline on reports the timeout itself, and somewhat early.
+        // Count a failure in the second half of the given time as a timeout. If the attempt forwards its
+        // deadline to the service, the timeout comes back as an ordinary error, and somewhat early.
         let ran_out = outcome == Outcome::Failed && took >= given / 2;
         if ran_out && !self.was_enough(given, full) {
             self.cuts = (self.cuts + CUT).min(OUTDATED + CUT);
             self.longest_cut = self.longest_cut.max(full);
             return Outcome::Ignored;
         }
-        // A permanent error, such as "not found", is also a useful reply.
+        // `Ignored` is a permanent error such as "not found". The service did reply, so its duration is a
+        // valid sample too.
         if matches!(outcome, Outcome::Succeeded | Outcome::Ignored) {
             self.samples[self.next] = Some(nanos(took));
             self.next = (self.next + 1) % SAMPLES;
@@ -113,7 +119,8 @@ impl Shedder {
     }
 }
 
-/// On a real clock every admission takes some time, so a loss of up to 3 % does not count.
+/// Whether waiting has cost the attempt a real part of its `full` time. On a real clock even an immediate
+/// admission takes some time, so we ignore a loss of up to about 3%.
 fn is_shortened(given: Duration, full: Duration) -> bool {
     given < full - full / 32
 }

@@ -19,7 +19,8 @@ pub struct KeyedRateLimiter<K> {
     quota: Quota,
     max_keys: usize,
     buckets: BTreeMap<K, Bucket>,
-    /// All keys, each with the earliest time at which it can be idle. The use of a key does not update this time.
+    /// Every key, with its *turn*: the earliest time at which it can be idle, when we check whether to forget
+    /// it. Using a key does not update its turn.
     turns: BTreeSet<(u128, K)>,
 }
 
@@ -47,7 +48,8 @@ impl<K: Ord> KeyedRateLimiter<K> {
         }
         let mut bucket = Bucket::default();
         bucket.take(self.quota, cells, 0, now)?;
-        // Two turns for each new key let the table shrink after a flood. Only a full table searches for longer.
+        // For each new key, check up to two old keys for eviction, so that the table shrinks again after a
+        // flood. Keep looking beyond that only while the table is full.
         let mut turns = 0;
         while (turns < 2 || self.keys() >= self.max_keys)
             && let Some(key) = self.next_turn(now)
@@ -78,7 +80,8 @@ impl<K: Ord> KeyedRateLimiter<K> {
         self.buckets.len()
     }
 
-    /// A key that is still active gets a later turn.
+    /// Forgets `key` if its whole burst is available again. Otherwise schedules the next check for the time
+    /// when it would be.
     fn forget_if_idle(&mut self, key: K, now: Time) {
         match self.buckets.get_mut(&key).filter(|bucket| bucket.debt(now) > 0) {
             Some(bucket) => {
@@ -89,8 +92,9 @@ impl<K: Ord> KeyedRateLimiter<K> {
         }
     }
 
-    /// Removes a turn that is due, or one so far ahead that the clock must have gone back. No debt exceeds the burst,
-    /// so a turn that was renewed at `now` is neither.
+    /// Takes the next key to check for eviction: one whose check is due, or is scheduled so far ahead that
+    /// the clock must have gone back. A bucket refills within one burst, so a key that was rescheduled at
+    /// `now` matches neither case, and the caller's loop ends.
     fn next_turn(&mut self, now: Time) -> Option<K> {
         let (now, burst) = (u128::from(now.0), u128::from(self.quota.cost(self.quota.burst())));
         let turn = if self.turns.first()?.0 <= now {
@@ -104,7 +108,8 @@ impl<K: Ord> KeyedRateLimiter<K> {
     }
 }
 
-/// In nanoseconds, which may lie beyond the end of the clock.
+/// When `bucket` will be full again if it is not used, in nanoseconds. A `u128`, because that may be beyond
+/// the range of `Time`.
 fn idle_at(bucket: Bucket, now: Time) -> u128 {
     u128::from(now.0) + u128::from(bucket.debt(now))
 }

@@ -93,7 +93,8 @@ impl Quota {
         Ok((Time(full_at), Duration::from_nanos(wait)))
     }
 
-    /// The nanoseconds that replenish `cells`, which are at most the burst.
+    /// How many nanoseconds it takes to replenish `cells`. `cells` must not exceed the burst, or this may
+    /// overflow.
     #[inline]
     pub(super) const fn cost(self, cells: u32) -> u64 {
         self.interval_ns * cells as u64
@@ -153,13 +154,14 @@ impl<'a> arbitrary::Arbitrary<'a> for Quota {
     }
 }
 
-/// The cells in use, as the nanoseconds that replenish them: the *debt*.
+/// The state of a rate limiter: its *debt*, which is the time in nanoseconds until all used cells are
+/// replenished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(in crate::resilience) struct Bucket {
-    /// As of `since`.
+    /// The debt at the time `since`. It decreases by one for each nanosecond after that.
     debt: u64,
-    /// The lowest reading of the clock since the debt changed.
+    /// When `debt` was last updated. Moved back if the clock goes back.
     since: Time,
 }
 
@@ -173,7 +175,8 @@ impl Bucket {
         self.debt.saturating_sub(now.0.saturating_sub(self.since.0))
     }
 
-    /// Processes a reading of the clock.
+    /// Moves `since` to `now` if the clock has gone back, so that replenishing resumes without waiting for
+    /// the clock to catch up. Also does so once the debt is paid, so that a later step back cannot revive it.
     #[inline]
     pub(in crate::resilience) fn observe(&mut self, now: Time) {
         if now < self.since || self.debt(now) == 0 {
@@ -181,7 +184,7 @@ impl Bucket {
         }
     }
 
-    /// The nanoseconds until `cells` are available, which are at most the burst.
+    /// How many nanoseconds until `cells` are available. `cells` must not exceed the burst.
     #[inline]
     pub(in crate::resilience) const fn wait(self, quota: Quota, cells: u32, now: Time) -> u64 {
         self.debt(now).saturating_sub(quota.cost(quota.burst - cells))
@@ -200,7 +203,7 @@ impl Bucket {
             return Err(Refusal::ExceedsBurst);
         }
         let wait = self.wait(quota, cells, now);
-        // With this limit on waits, the debt cannot overflow.
+        // Capping the wait at half the range of `u64` ensures that adding to the debt below cannot overflow.
         if wait > max_wait.min(u64::MAX / 2) {
             self.observe(now);
             return Err(Refusal::Limited { retry_after: Duration::from_nanos(wait) });
@@ -214,7 +217,8 @@ impl Bucket {
         quota.burst.saturating_sub(u32::try_from(used).unwrap_or(u32::MAX))
     }
 
-    /// Keeps the number of cells in use across a change of the quota, up to the new burst, and all reserved cells.
+    /// Rescales the debt when the quota changes. The number of used cells stays the same, but is capped at
+    /// the new burst. Cells that were reserved beyond the old burst are all kept.
     pub(in crate::resilience) fn convert(&mut self, from: Quota, to: Quota, now: Time) {
         let convert = |debt: u64| {
             let debt = (u128::from(debt) * u128::from(to.interval_ns)).div_ceil(from.interval_ns.into());

@@ -13,7 +13,8 @@ use crate::resilience::Ratio;
 pub struct Budget {
     share: Ratio,
     burst: u32,
-    /// A retry adds the denominator of `share`, and a first attempt subtracts its numerator.
+    /// The used part of the budget, scaled to stay an integer: a retry adds the denominator of `share`, and a
+    /// first attempt subtracts the numerator.
     #[cfg_attr(feature = "serde", serde(default))]
     spent: u64,
 }

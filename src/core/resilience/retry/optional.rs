@@ -1,4 +1,5 @@
-//! An optional backoff in a file. An omitted key means the default, and TOML has no null, so `None` is written `false`.
+//! Serde support for an `Option<Backoff>` in a configuration file. An omitted key means the default backoff,
+//! and TOML has no null, so `None` is written as `false`.
 
 use core::fmt;
 
@@ -31,7 +32,8 @@ fn present<'de, D: Deserializer<'de>>(source: D) -> Result<Option<Backoff>, D::E
     }
 }
 
-/// Unlike an untagged enum, a visitor keeps the error that names a misspelt key.
+/// Accepts a backoff or `false`. We use a visitor because an untagged enum would hide the error message that
+/// names a misspelt key.
 struct BackoffOrFalse;
 
 impl<'de> Visitor<'de> for BackoffOrFalse {
