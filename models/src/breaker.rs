@@ -1,14 +1,14 @@
 //! Model checking of the circuit breaker: its properties, and the worlds in which they are checked.
 //!
 //! # The world
-//! There is one node, no network and no durable state. Callers acquire a token and finish it in any of the four
-//! ways, finish it a second time, or never finish it. A token can also end without its caller (its lease
-//! expires, or the breaker changes its state); the caller may still finish it late. In every state, somebody
-//! also tries to finish a token that the breaker never issued. The clock moves forward and back in single
-//! steps, any number of times.
+//! There is one node, no network and no durable state. Each caller acquires a token, and then finishes it
+//! with any of the four outcomes, finishes it twice, or never finishes it. A token can also become invalid
+//! behind its caller's back, because its lease expires or the breaker changes state. The caller may still
+//! finish it late. In every state, we also try to finish a token that the breaker never issued. The clock
+//! moves forward and back in single steps, any number of times.
 //!
-//! The only bounds are the configuration and the number of callers. Requests and clock steps have no budget.
-//! The number of worlds is still finite, because generations, serials and times are relative.
+//! The only bounds are the configuration and the number of callers. Requests and clock steps are unlimited.
+//! The number of states is still finite, because we make generations, token serials and times relative.
 //!
 //! # Why relative values lose no behaviour
 //! After each action the world is brought into the form of [`Breaker::canonicalize_with_tokens`], as of the
@@ -20,18 +20,19 @@
 //!   still knows. A breaker only compares serials. Ended tokens keep distinct serials, so that a faulty breaker
 //!   can still confuse a late end with the end of another token. A token that no caller knows can appear in no
 //!   request.
-//! - *Times* become ages, as of that last reading. At that reading no wait is over and none began after it. So
-//!   the argument of [`Breaker::canonicalize`] holds for earlier readings as well as for later ones.
-//! - *The clock* becomes its distance from that reading. A breaker reads the clock only when it is called. Once
-//!   the clock is a lease and the longest wait (or age of an outcome) ahead, everything that can be due is due, and a call still
-//!   further ahead behaves the same. Once it is behind by the longer of the two, every wait begins anew, and a
-//!   call still further behind behaves the same. So the clock stops at these two distances, and calls at every
-//!   distance are covered.
+//! - *Times* become ages, measured at that last reading. The breaker has processed everything that was due
+//!   then, and no wait began later. So the argument of [`Breaker::canonicalize`] holds for earlier readings
+//!   as well as for later ones.
+//! - *The clock* becomes its distance from that reading, since a breaker reads the clock only when it is
+//!   called. Once the clock is ahead by a lease plus the longest wait (or `max_age`, if that is longer),
+//!   everything that can become due is due, so moving further ahead changes nothing. Once it is behind by the
+//!   longer of the two, every wait restarts, so moving further back changes nothing. We therefore stop the
+//!   clock at these two distances, and still cover calls at every distance.
 //! - *Callers* differ only by their tokens, and are sorted.
 //!
-//! The canonical form must not hide the bugs of a faulty breaker. If it gave all
-//! late tokens one name, it would hide the very bugs that the check looks for. So it only renames, and leaves
-//! everything else as it is.
+//! The canonical form must not hide the bugs of a faulty breaker. For example, if it gave all late tokens the
+//! same name, we could not see a breaker confuse one token with another. So it only renames tokens, and never
+//! merges them.
 //!
 //! [`Breaker::canonicalize`]: quorate::resilience::breaker::Breaker::canonicalize
 //! [`Breaker::canonicalize_with_tokens`]: quorate::resilience::breaker::Breaker::canonicalize_with_tokens

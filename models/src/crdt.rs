@@ -1,12 +1,15 @@
 //! The model of replicated data types (CRDTs): replicas that exchange their changes, in worlds with message loss, crashes,
 //! and disks that are emptied or restored from a backup.
 //!
-//! The type combines registers, a set with tombstones, and counters (`store.rs`).
+//! There are two kinds of checks. The *worlds* (`worlds.rs`) run the anti-entropy protocol on a type that
+//! combines registers, a set with tombstones, and a counter (`store.rs`). The *history checks* (`types.rs`)
+//! test each data type without the protocol: they try every way in which a few replicas can make a few
+//! changes, and compare what readers see with an oracle.
 
 // | file | concern |
 // |---|---|
 // | `spec.rs` | the replicas, their changes and their disks |
-// | `properties.rs` | the past, and the safety and liveness properties |
+// | `properties.rs` | the ghost state, and the safety and liveness properties |
 // | `types.rs` | the types themselves: all histories of some changes |
 // | `lists.rs`, `records.rs` | the same for lists, and for records in two releases |
 // | `record_map.rs`, `variants.rs` | the same for a map of whole records, and for an enum in two releases |

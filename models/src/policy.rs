@@ -1,11 +1,23 @@
 //! Model checking of admission control: a policy with all its parts as one machine, and the attempts of one call.
 //!
-//! Callers request admission with and without patience, and end their calls at any moment, in every way, and twice. The
-//! timer expires at any time, and the clock steps forward and back. Nothing limits the number of these actions: tokens
-//! and times are relative, as in the worlds of the breaker.
+//! Callers request admission, with or without a willingness to wait. They finish their calls at any moment,
+//! with any outcome, and sometimes twice. The timer may fire at any time, and the clock steps forward and
+//! back. The number of these actions is unlimited. The search is still finite because tokens and times are
+//! made relative, as in `breaker.rs`.
 //!
-//! The breaker has its own checks. So here the ghost state has a second breaker, which sees exactly the calls that run,
-//! and the breaker of the policy must equal it.
+//! The breaker's own logic is checked in `breaker.rs`. Here we only check that the policy uses it correctly:
+//! the ghost state feeds a second breaker exactly the calls that run, and the policy's breaker must equal
+//! that one.
+//!
+//! Each world leaves out the parts that it does not need, to keep the search small:
+//! - `queue`: calls wait for the bulkhead while the breaker opens and closes.
+//! - `overflow`: the queue fills up, so further calls must be refused.
+//! - `rates`: the retry budget and the rate limit are charged together or not at all.
+//! - `operator`: the breaker's mode and the quota change while calls run and wait.
+//! - `shedding`: a call that is shed must consume nothing, and must leave its turn to the next.
+//! - `pauses`: no call may start during a pause, and extending one lease must not affect another.
+//! - `stack`: all parts together, to catch interactions that the other worlds leave out.
+//! - `hedged` and `at-most-once`: the retries and hedges of a single call (`call.rs`).
 
 // | file | concern |
 // |---|---|
@@ -77,7 +89,8 @@ pub fn protocol() -> Protocol {
             (it.sheds, it.config.budget) = (true, None);
             it.config.bulkhead = bulkhead::Config { max_calls: 1, max_waiting: 3 };
             it.config.breaker = Some(small_breaker(1, 1, TICK));
-            // With a smaller burst, the quota would refuse the second rival of a waiting call.
+            // A call has *rivals* only if two more calls wait behind it. With a smaller burst, the rate limit
+            // would refuse the second one instead of queueing it.
             it.config.quota = Quota::new(1, TICK, 2).ok();
         })
     })
@@ -104,12 +117,13 @@ pub fn protocol() -> Protocol {
 /// One step of the clock.
 const TICK: Duration = Duration::from_nanos(1);
 
-/// Nothing is durable, so a restarted machine equals a new one.
+/// Limits without crashes. Nothing is durable, so a restarted machine would just equal a new one.
 fn uncrashed() -> Limits {
     Limits { crashes: Some(0), ..Limits::default() }
 }
 
-/// All parts with 4 callers, 2 places and a window of 4, and then a change.
+/// Builds a world from the default policy, which has all parts, 4 or 5 callers, 2 concurrent calls and a
+/// window of 4. `change` then adapts it.
 fn world(level: Level, change: impl FnOnce(&mut PolicySpec)) -> (PolicySpec, Limits) {
     let config = Config {
         breaker: Some(small_breaker(4, 2, TICK)),
@@ -129,7 +143,8 @@ fn world(level: Level, change: impl FnOnce(&mut PolicySpec)) -> (PolicySpec, Lim
     (spec, uncrashed())
 }
 
-/// A breaker that is open for one `unit` and has leases of two. A round has as many probes as places, one at a time.
+/// A breaker that stays open for one `unit`, and whose leases last two. It allows `places` calls in flight. A
+/// half-open round has that many probes, one at a time.
 fn small_breaker(window: u32, places: u32, unit: Duration) -> breaker::Config {
     let mut config = breaker::Config::default();
     (config.window, config.min_calls) = (window, window.min(2));

@@ -1,4 +1,6 @@
-//! Coverage of the breaker: its phases, inputs and outcomes by name, and the premises of its properties.
+//! Coverage of the breaker: names for its phases, inputs and outcomes, and the *premises* of its properties.
+//! A premise is the situation in which a property claims something. A check must reach it, or the property
+//! would hold vacuously.
 
 use quorate::ledger::Output;
 use quorate::resilience::breaker::{Breaker, Change, FinishError, Notice, Outcome, Refusal, Request, State};
@@ -21,10 +23,11 @@ const VOCABULARY: Vocabulary = Vocabulary {
     inputs: &[&[START, ACQUIRE, SET_MODE, NOT_OUTSTANDING], FINISHES],
     transitions: &[
         (CLOSED, OPEN),
-        // The lease expired so long ago that the open time is over too.
+        // A single request can find that a lease expired long ago, which opened the breaker, and that the
+        // open time has passed since.
         (CLOSED, HALF_OPEN),
         (OPEN, HALF_OPEN),
-        // By another mode.
+        // An open breaker closes directly only when an operator changes its mode.
         (OPEN, CLOSED),
         (HALF_OPEN, OPEN),
         (HALF_OPEN, CLOSED),
@@ -128,7 +131,7 @@ pub(super) fn round_ends(seen: &At<'_>, _: &History) -> bool {
         })
 }
 
-/// The end of a token is refused.
+/// The breaker rejects an attempt to finish a token.
 pub(super) fn refuses_finish(seen: &At<'_>, _: &History) -> bool {
     notifies(seen, |notice| matches!(notice, Notice::FinishRefused { .. }))
 }
@@ -153,7 +156,7 @@ pub(super) fn clock_went_back(seen: &At<'_>, history: &History) -> bool {
     matches!(seen.event, Event::Requested(_)) && seen.node_after.now < history.last_reading
 }
 
-/// A lease or the open time ends.
+/// A lease expires, or the open time runs out.
 pub(super) fn wait_ends(seen: &At<'_>, _: &History) -> bool {
     notifies(seen, |notice| {
         matches!(notice, Notice::LeaseExpired { .. } | Notice::Changed { change: Change::HalfOpened, .. })

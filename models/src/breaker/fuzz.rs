@@ -21,9 +21,9 @@ use quorate_check::world::Limits;
 
 /// The size of an encoded breaker without its window and its leases, in bytes.
 const FIXED_BYTES: usize = 192;
-/// The outcomes of calls; failures are frequent.
+/// The outcomes to pick from. `Failed` occurs twice, so that the breaker opens often.
 const ENDS: [Ended; 5] = [Ended::Failed, Ended::Succeeded, Ended::Failed, Ended::Ignored, Ended::Cancelled];
-/// The largest size of one encoded number, in bytes. A lease has two.
+/// The largest size of one encoded number, in bytes. Each lease encodes two numbers.
 const NUMBER_BYTES: usize = 10;
 
 fuzz_targets!("breaker": OneBreaker; step, state, data, world);
@@ -34,12 +34,12 @@ pub struct OneBreaker {
     config: Config,
 }
 
-/// A request that needs a reply.
+/// Identifies a request, so that the fuzzer can match it with its reply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ticket {
     /// A request for admission.
     Call(RequestId),
-    /// The end of a token.
+    /// A request to finish this token.
     End(Token),
     /// A change of the mode.
     Mode,
@@ -135,7 +135,8 @@ fn arbitrary_config(u: &mut Unstructured<'_>) -> Drawn<Config> {
     Ok(config)
 }
 
-/// Requests a call, or the end of a token: outstanding, ended long ago, not issued yet, or never issued.
+/// Generates a request: mostly to admit a call or to finish a token, and occasionally to change the mode. The
+/// token may be outstanding, long finished, not issued yet, or made up.
 fn arbitrary_request(breaker: &Breaker, u: &mut Unstructured<'_>) -> Drawn<Request> {
     if u.ratio(2, 5)? {
         return Ok(Request::Acquire { id: RequestId(u.int_in_range(0..=3)?) });

@@ -1,7 +1,8 @@
-//! Ghost state of the breaker: which caller holds which token, and a simple reference model of the breaker.
+//! Ghost state for the breaker, which the checker keeps beside it: which caller holds which token, and a
+//! simple reference model that predicts the breaker's behaviour.
 //!
-//! If the breaker is correct, everything here except the callers' tokens follows from its state. So the ghost
-//! state adds no worlds.
+//! If the breaker is correct, everything here except the callers' tokens follows from the breaker's own
+//! state. So the ghost state does not enlarge the search.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use smallvec::SmallVec;
 pub struct Call {
     /// The token.
     pub token: Token,
-    /// While the token is outstanding, the lowest clock reading since it was issued. `None` once the token has
-    /// ended without its caller.
+    /// While the token is outstanding, the lowest clock reading since it was issued. `None` once the breaker
+    /// has invalidated it, for example because its lease expired.
     pub since: Option<Time>,
 }
 
@@ -56,13 +57,14 @@ pub enum Phase {
 pub struct History {
     /// The callers that hold a token, sorted by token. All other callers are idle.
     pub calls: SmallVec<[Call; 4]>,
-    /// The last token that a caller finished, to be finished a second time.
+    /// The last token that a caller finished. We keep it so that we can try to finish it a second time.
     pub last_finished: Option<Token>,
     /// The state that the breaker should be in.
     pub phase: Phase,
     /// The mode.
     pub mode: Mode,
-    /// The upper end of the last open time, unless the breaker has closed since.
+    /// The upper bound of the range for the last open time, which doubles with backoff. Reset to `None` when
+    /// the breaker closes.
     pub open_for: Option<Duration>,
     /// The clock reading in the last call of the breaker.
     pub last_reading: Time,
@@ -96,12 +98,13 @@ impl History {
         self.calls.iter().filter_map(|call| call.since.map(|since| (&call.token, since)))
     }
 
-    /// Whether a caller holds or held this token.
+    /// Whether a caller holds this token, or it is the one that was finished last.
     pub(super) fn knows(&self, token: &Token) -> bool {
         self.last_finished.as_ref() == Some(token) || self.calls.iter().any(|call| call.token == *token)
     }
 
-    /// The breaker is called at clock reading `now`.
+    /// Records that the breaker is called at clock reading `now`. If the clock has gone back, waits that
+    /// began later now count from `now`.
     pub(super) fn on_call(&mut self, now: Time) {
         self.last_reading = now;
         self.for_each_time(|since| *since = now.min(*since));
@@ -123,7 +126,8 @@ impl History {
         }
     }
 
-    /// The breaker opens. Returns the range of its open time.
+    /// Records that the breaker has opened. Returns the range in which its open time must lie, including any
+    /// backoff.
     pub(super) fn on_opened(&mut self, config: &Config) -> Delay {
         let Delay { min, max: first } = config.open_for;
         let max = self.open_for.map_or(first, |last| (last * 2).min(config.max_open_for.unwrap_or(first)));
@@ -132,7 +136,8 @@ impl History {
         Delay::between(Duration::from_nanos(u64::try_from(min).unwrap_or(u64::MAX)), max)
     }
 
-    /// A lease expired. Returns the start of the lease if the token was outstanding.
+    /// Marks a token as no longer outstanding, although its caller still holds it. Returns when its lease
+    /// began, or `None` if it was not outstanding.
     pub(super) fn on_lapsed(&mut self, token: &Token) -> Option<Time> {
         self.calls.iter_mut().find(|call| call.token == *token)?.since.take()
     }
@@ -145,14 +150,15 @@ impl History {
         call.since
     }
 
-    /// A new state begins, which ends all outstanding tokens.
+    /// Moves the reference model to `phase`. Every transition invalidates all outstanding tokens.
     pub(super) fn enter(&mut self, phase: Phase) {
         self.open_for = self.open_for.filter(|_| !matches!(phase, Phase::Closed(_)));
         self.phase = phase;
         self.calls.iter_mut().for_each(|call| call.since = None);
     }
 
-    /// Whether a lease or the open time is over by the last reading, although the breaker should have ended it.
+    /// Whether the breaker has missed a deadline: a lease or the open time had run out by its last clock
+    /// reading, but is still in effect.
     pub(super) fn is_overdue(&self, config: &Config) -> bool {
         let over = match self.phase {
             Phase::Open { since, wait } => self.last_reading >= since.after(wait),
@@ -197,7 +203,8 @@ impl History {
                 {
                     return Some(Verdict::Opens(at));
                 }
-                // Any number of the remaining probes may fail, or be slow.
+                // The round closes the breaker only if it cannot fail any more, however many of the remaining
+                // probes fail or are slow.
                 let can_fail = (1..=probes.saturating_sub(*successes + *failures)).any(|more| {
                     reached(config.probe_threshold.into(), *failures + more, probes)
                         || too_slow(*slow_probes + more, probes)

@@ -16,8 +16,8 @@ pub const DECIDES: &str = "a half-open breaker eventually opens or closes";
 pub(super) const CALLERS: usize = 3;
 
 impl Liveness<Self> for BreakerSpec {
-    /// All claims. They also count as met where every caller holds a token and never finishes it, because then no
-    /// caller is left to call.
+    /// The liveness properties. Each also counts as met once every caller holds a token that it never
+    /// finishes. The breaker changes state only when it is called, and nobody is left to call it then.
     fn leads_to(&self) -> Vec<LeadsTo<Self>> {
         vec![
             LeadsTo {
@@ -35,7 +35,8 @@ impl Liveness<Self> for BreakerSpec {
         ]
     }
 
-    /// Clocks advance, and a call that is possible again and again eventually happens.
+    /// We assume that the clock advances, and that a caller who can request admission again and again
+    /// eventually does (strong fairness).
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Request(_, Request::Acquire { .. }, _) => Fairness::Strong,
@@ -44,7 +45,8 @@ impl Liveness<Self> for BreakerSpec {
     }
 }
 
-/// Only the clock and new calls may go on for ever; tokens need not be finished.
+/// The actions that a run may repeat for ever: clock ticks forward, and new calls. The properties must hold
+/// even if no token is ever finished.
 const fn ticks_and_acquires(action: &ActionOf<BreakerSpec>) -> bool {
     matches!(action, Action::Tick(_, 1..) | Action::Request(_, Request::Acquire { .. }, _))
 }

@@ -1,5 +1,5 @@
-//! The safety properties of the breaker: what its documentation promises, and mistakes that other breakers
-//! made.
+//! The safety properties of the breaker. They cover what its documentation promises, and bugs that other
+//! breakers have had.
 
 use std::mem::discriminant;
 use std::time::Duration;
@@ -24,24 +24,26 @@ pub const PROBE_CAP: &str = "never more probes in flight than the cap";
 /// The breaker opens when the window holds enough outcomes and its failure rate reaches the threshold, and only
 /// then.
 pub const OPENS: &str = "the breaker opens exactly when the failure rate reaches the threshold";
-/// A half-open round ends as soon as its outcomes decide it, with the right result.
+/// A half-open round reopens or closes the breaker as soon as the remaining probes cannot change the result,
+/// and no earlier.
 pub const ROUND_OUTCOME: &str = "a half-open round ends exactly as the outcomes of its probes require";
-/// The end of a token that is not outstanding changes nothing, and neither does a refused call.
+/// Neither finishing a token that is not outstanding nor a refused call changes the breaker.
 pub const WITHOUT_EFFECT: &str = "a refused request changes nothing";
-/// No token ends twice.
+/// No token is finished or expires twice, and no token that a caller knows is issued again.
 pub const ENDS_ONCE: &str = "every token ends once";
 /// The breaker's outstanding tokens are exactly those that callers hold.
 pub const OUTSTANDING_TOKENS: &str = "the outstanding tokens are exactly those that callers hold";
-/// The reason of a refusal fits the state of the breaker.
+/// A call is refused only if the reference model would refuse it, and for the same reason.
 pub const REJECTION_REASON: &str = "a call is refused only for the reason that the state gives";
-/// Whatever the callers do, a call is admitted after a lease and the longest wait.
+/// Whatever the callers do, a call is admitted once a lease and the longest open time have passed, unless an
+/// operator has forced the breaker open.
 pub const NEVER_STUCK: &str = "after a lease and the longest wait a call is admitted";
 /// A clock reading below the last one causes no transition and expires no lease.
 pub const CLOCK_BACK: &str = "a clock that goes back changes nothing";
-/// Open times and leases end at the first reading that is their length past the lowest reading since they
-/// began. A refusal reports the rest of that time.
+/// An open time or a lease ends at the first clock reading at which its length has passed, measured from the
+/// lowest reading since it began. A refusal reports exactly the remaining time.
 pub const WAITS: &str = "open times and leases end when they are due";
-/// Each request gets one reply, after the notices of changes that were due.
+/// Each request gets exactly one reply, which follows the notices about expired leases and open times.
 pub const ANSWERED: &str = "every request is answered once";
 /// [`Breaker::check`] finds no violated invariant.
 pub const INVARIANTS: &str = "a node's own invariants";
@@ -92,7 +94,8 @@ pub(super) fn all(spec: &BreakerSpec) -> Vec<Property<BreakerSpec>> {
             world.machines().any(|breaker| breaker.in_flight() == breaker.config().max_in_flight as usize)
         }));
     }
-    // An expired probe that leaves the round undecided, instead of reopening.
+    // If one failed probe does not decide the round, the search must reach a round that continues after a
+    // probe's lease has expired. Otherwise it only has to reach the expiry.
     if config.probes > 1 && !config.probe_threshold.is_reached_by(1, config.probes) {
         all.push(Property::sometimes("a half-open round continues after a lease expired", |world| {
             is_in_state(world, State::HalfOpen) && holds_lapsed(world)
@@ -112,7 +115,7 @@ fn is_in_state(world: &World<BreakerSpec>, state: State) -> bool {
     world.machines().any(|breaker| breaker.state() == state)
 }
 
-/// Whether a caller holds a token of the current generation that has expired.
+/// Whether a caller holds a token of the current generation whose lease has expired.
 fn holds_lapsed(world: &World<BreakerSpec>) -> bool {
     world.machines().any(|breaker| {
         let present = |token: &Token| token.generation() == breaker.generation();
@@ -120,7 +123,7 @@ fn holds_lapsed(world: &World<BreakerSpec>) -> bool {
     })
 }
 
-/// Whether finishing some outstanding token with this outcome causes such a transition.
+/// Whether finishing some outstanding token with `outcome` would cause a transition that satisfies `leads`.
 fn some_finish_causes(world: &World<BreakerSpec>, outcome: Outcome, leads: fn(Change) -> bool) -> bool {
     let now = world.history().last_reading;
     world.machines().any(|breaker| {
@@ -152,8 +155,9 @@ fn no_permit_is_missing(world: &World<BreakerSpec>) -> bool {
     })
 }
 
-/// The worst case: no held token is ever finished, the next caller does not finish either, and the longest wait
-/// is drawn. After a lease and that wait, a call must be admitted.
+/// Checks `NEVER_STUCK` on a copy of the breaker, in the worst case: no held token is ever finished, one more
+/// caller arrives and never finishes either, and the jitter picks the longest open time. After a lease and
+/// that open time, a call must be admitted.
 fn is_not_stuck(world: &World<BreakerSpec>) -> bool {
     world.nodes().iter().all(|node| {
         let (mut breaker, config) = (node.machine.clone(), *node.machine.config());
@@ -164,8 +168,8 @@ fn is_not_stuck(world: &World<BreakerSpec>) -> bool {
     })
 }
 
-/// Processes one event: updates the reference model by the breaker's notices, and names the property that they
-/// violate.
+/// Checks one step of the breaker: follows its notices in the reference model, and returns the name of the
+/// first property that they violate.
 pub(super) fn observe(
     spec: &BreakerSpec,
     seen: &Observation<'_, BreakerSpec>,
@@ -202,22 +206,23 @@ pub(super) fn observe(
     check_reasons(seen, history)
 }
 
-/// The canonical form moves the next serial past all known tokens. So only a trial before it shows a token that would be issued twice.
+/// Checks that the next token would not be one that a caller already knows. We must try that now, on a copy:
+/// the canonical form resets the next serial to one above all known tokens, which would hide such a bug.
 fn check_next_token(history: &History, breaker: &Breaker, now: Time) -> Result<(), &'static str> {
     let next = breaker.clone().acquire(now, |_| 0);
     ensure(!next.is_ok_and(|token| history.knows(&token)), ENDS_ONCE)
 }
 
-/// The notices of one step, checked in their order.
+/// Checks the notices of one step against the reference model, in the order in which they were emitted.
 struct NoticeCheck<'a> {
     config: &'a Config,
     now: Time,
     /// Whether the clock reads less than in the last call.
     clock_went_back: bool,
     history: &'a mut History,
-    /// The transition that must be notified next.
+    /// The transition that the reference model expects, which the very next notice must report.
     verdict: Option<Verdict>,
-    /// The open time that was drawn in this step, and its range.
+    /// If the breaker opened in this step, the open time that it picked and the permitted range.
     wait: Option<(Duration, Delay)>,
     answered: bool,
     /// The current generation.
@@ -248,8 +253,9 @@ impl NoticeCheck<'_> {
             (Notice::Finished { token, outcome }, Request::Finish { token: asked, outcome: end })
                 if token == asked && outcome == end =>
             {
-                // A token of the current generation that is not outstanding has ended before. One of another
-                // generation came late.
+                // If the breaker accepts a token that is not outstanding, decide which property that
+                // violates. A token of the current generation has now been finished twice. One from an
+                // earlier generation is late, and should have had no effect.
                 let present = token.generation() == self.generation;
                 let since = self.history.on_finished(token).ok_or(if present {
                     ENDS_ONCE
@@ -302,14 +308,15 @@ impl NoticeCheck<'_> {
                 ensure(self.now >= since.after(wait), WAITS)?;
                 self.history.enter(Phase::HalfOpen { successes: 0, failures: 0, slow: 0 });
             }
-            // Only an outcome opens or closes the breaker. Before the reply, there was only a clock reading.
+            // The breaker opened or closed although no outcome called for it. If it has not answered the
+            // request yet, it has only read the clock, so blame the clock going back.
             (_, None) if self.clock_went_back && !self.answered => return Err(CLOCK_BACK),
             _ => return Err(self.exit_property()),
         }
         Ok(())
     }
 
-    /// The property that governs when the current state ends.
+    /// The property to blame if the breaker leaves its current state at the wrong time.
     const fn exit_property(&self) -> &'static str {
         match self.history.phase {
             Phase::HalfOpen { .. } => ROUND_OUTCOME,
@@ -328,13 +335,14 @@ fn is_refusal(output: &Output<quorate::machine::Never, Notice>) -> bool {
     matches!(output, Output::Notify(Notice::FinishRefused { .. } | Notice::Refused { .. }))
 }
 
-/// The breaker after it has only read the clock. `wait` is the open time to draw if it opens.
+/// What the breaker should look like if it has only processed the passing of time. If it opened in this step,
+/// `wait` is the open time that it picked, with its range.
 fn after_poll(before: &Breaker, now: Time, wait: Option<(Duration, Delay)>) -> Breaker {
     let mut breaker = before.clone();
     let (wait, range) = wait.unwrap_or_default();
     let drawn = wait.saturating_sub(range.min).as_nanos();
     let span = range.max.saturating_sub(range.min).as_nanos().max(1);
-    // The step of the range that yields the drawn wait.
+    // Work out which random choice makes the copy pick the same open time as the real breaker.
     let step = |steps: u32| (drawn * u128::from(steps.saturating_sub(1))).div_ceil(span);
     while breaker.poll(now, |steps| u32::try_from(step(steps)).unwrap_or(u32::MAX)).is_some() {}
     breaker
@@ -367,7 +375,8 @@ fn check_reasons(seen: &Observation<'_, BreakerSpec>, history: &mut History) -> 
                     false => FinishError::Late,
                 };
                 ensure(*reason == expected, WITHOUT_EFFECT)?;
-                // The caller that came late is idle now.
+                // The caller has tried to finish its stale token, so it holds no token now and may call
+                // again.
                 history.on_finished(token);
             }
             _ => {}
@@ -376,7 +385,7 @@ fn check_reasons(seen: &Observation<'_, BreakerSpec>, history: &mut History) -> 
     Ok(())
 }
 
-/// The reason to reject a call now, if there is one.
+/// The refusal that the reference model expects for a call now, or `None` if the call should be admitted.
 fn expected_rejection(history: &History, config: &Config) -> Option<Refusal> {
     let oldest = history.outstanding().map(|(_, since)| since).min();
     let age = oldest.map_or(Duration::ZERO, |oldest| history.last_reading.since(oldest));

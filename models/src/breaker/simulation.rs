@@ -50,14 +50,14 @@ impl BreakerSpec {
 }
 
 impl Simulated for BreakerSpec {
-    /// It also paces the probes, which must not be slow calls.
+    /// The simulator also paces its recovery probes by this time. So keep it within the lease and the
+    /// slow-call threshold, or healthy calls would count as failed or slow.
     fn detection_time(&self) -> Duration {
         self.config.open_for.min.min(self.config.slow.map_or(self.config.lease, |slow| slow.after))
     }
 
-    /// A breaker has no peers and loses everything in a crash, tokens included, so a restart equals a new
-    /// breaker. It receives no messages: a paused process only sees the clock jump. So these faults are off.
-    /// Its clock may do anything.
+    /// Only the clock has faults, and it may do anything. The other faults would add nothing: a breaker has
+    /// no peers, a restarted one equals a new one, and a pause looks like a jump of the clock.
     fn fault_model(&self) -> FaultModel {
         FaultModel { down_max: 0, paused_max: 0, network: false, clock_back: true, ..FaultModel::default() }
     }
@@ -91,7 +91,8 @@ impl Simulated for BreakerSpec {
         Some((id, request))
     }
 
-    /// Replaces a token that no caller holds by one that is held.
+    /// Adapts a recorded request to the current state: if no caller holds the token that it finishes,
+    /// substitutes one that is held, preferably an outstanding one.
     fn request_like(&self, world: &World<Self>, request: &Request) -> Request {
         let history = world.history();
         match request {
@@ -122,7 +123,8 @@ impl Simulated for BreakerSpec {
         match timer {}
     }
 
-    /// The service is healthy: callers finish their tokens with a success, then a new call begins.
+    /// The next request of the recovery phase, in which the service is healthy: restores the normal mode,
+    /// finishes the held tokens with a success, and then starts a new call.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request)> {
         let request = match world.history().calls.first() {
             _ if world.history().mode != Mode::Normal => Request::SetMode(Mode::Normal),
@@ -138,8 +140,8 @@ impl Simulated for BreakerSpec {
             && world.machines().all(|breaker| breaker.state() == State::Closed && breaker.in_flight() == 0)
     }
 
-    /// Time for an open breaker to half-open and complete its rounds. It may open once more if the window was
-    /// full of failures.
+    /// A generous bound on the time for an open breaker to half-open and pass a round. If its window was full
+    /// of failures, it may open once more first.
     fn heals_within(&self) -> Duration {
         (Self::longest_wait(&self.config) + self.config.lease) * 8 + self.detection_time() * 200
     }

@@ -1,4 +1,5 @@
-//! The breaker in a world: its callers, its clock, its canonical form.
+//! The checker's specification of the breaker: what its callers and its clock can do, and how states are made
+//! canonical.
 
 use std::time::Duration;
 
@@ -86,9 +87,9 @@ impl Spec for BreakerSpec {
         Ok(())
     }
 
-    /// The requests: a call by one of the idle callers; every outcome for every held token; a second end of the
-    /// last finished token; and the end of a token that was never issued. Only a copy of the breaker that
-    /// continued from this state could know that token.
+    /// Offers these requests: a call by an idle caller, every outcome for every held token, finishing the
+    /// last finished token again, and finishing a token that was never issued. For the last, we take the
+    /// token that a copy of the breaker would issue next.
     fn requests(&self, world: &World<Self>, node: NodeId, requests: &mut Vec<Request>) {
         let Some(node) = world.node(node) else { return };
         let history = world.history();
@@ -203,8 +204,8 @@ impl Rendering<Self> for BreakerSpec {
 }
 
 impl BreakerSpec {
-    /// Converts `now` so that `read` becomes the canonical present. Limits the distance to what makes a
-    /// difference.
+    /// Shifts `now` as if the breaker's last clock reading `read` were `CANONICAL_NOW`. The distance is
+    /// capped where a larger one would make no difference (see the header of `breaker.rs`).
     fn clamp_clock(&self, now: Time, read: Time) -> Time {
         let (lease, wait) = (self.config.lease, Self::longest_wait(&self.config));
         let wait = wait.max(self.config.max_age.unwrap_or_default());

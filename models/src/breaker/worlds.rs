@@ -1,5 +1,5 @@
-//! The worlds of the breaker. Each configuration is explored completely, without budgets for calls or clock
-//! steps.
+//! The worlds of the breaker. Each is one small configuration, which is explored completely, with no limit on
+//! the number of calls or clock steps.
 
 use quorate::resilience::breaker::{Config, Ratio, SlowCalls};
 use quorate::time::Delay;
@@ -43,17 +43,21 @@ fn ratio(numerator: u32, denominator: u32) -> Ratio {
     Ratio::new(numerator, denominator).unwrap_or(Ratio::HALF)
 }
 
-/// For how long the breaker stays open, at least and at most, and the lease, in nanoseconds.
+/// Sets the range of the open time (`min` to `max`) and the length of a lease, all in nanoseconds.
 fn times(config: &mut Config, min: u64, max: u64, lease: u64) {
     config.open_for = Delay::between(nanos(min), nanos(max));
     config.lease = nanos(lease);
 }
 
+/// The basic cycle of closed, open and half-open. Only one probe may run at a time, so the other callers
+/// compete for that slot, and hold tokens from earlier generations.
 fn one_probe(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 4, 4, 5), ..BreakerSpec::new() }
         .configured(|config| times(config, 1, by_level(level, 1, 2, 2), by_level(level, 2, 2, 3)))
 }
 
+/// Two probes run concurrently, and one failure does not decide the round. So a round must survive a probe
+/// that fails or whose lease expires.
 fn two_probes(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 4, 4, 5), ..BreakerSpec::new() }.configured(|config| {
         config.window = by_level(level, 2, 3, 4);
@@ -63,6 +67,8 @@ fn two_probes(level: Level) -> BreakerSpec {
     })
 }
 
+/// A half-open round needs more probes than may be in flight, so slots are reused within a round, and the
+/// round can be decided early.
 fn round(level: Level) -> BreakerSpec {
     BreakerSpec::new().configured(|config| {
         (config.window, config.min_calls) = (1, 1);
@@ -72,6 +78,8 @@ fn round(level: Level) -> BreakerSpec {
     })
 }
 
+/// Leases outlast the open time, so a call from before the breaker opened can still be within its lease when
+/// the probes start. It must not count as a probe.
 fn long_lease(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 3, 4, 4), ..BreakerSpec::new() }.configured(|config| {
         config.max_in_flight = by_level(level, 2, 2, 3);
@@ -79,6 +87,8 @@ fn long_lease(level: Level) -> BreakerSpec {
     })
 }
 
+/// The opposite of `long_lease`: the open time is longer than a lease, and jitter picks it from a wider
+/// range. The breaker must stay open for exactly the time that it picked.
 fn long_wait(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 3, 4, 4), ..BreakerSpec::new() }.configured(|config| {
         config.max_in_flight = 2;
@@ -86,6 +96,8 @@ fn long_wait(level: Level) -> BreakerSpec {
     })
 }
 
+/// A larger window and a threshold of two thirds, to check that old outcomes slide out and that the failure
+/// rate is compared exactly. Few callers keep the search small.
 pub(crate) fn window(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 2, 2, 3), ..BreakerSpec::new() }.configured(|config| {
         (config.window, config.min_calls) = (by_level(level, 6, 8, 10), by_level(level, 4, 5, 6));
@@ -96,6 +108,8 @@ pub(crate) fn window(level: Level) -> BreakerSpec {
     })
 }
 
+/// Twice as many callers as `max_in_flight`, so the breaker is often full while outcomes fill a window of
+/// four.
 fn two_places(level: Level) -> BreakerSpec {
     BreakerSpec::new().configured(|config| {
         (config.window, config.max_in_flight, config.probes_in_flight) = (4, 2, 2);
@@ -103,6 +117,7 @@ fn two_places(level: Level) -> BreakerSpec {
     })
 }
 
+/// Outcomes leave the window by age, and slow calls can open the breaker even if they succeed.
 fn slow(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 2, 3, 4), ..BreakerSpec::new() }.configured(|config| {
         (config.window, config.max_in_flight) = (by_level(level, 2, 3, 4), 2);
@@ -112,6 +127,7 @@ fn slow(level: Level) -> BreakerSpec {
     })
 }
 
+/// An operator switches between all modes at any moment, and the open time doubles after a failed round.
 fn modes(level: Level) -> BreakerSpec {
     BreakerSpec { callers: by_level(level, 2, 3, 4), modes: true, ..BreakerSpec::new() }.configured(
         |config| {
@@ -122,6 +138,8 @@ fn modes(level: Level) -> BreakerSpec {
     )
 }
 
+/// The liveness world: the breaker must leave the open and half-open states even if callers never report an
+/// outcome.
 fn settles(level: Level) -> BreakerSpec {
     BreakerSpec { callers: liveness::CALLERS, ..BreakerSpec::new() }.configured(|config| {
         (config.window, config.max_in_flight) = (2, 2);

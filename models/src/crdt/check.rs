@@ -124,7 +124,8 @@ impl<O: Debug> Debug for Edit<O> {
     }
 }
 
-/// What readers see. The search asks for many views and prints few, so the text is made only for printing.
+/// What readers see. The search computes many views but prints few, so we keep the store and format it only
+/// on demand.
 #[derive(PartialEq)]
 struct View<S>(S);
 
@@ -132,7 +133,7 @@ impl<S: Plain + Debug> Debug for View<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match serde_json::to_string(&self.0.plain()) {
             Ok(json) => f.write_str(&json),
-            // JSON has no maps with structured keys.
+            // JSON cannot represent a map with structured keys, so fall back to `Debug`.
             Err(_) => self.0.fmt(f),
         }
     }
@@ -162,7 +163,8 @@ where
         replica.set_wall_time(origin.time / 2 * 1000);
         let delta = state.apply_all(&mut replica, edit.ops.clone()).ok().filter(|delta| !delta.is_empty())?;
         edit.had_effect.store(true, Ordering::Relaxed);
-        // A delta that does not decode is lost, so the states differ.
+        // If the delta does not survive encoding and decoding, return an empty one. The check then fails
+        // because the delta does not reproduce the change.
         Some(transcode(&delta).unwrap_or_default())
     }
 

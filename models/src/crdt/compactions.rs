@@ -1,4 +1,5 @@
-//! All histories of a list with long trails of tombstones, which is then compacted while two replicas change it.
+//! Checks that compacting a list never changes its order. The histories build long chains of tombstones. We
+//! then compact each resulting list while the collecting replica and one other replica change it.
 
 use quorate::crdt::{Crdt, Delta, List, ListOp};
 use quorate_check::crdt::{Origin, Replicated, Visible};
@@ -7,7 +8,8 @@ use super::types::replica_of;
 
 type Numbers = Crdt<List<u64>>;
 
-/// So many tombstones in a row are worth a bridge.
+/// The length of each chain of tombstones. It exceeds `MAX_PASSIVE` in `list/garbage.rs`, so a compaction
+/// replaces the chain by a bridge.
 const TRAIL: usize = 18;
 
 const AUTHOR: Origin = Origin { replica: 0, own: 0, time: 0 };
@@ -15,9 +17,10 @@ const COLLECTOR: Origin = Origin { replica: 9, own: 0, time: 0 };
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Edit {
-    /// Inserts an item at an index, after tombstones as a queue leaves them.
+    /// Leaves one new item at this index, behind a chain of tombstones like the one that a queue produces.
     Forwards(usize),
-    /// Inserts an item before tombstones, as moves to the top leave them.
+    /// Leaves one new item at this index, in front of a chain of tombstones like the one that repeated moves
+    /// to the top produce.
     Backwards(usize),
     Remove(usize),
 }
@@ -34,20 +37,24 @@ impl Edit {
     }
 }
 
-/// Takes the state after each history as stable. The oracle is a twin that does not collect.
+/// Treats the state after each history as stable, and collects it. The result must read the same as a copy
+/// that was not collected.
 pub(super) struct Compactions;
 
 pub(super) const fn list_compactions() -> Compactions {
     Compactions
 }
 
-/// Whether a collection after the unstable change `load` alters the order, together with one of the concurrent `insertions`.
-/// Without a load, it builds no bridges.
+/// Whether collecting `stable` changes the order of the list, once any one of the concurrent `insertions` has
+/// arrived.
+///
+/// If `load` is set, the collecting replica first applies it as a change that is not stable yet, and then
+/// compacts. Otherwise it runs a plain collection, which builds no bridges.
 fn misplaces(stable: &Numbers, load: Option<ListOp<u64>>, insertions: &[Delta<List<u64>>]) -> bool {
     let mut collector = replica_of(stable, COLLECTOR);
     let compacts = load.is_some();
     let mut twin = stable.clone();
-    // A short list refuses the removal, and is compacted at rest.
+    // The removal is refused if the list is too short. We then simply compact a list with no unstable change.
     let _ = twin.apply_all(&mut collector, load);
     let mut collected = twin.clone();
     let result = if compacts {
@@ -69,7 +76,8 @@ impl Replicated for Compactions {
     type State = Numbers;
     type Op = Edit;
     type Delta = Delta<List<u64>>;
-    /// Whether an item is misplaced: without bridges, after an unstable removal, and after an unstable insertion.
+    /// Whether an item ends up misplaced in each of three cases: a plain collection, a compaction after an
+    /// unstable removal, and one after an unstable insertion.
     type View = [bool; 3];
 
     fn ops(&self) -> Vec<Edit> {

@@ -21,7 +21,7 @@ use quorate_check::world::Limits;
 pub use board::edits;
 pub use replicas::cluster;
 
-/// From this first byte on, [`documents`] decodes packed deltas.
+/// If the first byte of the input is at least this, [`documents`] decodes packed deltas.
 const FIRST_PACKED: u8 = 192;
 
 /// The fuzz targets of this module.
@@ -95,7 +95,8 @@ pub fn documents(bytes: &[u8]) -> Outcome {
     }
 }
 
-/// A run that is long enough to be packed, some edits of it, and a compaction.
+/// Generates a packed delta that contains a run of items long enough for packing, some edits to it, and a
+/// compaction.
 fn packed_lists(u: &mut Unstructured<'_>) -> Drawn<Delta<Lists>> {
     let mut replica = Replica::new(NodeId(1), Epoch(1));
     let mut state = Crdt::<Lists>::default();
@@ -108,7 +109,8 @@ fn packed_lists(u: &mut Unstructured<'_>) -> Drawn<Delta<Lists>> {
     Ok(group.packed())
 }
 
-/// Whether each list shows an inserted item at its index, however damaged its tree is.
+/// Whether an item that is inserted into each list appears at the requested index. That must hold for any
+/// list that decodes, however corrupt its tree is.
 fn accepts_insertions(mut state: Crdt<Lists>) -> bool {
     let mut replica = Replica::new(NodeId(9), Epoch(9));
     let read =
@@ -149,7 +151,8 @@ fn spec(u: &mut Unstructured<'_>) -> Drawn<CrdtSpec> {
         (u.int_in_range(1..=3)?, u.int_in_range(1..=4)?, u.int_in_range(1..=4)?);
     let collects = u.arbitrary()?;
     let retires: bool = u.arbitrary()?;
-    // With retirements, a past stands for the backup of a sole member.
+    // Add earlier epochs only without retirements. With them, `CrdtSpec` uses `past` to set up a different
+    // scenario: the backup of a sole member.
     let spec = if entries % 2 == 0 && !retires { spec.with_long_past() } else { spec };
     Ok(CrdtSpec { retires, ..spec }.configured(|config| {
         if collects {

@@ -1,4 +1,6 @@
-//! All histories of a list: its order against an oracle that sorts paths, and that concurrent runs do not interleave.
+//! History checks for lists. They check the order against an oracle that sorts items by their paths in the
+//! Fugue tree, that concurrent runs of insertions do not interleave, and that garbage collection never
+//! misplaces an item.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +40,8 @@ pub(super) const fn list_map() -> Edits {
     Edits(&[Edit::Insert(0), Edit::Insert(1), Edit::RemoveList])
 }
 
-/// A list compares its entries, but not the index that orders them. That index must not depend on the order of arrival either.
+/// A state whose equality includes the visible order. `List` compares only its entries, not the index that
+/// orders them, and that index must not depend on the order of arrival either.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shown(Crdt<Lists>);
 
@@ -104,7 +107,8 @@ impl Replicated for Edits {
     }
 }
 
-/// One step down the tree: the side, and the change that made the child.
+/// One edge of a path in the Fugue tree: the side of the child, then the replica and the number of the change
+/// that created it.
 type Step = (Side, u64, usize);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +118,7 @@ enum Side {
     Right,
 }
 
-/// An item at a position, which is its whole path from the root.
+/// An item at one position, which is identified by its whole path from the root of the tree.
 struct Spot {
     item: u8,
     moves: usize,
@@ -122,7 +126,8 @@ struct Spot {
 }
 
 impl Spot {
-    /// Sorts the positions in the order of the list.
+    /// A key that sorts positions in list order. The final `Here` puts a node after its left children and
+    /// before its right ones.
     fn key(&self) -> Vec<Step> {
         [&self.path[..], &[(Side::Here, 0, 0)]].concat()
     }
@@ -133,7 +138,8 @@ enum Effect {
     Remove(Vec<u8>),
 }
 
-/// What a change does to the list that its replica saw. `places` are all positions that it saw, also of removed items.
+/// The oracle's effect of `change`. `list` is the list that the change's replica saw, and `places` are all
+/// the positions that it knew, including tombstones.
 fn effect(change: &Change<'_, Edit>, list: &[&Spot], places: &[&Spot]) -> Option<Effect> {
     let place = |index: usize, item, moves| {
         let previous = index.checked_sub(1).and_then(|at| list.get(at));
@@ -159,7 +165,8 @@ fn effect(change: &Change<'_, Edit>, list: &[&Spot], places: &[&Spot]) -> Option
     })
 }
 
-/// The items that nothing removes, each after its longest chain of moves, in the order of their paths.
+/// The list that results from `effects`: the items that were not removed, sorted by path. A moved item is at
+/// the position from its longest chain of moves.
 fn sorted<'a>(effects: impl Iterator<Item = &'a (Change<'a, Edit>, Effect)>) -> Vec<&'a Spot> {
     let (mut spots, mut removed) = (Vec::new(), Vec::<u8>::new());
     for (change, effect) in effects {
@@ -175,7 +182,8 @@ fn sorted<'a>(effects: impl Iterator<Item = &'a (Change<'a, Edit>, Effect)>) -> 
     list
 }
 
-/// A run is what a replica inserts side by side while it receives nothing.
+/// Edits that build *runs*: sequences of adjacent items that one replica inserts without receiving anything
+/// in between, as when typing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Typing {
     Begin(usize),
@@ -183,18 +191,19 @@ pub(super) enum Typing {
     Prepend,
 }
 
-/// The run of an item.
+/// The value of each item, which records the run that the item belongs to.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Run {
     id: u64,
     replica: u64,
-    /// The runs of which the replica had an item, as bits.
+    /// A bit set of the runs that the replica had seen any item of when it began this run.
     saw: u64,
     /// The length of the list after this insertion.
     len: usize,
 }
 
-/// Needs no oracle of the order: any list is right in which concurrent runs are apart.
+/// Checks that concurrent runs of insertions never interleave. Any order that keeps them apart passes, so
+/// this check does not depend on the oracle above.
 pub(super) struct Runs;
 
 pub(super) const fn list_runs() -> Runs {
@@ -205,7 +214,8 @@ impl Replicated for Runs {
     type State = Crdt<List<Run>>;
     type Op = Typing;
     type Delta = Delta<List<Run>>;
-    /// A run with an item of a concurrent run inside it, and that run.
+    /// `Some((outer, inner))` if an item of the run `inner` lies inside the concurrent run `outer`, which is
+    /// a violation.
     type View = Option<(u64, u64)>;
 
     fn ops(&self) -> Vec<Typing> {
@@ -249,14 +259,15 @@ impl Replicated for Runs {
     }
 }
 
-/// Takes the state after each history as stable, and collects it, while another replica inserts at any index.
+/// Checks garbage collection: treats the state after each history as stable, and collects it while another
+/// replica concurrently inserts at any index.
 pub(super) struct Collections(Edits);
 
 pub(super) const fn list_collections() -> Collections {
     Collections(list())
 }
 
-/// Whether a collection of `stable` changes the order of a concurrent insertion. Leaves `stable` collected.
+/// Collects `stable` in place, and returns whether that would misplace an item that is inserted concurrently.
 fn misplaces(stable: &mut Crdt<Lists>) -> bool {
     let before = stable.clone();
     let Ok(collection) = stable.collect(&mut replica_of(&before, COLLECTOR), before.seen()) else {
@@ -265,7 +276,8 @@ fn misplaces(stable: &mut Crdt<Lists>) -> bool {
     moves_an_insertion(&before, false, |author| _ = author.join(&collection))
 }
 
-/// Whether `collect` changes the order of an insertion into `stable`.
+/// Inserts an item into a copy of `stable` at each index in turn, and then calls `collect` on the copy.
+/// Returns whether that ever changes the visible order.
 fn moves_an_insertion(
     stable: &Crdt<Lists>,
     has_older_collectors: bool,
@@ -290,7 +302,8 @@ impl Replicated for Collections {
     type State = Shown;
     type Op = Edit;
     type Delta = Delta<Lists>;
-    /// Whether each of three collections misplaces an item, and whether the collection of an older release does.
+    /// Whether each of three successive collections misplaces an item, and whether a collection by an older
+    /// release does.
     type View = ([bool; 3], bool);
 
     fn ops(&self) -> Vec<Edit> {
@@ -308,7 +321,8 @@ impl Replicated for Collections {
     fn view(&self, Shown(state): &Shown) -> Self::View {
         let mut stable = state.clone();
         let each = [(); 3].map(|()| misplaces(&mut stable));
-        // An older release removes at once what these collections have removed together.
+        // An older release removes in one step what these three collections have removed together. Simulate
+        // that by merging their result.
         (each, moves_an_insertion(state, true, |author| _ = author.merge(&stable)))
     }
 

@@ -1,4 +1,7 @@
-//! The past of a world, and the properties.
+//! The properties of anti-entropy, and the ghost state that they need.
+//!
+//! The main oracle is the *twin*: an imaginary replica that gets the same operations as a real one, but never
+//! collects tombstones or prunes epochs. We rebuild it on demand from the deltas in `History`.
 
 use std::collections::BTreeMap;
 
@@ -15,45 +18,60 @@ use quorate_check::liveness::{Fairness, LeadsTo};
 use quorate_check::spec::{Event, Liveness, Observation, Property, Spec, ensure};
 use quorate_check::world::{Action, ActionOf, World};
 
-/// A state is a function of the events that the replica has: neither their order nor the way in which they came matters.
+/// A replica's state equals the join of the changes whose events it has. Neither their order nor their route
+/// (delta, patch or recovery) matters.
 pub const STATE_OF_EVENTS: &str = "a state is what its events produce";
 /// No dot is used twice, across crashes, lost disks and backups.
 pub const DOTS_UNIQUE: &str = "no two changes have the same dot";
-/// Checked where nothing is pruned, so that each replica still names all of its events.
+/// Causal delivery: if a replica has a change, it also has every change that the author had at that time.
+/// Checked only in worlds without garbage collection, where each replica still lists all of its events.
 const CAUSAL_ORDER: &str = "a replica has a change only with those that its author had";
-/// An application that joins what it is told has the state of its node, once all is durable.
+/// An application that joins the changes from its node's notices has the same state as the node, whenever no
+/// write is pending.
 pub const APPLICATION_INFORMED: &str = "an application can follow the state";
-/// Replicas converge, and then send nothing.
+/// Liveness: all replicas eventually have the same state, and know it, so they stop sending.
 pub const CONVERGES: &str = "replicas become equal, and then silent";
-/// The first and the last replica converge, although the tree between them is cut.
+/// Liveness: the first and the last replica converge, although the node between them in the relay tree is
+/// unreachable.
 pub const DETOUR: &str = "connected replicas become equal";
-/// The twin of a replica gets the same operations in the same causal order, and retains all tombstones and epochs.
+/// Garbage collection is invisible: readers see the same as in a replica that got the same operations in the
+/// same causal order, but kept all tombstones and epochs. After a retirement or a restore, `equals_twin`
+/// allows the documented exceptions.
 pub const TWIN: &str = "readers see the same as in a twin that never collects";
-/// Only a restored backup can lose changes, and never those of its present run.
+/// Pruning, or adopting another node's pruning, drops no change. The exception is a world in which a node was
+/// restored from a backup, and even there a replica keeps the changes of its current epoch.
 pub const NOTHING_LOST: &str = "pruning loses no change";
-/// Holds whatever is retired, restored and collected.
+/// Two replicas with equal digests have equal states, even after retirements, restores and collections.
+/// Otherwise they would stop syncing while they differ.
 pub const DIGESTS_DECIDE: &str = "replicas with equal digests have equal states";
-/// A replica that is behind repeats its request after each push. Only a timer may let the patch count as lost.
+/// Flow control: a replica that is behind repeats its request after each push, but gets the patch only once.
+/// It may be sent again only after the sync timer has declared it lost.
 pub const SENT_ONCE: &str = "a repeated request does not cause a second patch";
-/// With a bounded fan-out, a replica relies on the reports of others. Only a restored disk may have less than was reported.
+/// In a relay tree, a replica stops syncing on the strength of other nodes' reports. When it does, every
+/// member really has all its changes, unless a disk was restored from a backup.
 pub const REPORTS_TRUE: &str = "a silent replica has no change that a member lacks";
-/// Applications rely on answers and notices, and other replicas discard what a digest claims.
+/// After a crash, a node still has every change that it acknowledged, notified or listed in a digest.
+/// Applications rely on the first two, and other replicas collect garbage on the strength of the digest.
 const PROMISES: &str = "a recovered node has what it promised";
 
-/// All changes that were ever made, as a twin that never collects made them, and the copies that applications have.
+/// The ghost state: every change that was ever made, as a replica without garbage collection would have made
+/// it, and each application's copy of the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     changes: Vec<Delta<Store>>,
-    /// For the events of each change, those that its author had before.
+    /// Maps the events of each change to the events that its author had when it made the change.
     causes: BTreeMap<CausalContext, CausalContext>,
     copies: BTreeMap<NodeId, Crdt<Store>>,
-    /// The events of its own that a node had at each pruning.
+    /// For each pruning, the pruning node's own events at that time. With these we can restore the events
+    /// that a digest no longer lists.
     pruned: BTreeMap<(NodeId, Generation), CausalContext>,
-    /// The latest digest that a node has received from a peer, if it has replied with a patch.
+    /// For a node and a peer, the digest from the peer's last request, if the node has answered that request
+    /// with a patch.
     patched: BTreeMap<(NodeId, NodeId), Digest>,
     was_retired: bool,
     was_restored: bool,
-    /// Whether one of the two cases has happened in which a backup loses changes. Then replicas only have to converge.
+    /// Whether a restore from a backup has led to one of the documented losses: a pruning dropped events, or
+    /// reused a generation number. From then on, replicas only have to converge.
     has_lost: bool,
 }
 
@@ -78,7 +96,7 @@ impl History {
         state
     }
 
-    /// The events of a replica, the pruned ones included.
+    /// All events of the replica with this digest, including the ones that were pruned from it.
     fn events(&self, digest: &Digest) -> CausalContext {
         let mut events = digest.seen.clone();
         let pruned =
@@ -87,7 +105,8 @@ impl History {
         events
     }
 
-    /// Lets the twin of a replica with these events make a change.
+    /// Applies `op` to the twin of a replica that has `events`, and records the delta. Fails if the change
+    /// reuses a dot.
     pub(super) fn change(
         &mut self,
         events: &CausalContext,
@@ -103,7 +122,8 @@ impl History {
         Ok(change)
     }
 
-    /// Follows a step in which a replica has pruned, or has merged the state of one that had.
+    /// Checks a step in which a replica has pruned, or has adopted another node's pruning. Records a new
+    /// pruning in `pruned`, and checks that no event was lost.
     fn enter_generation(&mut self, seen: &Observation<'_, CrdtSpec>) -> Result<(), &'static str> {
         let (before, after) = (seen.before.digest(), seen.after.digest());
         let mut expected = self.events(&before);
@@ -114,7 +134,9 @@ impl History {
             let is_adopted = |(node, theirs)| {
                 before.generations.get(node) < Some(theirs) && after.generations.get(node) >= Some(theirs)
             };
-            // One step can join events of the node's earlier runs, and prune them.
+            // A node can receive events of its own earlier epochs and prune them in the same step. They are
+            // then missing from its digest although it did join them, so detect that case by replaying the
+            // join.
             let is_joined = digest.generations == before.generations
                 && changes.join_into(&mut seen.before.state().clone())
                 && digest.seen.difference(&after.seen).runs().iter().all(|run| run.actor.node == seen.node);
@@ -145,7 +167,9 @@ impl History {
         if !self.was_retired && !self.was_restored {
             return real == twin;
         }
-        // A returning replica's changes count as new towards what was collected: additions may survive, and resets meet sums.
+        // A retired or restored replica may bring changes that the collection did not wait for. So two
+        // differences from the twin are allowed: an addition may survive a removal whose tombstone is gone,
+        // and a counter reset may cancel all or none of a sum.
         let resets = spec.ops.iter().flatten().any(|op| *op == Op::Reset);
         self.has_lost
             || real.registers == twin.registers
@@ -210,7 +234,8 @@ fn all_have_collected(world: &World<CrdtSpec>) -> bool {
     is_silent(world) && world.machines().all(|replica| entries(replica.state()) < entries(&twin(replica)))
 }
 
-/// The sender and the message of a step, with the whole digest.
+/// If this step received a message, returns the sender and the message, with a short digest expanded to the
+/// whole one.
 fn received(seen: &Observation<'_, CrdtSpec>) -> Option<(NodeId, Message<Store>)> {
     let Event::Received { from, message } = seen.event else { return None };
     Some((from, in_older_form(message.clone())?))
@@ -228,7 +253,9 @@ pub(super) fn observe(
     let state = seen.after.state();
     let (actor, has_changed) = (seen.after.actor(), state != seen.before.state());
     match seen.event {
-        // These were lost with the record of their epoch. Nobody has received them, since that record comes first.
+        // The crash lost the record of the last epoch, so the node now reuses that epoch. Forget the changes
+        // made in it. No other node has seen them, because a change is sent only after that record is
+        // durable.
         Event::Recovered if actor.epoch > last_epoch(seen.node_after.disk()) => {
             history.changes.retain(|change| change.events().last(actor) == 0);
             history.causes.retain(|events, _| events.last(actor) == 0);
@@ -253,7 +280,7 @@ pub(super) fn observe(
     if spec.config.resend_after_intervals > 0 {
         count_patches(seen, history)?;
     }
-    // An unchanged state was checked when it changed.
+    // If the state has not changed, we have already checked it in an earlier step.
     if !has_changed && !matches!(seen.event, Event::Recovered) {
         Ok(())
     } else if spec.collects() {
@@ -265,9 +292,11 @@ pub(super) fn observe(
     }
 }
 
-/// Recovers the node as if it crashed right after a digest or an answer has left it. So no state needs to remember them.
+/// Checks `PROMISES` for each digest and acknowledgement that leaves the node in this step: recovers a copy
+/// from the disk as it is now, which must have everything that was claimed. Checking immediately saves us
+/// from storing the claims in the ghost state.
 fn check_claims(spec: &CrdtSpec, seen: &Observation<'_, CrdtSpec>) -> Result<(), &'static str> {
-    // Without pending records, each world compares the whole replica with its disk.
+    // If no write is pending, the checker already compares the whole replica with its disk.
     if !seen.node_after.ledger.has_pending() {
         return Ok(());
     }
@@ -285,7 +314,8 @@ fn check_claims(spec: &CrdtSpec, seen: &Observation<'_, CrdtSpec>) -> Result<(),
         let found = spec.recover(seen.node, seen.node_after.disk(), 0).map_err(|_| PROMISES)?.digest();
         let has_decisions = claim.decisions.iter().all(|(node, it)| found.decisions.get(node) >= Some(it));
         let has_prunings = claim.generations.iter().all(|(node, it)| found.generations.get(node) >= Some(it));
-        // A later pruning forgets events.
+        // If the disk has a later pruning than the claim, it may rightly have forgotten some of the claimed
+        // events.
         let has_events = found.generations != claim.generations || found.seen.is_superset(&claim.seen);
         ensure(has_decisions && has_prunings && has_events, PROMISES)?;
     }
@@ -309,11 +339,13 @@ fn count_patches(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Res
     ensure(!(sends_patch && is_repeated), SENT_ONCE)
 }
 
-/// Lets the application of a node join what it is told.
+/// Plays the application: joins the changes from the node's notices into its own copy, and checks that the
+/// copy matches the node.
 fn inform(seen: &Observation<'_, CrdtSpec>, history: &mut History) -> Result<(), &'static str> {
     let mut copy = history.copies.remove(&seen.node).unwrap_or_default();
     match seen.event {
-        // The operator has lost the changes, not the node.
+        // The node was started from an empty disk or a backup. The missing changes are the operator's doing
+        // and break no promise, so just drop the copy.
         Event::WrongStart { .. } => return Ok(()),
         Event::Recovered => {
             let has_shown = history.events(&seen.after.digest()).is_superset(copy.seen());
@@ -353,7 +385,8 @@ fn are_equal(world: &World<CrdtSpec>) -> bool {
 }
 
 impl Liveness<Self> for CrdtSpec {
-    /// The sync timer expires, even if the bound on messages in flight withholds it again and again.
+    /// Timers and messages that a node sends to itself are strongly fair. The bound on messages in flight can
+    /// disable the sync timer again and again, and under weak fairness it might then never fire.
     fn fairness(&self, action: &ActionOf<Self>) -> Fairness {
         match action {
             Action::Fire(..) | Action::Inbox(..) => Fairness::Strong,

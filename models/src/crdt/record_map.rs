@@ -1,4 +1,5 @@
-//! All histories of one key of a [`RecordMap`]. Each change writes its own number, so a view shows which changes took effect.
+//! History checks for one key of a [`RecordMap`]: a record must be either whole or gone. Each change writes
+//! its own number, so the view shows which changes took effect.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ pub(super) enum Edit {
     /// Overwrites the title, and appends a step.
     Update,
     Remove,
-    /// A collection while no event is stable.
+    /// A collection while no event is stable, which must remove nothing that matters.
     CollectEarly,
 }
 
@@ -42,7 +43,8 @@ struct Content {
 #[derive(Debug, PartialEq)]
 pub(super) struct View {
     card: Option<Content>,
-    /// Whether a collection at rest retains the card, and nothing else.
+    /// Whether a collection with all events stable keeps the visible card unchanged, and removes every other
+    /// entry.
     collects_exactly: bool,
 }
 
@@ -90,7 +92,7 @@ impl Replicated for WholeRecords {
     fn view(&self, state: &Self::State) -> View {
         let mut collected = state.clone();
         let _ = collected.collect(&mut Replica::new(NodeId(9), Epoch(9)), state.seen());
-        // One more entry records the insertion.
+        // Besides the card's own entries, the map needs one entry that records the insertion.
         let needed = collected.get(&0).map_or(0, |card| entries(card) + 1);
         let card = content(state);
         View { collects_exactly: content(&collected) == card && entries(&*collected) == needed, card }
@@ -110,7 +112,8 @@ impl Replicated for WholeRecords {
         Some(View { card, collects_exactly: true })
     }
 
-    /// Also while deltas are missing, a card has all fields, and the steps of one insertion only.
+    /// Even while deltas are missing, a visible card must have all its fields, and must not mix in steps from
+    /// another insertion.
     fn allows_early(&self, view: &View, _: &Visible<'_, Edit>, known: &Visible<'_, Edit>) -> bool {
         view.card.as_ref().is_none_or(|card| {
             let steps = known.all().filter(|change| card.steps.contains(&change.number));
@@ -120,7 +123,8 @@ impl Replicated for WholeRecords {
     }
 }
 
-/// The insertion that a replica with these changes shows: the latest that was neither removed nor replaced.
+/// The number of the insertion that is visible to a replica with the changes selected by `has`: the latest
+/// one that was neither removed nor replaced.
 fn shown<'a>(seen: &Visible<'a, Edit>, has: impl Fn(&Change<'a, Edit>) -> bool) -> Option<usize> {
     let changes =
         || seen.all().filter(|change| has(change) && matches!(change.op, Edit::Insert | Edit::Remove));
@@ -129,7 +133,7 @@ fn shown<'a>(seen: &Visible<'a, Edit>, has: impl Fn(&Change<'a, Edit>) -> bool) 
     live.map(|insertion| insertion.number).max()
 }
 
-/// The insertion whose card a change has written.
+/// The number of the insertion that created the card which `change` wrote to.
 fn target<'a>(seen: &Visible<'a, Edit>, change: &Change<'a, Edit>) -> Option<usize> {
     match change.op {
         Edit::Insert => Some(change.number),

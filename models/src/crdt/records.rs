@@ -1,4 +1,6 @@
-//! All histories of a record in a map. Each replica has a twin of an older release, which knows one field and gets the same bytes.
+//! History checks for a record in a map, across releases. Each replica is a pair of *twins* that receive the
+//! same bytes: one knows all fields of the record, and the other, like an older release, knows only one. Both
+//! must always encode to the same bytes.
 
 use arbitrary::Arbitrary;
 use quorate::crdt::{
@@ -35,7 +37,7 @@ pub(super) fn encoded(value: &impl Serialize) -> Option<Vec<u8>> {
     wire::encode(value, usize::MAX, &mut bytes).ok().map(|()| bytes)
 }
 
-/// What another release decodes. It must encode to the same bytes there.
+/// Encodes `value` and decodes the bytes as `T`, as a replica of another release would.
 pub(super) fn transcode<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Option<T> {
     wire::decode(&encoded(value)?).ok()
 }
@@ -56,7 +58,8 @@ pub(super) const fn records() -> Records {
     Records
 }
 
-/// Makes a change at one twin, and sends it to the other.
+/// Applies `ops` to `here`, and sends the encoded delta to `twin`, the same replica in the other release.
+/// Returns the delta in both types.
 pub(super) fn change<A, B>(
     here: &mut Crdt<A>,
     twin: &mut Crdt<B>,
@@ -68,7 +71,7 @@ where
     B: DotStore + Serialize + DeserializeOwned,
 {
     let delta = here.apply_all(&mut replica_of(here, origin), ops).ok().filter(|delta| !delta.is_empty())?;
-    // If it does not decode, the twins differ.
+    // If the delta does not decode, join an empty one. The check then fails because the twins differ.
     let received = transcode(&delta).unwrap_or_default();
     twin.join(&received);
     Some((delta, received))

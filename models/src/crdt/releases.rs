@@ -1,4 +1,5 @@
-//! Groups in which one member runs a release without short digests.
+//! Worlds for a rolling upgrade, in which one member runs an older release that cannot read short (hashed)
+//! digests.
 
 use quorate::crdt::DotStore;
 use quorate::crdt::sync::{AntiEntropy, Cell, Changes, Incarnation, Message, Notice, Request, Timer};
@@ -16,13 +17,15 @@ use super::properties::{CONVERGES, DIGESTS_DECIDE};
 use super::spec::numbered;
 use super::{CrdtSpec, Op, Store};
 
-/// The message as a release without short digests sends and receives it.
+/// Converts a message to the form that a release without short digests sends and receives. Returns `None` if
+/// that release has no such message.
 pub(super) fn in_older_form<S: DotStore>(message: Message<S>) -> Option<Message<S>> {
     let older = (16..=19).map(Capabilities::bit).fold(Capabilities::NONE, Capabilities::union);
     AntiEntropy::for_peer(message, older)
 }
 
-/// A replica whose messages from and to the node `older` have the older form.
+/// Wraps a replica, and converts every message that is sent by or to the node `older` to the older release's
+/// form.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Permute)]
 pub(super) struct MixedReplica<S> {
     pub(super) replica: AntiEntropy<S>,
@@ -107,7 +110,7 @@ impl<S: DotStore, Cx: Context<MixedReplica<S>>> Context<AntiEntropy<S>> for Adap
     }
 }
 
-/// The last of these replicas is older, and the first one writes.
+/// A group in which the last replica runs the older release, and only the first one makes changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct MixedSpec(pub(super) CrdtSpec);
 
@@ -158,7 +161,8 @@ impl Environment<Self> for MixedSpec {
         states.map(|initial| InitialState { disks: initial.disks, history: () }).collect()
     }
 
-    /// The group is explored from the moment at which it is at rest.
+    /// Before the search starts, delivers messages and fires timers until the group is idle. That skips the
+    /// many interleavings of the startup.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         let delivery = offered.iter().find(|action| matches!(action, Action::Deliver(..)));
         let expiry = offered.iter().find(|action| matches!(action, Action::Fire(..)));

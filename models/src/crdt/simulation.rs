@@ -12,11 +12,13 @@ use super::{Op, Store};
 use quorate_check::simulate::{FaultModel, Rng, Simulated, to_u32, to_usize};
 use quorate_check::world::World;
 
-/// The most changes while faults are injected. Properties join all of them, so this limits the time of each event.
+/// The limit on requests while faults are injected. The properties join all past changes after each event, so
+/// this bounds the cost of an event.
 const REQUESTS: u64 = 60;
-/// The value that tests whether the replicas work again.
+/// The value that we write once the faults have stopped. It must reach every replica.
 const PROBE: u8 = u8::MAX;
-/// The most time to become equal, in longest sync intervals.
+/// How long the replicas may take to converge once the faults have stopped, in multiples of the longest sync
+/// interval.
 const HEALING_INTERVALS: u32 = 20;
 
 impl CrdtSpec {
@@ -59,7 +61,8 @@ impl Simulated for CrdtSpec {
         self.config.sync_interval.min
     }
 
-    /// A replica survives everything: it loses no more than the changes that it had not sent.
+    /// Inject starts from an empty disk or a backup too. A replica must survive them, and may lose only the
+    /// changes that it had not sent.
     fn fault_model(&self) -> FaultModel {
         FaultModel { wrong_starts: true, ..FaultModel::intact_disks(self.config.replicas.len()) }
     }

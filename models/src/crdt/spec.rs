@@ -1,4 +1,5 @@
-//! The replicas under check: their changes, and what their disks contain.
+//! The checker's specification of a group of CRDT replicas: which changes they make, and what their disks
+//! contain at the start.
 
 use std::sync::Arc;
 
@@ -23,9 +24,10 @@ use quorate_check::spec::{
 use quorate_check::world::{Action, ActionOf, FoundState, Mistake, World};
 
 pub(super) type Replica = AntiEntropy<Store>;
-/// The limit of a message in runs with chunks.
+/// The message size limit in the runs that test chunked transfers. It is tiny, so that most changes need
+/// several chunks.
 const MESSAGE_BYTES: usize = 96;
-/// After so many runs of one node, messages have short digests.
+/// With this many epochs of one node, a digest counts as long, and messages carry its hash instead.
 pub(super) const LONG_PAST: usize = 6;
 const LOG: LogId = LogId(0);
 const MEMBERS: CellId = CellId(2);
@@ -36,29 +38,33 @@ const DEFERRED: CellId = CellId(3);
 pub struct CrdtSpec {
     /// The configuration of all replicas.
     pub config: Arc<Config>,
-    /// The operations of the first node, and those of the others. Each write gets a value of its own.
+    /// The operations that the first node may apply, and those that the other nodes may apply. Each write is
+    /// given a distinct value.
     pub ops: [Vec<Op>; 2],
-    /// The changes that all replicas have at the beginning. The first node made each in a run of its own.
+    /// The changes that all replicas have at the start. The first node made each of them in a separate epoch.
     pub past: Vec<Op>,
-    /// Whether replicas are retired and admitted again. With a past, and no operations of the others, the first node starts from
-    /// a backup in which it is the sole member.
+    /// Whether replicas are retired and admitted again. If, in addition, `past` is not empty and the other
+    /// nodes have no operations, the first node starts from a backup in which it is the sole member.
     pub retires: bool,
-    /// The node that makes each request. Any node makes those beyond this list.
+    /// Which node makes the first request, the second, and so on. Any node may make the requests after the
+    /// end of this list.
     pub turns: Vec<NodeId>,
-    /// A node that reaches no other.
+    /// A node that can neither send nor receive messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<NodeId>,
 }
 
 impl CrdtSpec {
-    /// So many replicas, which write one key and collect nothing.
+    /// A group of `replicas` replicas that write a single key and collect no garbage.
     #[must_use]
     pub fn new(replicas: u64) -> Self {
         let mut config = Config::new(ClusterId(1), (0..replicas).map(NodeId));
         (config.collect_after_events, config.prune_after_epochs) = (u64::MAX, usize::MAX);
-        // Worlds have no bound on delays, and a second comparison would hide the bugs of the first.
+        // Disable the second comparison of digests after a start. The checker has no bound on message delays,
+        // and the second comparison would mask bugs in the first.
         config.max_message_delay = None;
-        // An ignored request is a lost message, which all worlds have. A backup is a prefix of the log, so that must remain.
+        // Disable flow control: an ignored request is the same as a lost message, which every world has
+        // anyway. Never discard the log after a pruning, because we model a backup as a prefix of the log.
         (config.resend_after_intervals, config.discard_after_prunings) = (0, u32::MAX);
         Self {
             config: Arc::new(config),
@@ -77,7 +83,7 @@ impl CrdtSpec {
         Self { ops: [ops.into(), ops.into()], ..self }
     }
 
-    /// Adds so many runs to the past that messages have short digests.
+    /// Adds enough earlier epochs to `past` that messages carry short digests.
     pub(super) fn with_long_past(mut self) -> Self {
         self.past.extend([Op::Increment; LONG_PAST]);
         self
@@ -93,7 +99,8 @@ impl CrdtSpec {
         self.config.replicas.len() - 1 > self.config.fan_out
     }
 
-    /// Completes the disks of a world in which the first node can be the sole member. `past` has the past changes.
+    /// Adjusts the initial disks in worlds with retirements, where the first node can be the sole member.
+    /// `past` is the state after the changes in `self.past`.
     fn prepare_disks(&self, initial: &mut InitialState<Self>, past: &Crdt<Store>) -> Option<()> {
         let [(first, _), (second, _), ..] = &mut initial.disks[..] else { return Some(()) };
         let put = |disk: &mut ImageOf<Self>, cell, value: Value| {
@@ -103,7 +110,8 @@ impl CrdtSpec {
         let [_, others] = &self.ops;
         match (self.retires && runs > 0, others.is_empty()) {
             (false, _) => Some(()),
-            // A pruning in the last run has deferred the earlier epochs, so the next one closes them.
+            // A sole member closes only the epochs that its previous pruning deferred. Pretend that such a
+            // pruning happened in the last epoch, so that the next one really closes the earlier epochs.
             (true, false) => {
                 let generation = json!({ "number": 1, "stable_events": 0, "author": runs });
                 let prunings = json!({ "0": { "generation": generation, "closed": [] } });
@@ -112,7 +120,9 @@ impl CrdtSpec {
                 put(second, STATE, state)?;
                 put(first, DEFERRED, json!({ "Deferred": [generation, Vec::from_iter(1..runs)] }))
             }
-            // After the backup, its run has admitted the second node, and sent it an increment.
+            // The first node's disk is a backup in which the second node is retired. After the backup was
+            // taken, the first node admitted the second and sent it an increment, so only the second disk has
+            // both.
             (true, true) => {
                 put(first, MEMBERS, json!({ "Members": { "1": { "version": 0, "is_member": false } } }))?;
                 put(second, MEMBERS, json!({ "Members": { "1": { "version": 1, "is_member": true } } }))?;
@@ -139,12 +149,13 @@ pub(super) fn last_epoch(disk: &ImageOf<CrdtSpec>) -> Epoch {
     }
 }
 
-/// The request to make a change. The time decides nothing in this type.
+/// A request to apply `op`. The wall time is 0, because `Store` has no last-writer-wins part.
 pub(super) const fn change(id: u64, op: Op) -> Request<Op> {
     Request::Change { id: RequestId(id), wall_ms: 0, op }
 }
 
-/// The request number `serial`. If it writes, then a value of its own, below `u8::MAX`.
+/// The request with the number `serial`. A write gets a value derived from `serial`, so that we can
+/// distinguish the writes. The value stays below `u8::MAX`, which is reserved.
 pub(super) fn numbered(serial: u64, op: Op) -> Request<Op> {
     let value = u8::try_from(serial % u64::from(u8::MAX)).unwrap_or(0);
     change(serial, if let Op::Write(key, _) = op { Op::Write(key, value) } else { op })
@@ -168,7 +179,8 @@ impl Spec for CrdtSpec {
         self.config.replicas.len()
     }
 
-    /// A real node draws its epoch at random. Here it is one that no earlier run has written to the disk.
+    /// A real node picks a random epoch. Here we take the one after the last epoch on the disk, to keep the
+    /// search deterministic.
     fn recover(&self, node: NodeId, disk: &ImageOf<Self>, applied: u64) -> Result<Replica, RecoverError> {
         let member = Member { me: node, config: Arc::clone(&self.config) };
         let epoch = Epoch(last_epoch(disk).0 + 1);
@@ -216,12 +228,14 @@ impl Spec for CrdtSpec {
 }
 
 impl Environment<Self> for CrdtSpec {
-    /// Chunks need flow control. The properties of garbage collection read whole messages.
+    /// A codec makes long messages travel in chunks. Provide one only with flow control, which chunks need,
+    /// and without garbage collection, whose properties must inspect whole messages.
     fn codec(&self) -> Option<Codec<Message<Store>>> {
         (self.config.resend_after_intervals > 1 && !self.collects()).then(|| Codec::wire(MESSAGE_BYTES))
     }
 
-    /// The id of a transfer contains the epoch, so there a run that has written nothing needs an epoch of its own too.
+    /// Normally a run that wrote nothing can share its epoch with the next run. With chunks it cannot,
+    /// because transfer ids contain the epoch. So in that case, use up an epoch at every crash.
     fn record_at_crash(&self, node: NodeId, disk: &ImageOf<Self>) -> Option<RecordOf<Replica>> {
         let epoch = Epoch(last_epoch(disk).0 + 1);
         let owner = Identity { cluster: self.config.cluster, node };
@@ -232,7 +246,8 @@ impl Environment<Self> for CrdtSpec {
         self.cut_off.is_none_or(|node| node != from && node != to)
     }
 
-    /// A tree is explored from the moment at which it is at rest. The simulator covers its start.
+    /// For a relay tree, delivers messages and fires timers until the group is idle, and starts the search
+    /// from there. The simulator covers the startup, which has too many interleavings to search.
     fn prologue(&self, world: &World<Self>, offered: &[ActionOf<Self>]) -> Option<ActionOf<Self>> {
         if !self.relays() || self.turns.is_empty() || self.cut_off.is_some() {
             return None;
@@ -263,7 +278,8 @@ impl Environment<Self> for CrdtSpec {
         self.prepare_disks(&mut initial, &state).map(|()| initial).into_iter().collect()
     }
 
-    /// A replica survives the loss of its disk, and a backup: only changes that it had not sent are lost.
+    /// Starts a node from an empty disk or from a backup. A replica must survive both, and may lose only the
+    /// changes that it had not sent.
     fn wrong_start(
         &self,
         node: NodeId,
@@ -274,13 +290,15 @@ impl Environment<Self> for CrdtSpec {
         let found = match mistake {
             Mistake::EmptyDisk => {
                 let mut empty = Image::default();
-                // So that the next run gets another epoch. A real one draws it at random.
+                // Keep the identity cell, from which `recover` derives the next epoch. Otherwise the node
+                // would reuse an epoch, which a real node avoids by picking one at random.
                 let value = disk.get(IDENTITY)?.clone();
                 empty.apply(Record::Put { cell: IDENTITY, value }).ok()?;
                 empty
             }
             Mistake::OlderDisk(lost) => {
-                // An older copy would have an earlier state, or none.
+                // We model a backup by truncating the log. That works only while the log is complete: after a
+                // compaction, a real backup would have an older snapshot, which we no longer have.
                 let last = disk
                     .last_index(LOG)
                     .filter(|_| disk.get(STATE).is_none() && disk.entry(LOG, 1).is_some())?;
@@ -295,7 +313,9 @@ impl Environment<Self> for CrdtSpec {
 }
 
 impl ReductionClaims<Self> for CrdtSpec {
-    /// The member with the least id collects, and is the root of the tree. A past belongs to the first node, and can make digests short.
+    /// Replicas are interchangeable only if none has a special role. The lowest id collects garbage and is
+    /// the root of the relay tree. The first node made the changes in `past`, which may also make digests
+    /// short, and hashes cannot be renamed.
     fn is_symmetric(&self) -> bool {
         let [first, others] = &self.ops;
         first == others

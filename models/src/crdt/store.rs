@@ -1,4 +1,5 @@
-//! The replicated type of the worlds: one part for each kind of garbage.
+//! The replicated type that the worlds use. It has one part for each kind of garbage: old epochs (registers),
+//! tombstones (a set), and entries to sum (a counter).
 
 use arbitrary::Arbitrary;
 use quorate::clock::{CausalContext, Dot};
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The replicated type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Permute)]
 pub struct Store {
-    /// Concurrent writes remain, so an entry that reappears is visible.
+    /// Multi-value registers show all concurrent writes, so readers notice if an overwritten entry wrongly
+    /// reappears.
     registers: OrMap<u8, MvRegister<u8>>,
     set: RemoveWinsSet<u8>,
     counter: PnCounter,

@@ -1,4 +1,9 @@
-//! All histories of some changes, for the replicated types themselves.
+//! History checks for the data types themselves, without anti-entropy.
+//!
+//! For each type, the checker tries every *history*: every way in which three replicas can make a few
+//! changes, each having seen some of the earlier ones. The replicas must converge, and readers must see what
+//! an oracle computes from the operations alone. Each `Subject` supplies that oracle as `expected`, and as
+//! `early` a weaker condition for a replica that still lacks some deltas.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -49,7 +54,8 @@ where
     fn apply(&self, state: &mut Crdt<S>, origin: Origin, op: &S::Op) -> Option<Delta<S>> {
         let mut replica = replica_of(state, origin);
         replica.set_wall_time((self.wall_ms)(origin));
-        // An accepted operation counts for the oracle, even if its delta is empty. In longer histories that would cost too much.
+        // Keep an operation whose delta is empty, so that the oracle notices if it should have had an effect.
+        // Do so only for the first two changes, because more would make the search too large.
         state.apply(&mut replica, op.clone()).ok().filter(|delta| !delta.is_empty() || origin.time < 2)
     }
 
@@ -75,7 +81,7 @@ where
     }
 }
 
-/// The replica that makes a change of `state`.
+/// The handle with which the replica `origin` makes its next change to `state`.
 pub(super) fn replica_of<S: DotStore>(state: &Crdt<S>, origin: Origin) -> Replica {
     let actor = Actor { node: NodeId(origin.replica), epoch: Epoch(0) };
     Replica::resumed(actor, state.seen().last(actor))
@@ -90,7 +96,8 @@ fn writers<O>(seen: &Visible<'_, O>, select: impl Fn(&O) -> bool) -> usize {
     seen.all().filter(|change| select(change.op)).map(|change| change.replica).collect::<BTreeSet<_>>().len()
 }
 
-/// The changes of each replica, up to its newest one that has arrived.
+/// For each replica, all its changes up to the newest one that has arrived, including those still missing. A
+/// counter entry is a running total, so it includes them all.
 fn prefixes<'a, O>(
     arrived: &'a Visible<'a, O>,
     known: &'a Visible<'a, O>,
@@ -100,7 +107,7 @@ fn prefixes<'a, O>(
     })
 }
 
-/// Wall clocks that agree: each change has a later time.
+/// Perfectly synchronised wall clocks: each change has a later time than the one before.
 const EXACT: fn(Origin) -> u64 = |origin| origin.time * 1000;
 
 /// Two keys, or two elements.
@@ -131,7 +138,7 @@ const fn key<O>(op: &MapOp<u8, O>) -> u8 {
     }
 }
 
-/// The values that the latest writes of a key left, in order. A removal leaves none.
+/// The values of the key `of` that no later write or removal has replaced, sorted.
 fn written(seen: &Visible<'_, MapOp<u8, u8>>, of: u8) -> Vec<u8> {
     let latest = seen.latest(|op| key(op) == of).filter_map(|change| match change.op {
         MapOp::Update(_, value) => Some(*value),
@@ -179,7 +186,8 @@ fn counter() -> Subject<PnCounter, i128> {
     }
 }
 
-/// Readers see the value, and the rights of two nodes. With all causes, none of them is negative.
+/// The view is the counter's value and the rights of two nodes. A replica that has all causes of its changes
+/// must never see a negative number for any of them.
 fn bounded_counter() -> Subject<BoundedCounter, [i128; 3]> {
     fn balance<'a>(changes: impl Iterator<Item = &'a Change<'a, BoundedOp>>) -> [i128; 3] {
         changes.fold([0; 3], |[value, first, second], change| {
@@ -205,7 +213,8 @@ fn bounded_counter() -> Subject<BoundedCounter, [i128; 3]> {
     }
 }
 
-/// Readers see whether the key exists. The oracle includes additions of an element that the set already has.
+/// The view is whether the key exists. Adding an element that the set already has counts as an update too, so
+/// it must survive a concurrent removal of the key.
 fn grow_set_map() -> Subject<OrMap<u8, GSet<u8>>, bool> {
     const ADD: MapOp<u8, SetOp<u8>> = MapOp::Update(0, SetOp::Add(0));
     Subject {
@@ -264,7 +273,7 @@ fn set_map() -> Subject<SetMap, Vec<(u8, u8)>> {
     }
 }
 
-/// The later of an update and a removal wins, and so does the later of two writes.
+/// Checks that the later of an update and a removal wins, and so does the later of two writes.
 fn lww_map() -> Subject<LwwMap<u8, LwwRegister<u8>>, Vec<Option<u8>>> {
     Subject {
         wall_ms: EXACT,
@@ -298,7 +307,8 @@ fn two_phase() -> Subject<TwoPhaseSet<u8>, Vec<u8>> {
     }
 }
 
-/// With wall clocks that stand still, the write after the longest chain of writes wins, and then that of the greater replica.
+/// All wall clocks stand still, so only the logical part of the timestamps counts. The write with the longest
+/// chain of writes before it must win, and ties go to the higher replica id.
 fn lww_register() -> Subject<LwwRegister<u8>, Option<u8>> {
     fn depth(seen: &Visible<'_, u8>, write: &Change<'_, u8>) -> usize {
         seen.all()
@@ -318,7 +328,9 @@ fn lww_register() -> Subject<LwwRegister<u8>, Option<u8>> {
     }
 }
 
-/// An addition counts unless a removal saw it. Each later addition of its replica renews it, if it still counted there.
+/// An increment counts unless a removal of the key has seen it. However, a replica's entry is a running
+/// total. So its next increment carries the earlier ones along, even past a concurrent removal, unless that
+/// replica had already seen them removed.
 fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
     type Op = MapOp<u8, i64>;
     fn counts(seen: &Visible<'_, Op>, add: &Change<'_, Op>) -> bool {
@@ -350,7 +362,7 @@ fn counter_map() -> Subject<OrMap<u8, PnCounter>, [i128; 2]> {
 
 type MapMap = OrMap<u8, OrMap<u8, MvRegister<u8>>>;
 
-/// Readers see the number of concurrent writes at each pair of keys.
+/// The view is the number of concurrent writes under each pair of an outer and an inner key.
 fn map_map() -> Subject<MapMap, [[usize; 2]; 2]> {
     Subject {
         wall_ms: EXACT,
@@ -379,22 +391,26 @@ fn map_map() -> Subject<MapMap, [[usize; 2]; 2]> {
     }
 }
 
-/// Four changes on three replicas: fewer let a known bug in nested maps pass.
+/// The default bounds: at least four changes on three replicas. With fewer, a known bug in nested maps goes
+/// unnoticed.
 fn bounds(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 4, 4, 5) }
 }
 
-/// Types with many histories, in which other types cover most of the code.
+/// Smaller bounds at the quick level, for types that have very many histories, and whose code is mostly
+/// covered by other types.
 fn fewer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 3, 4, 5) }
 }
 
-/// Two runs beside a common item need five changes.
+/// Larger bounds for the interleaving check: it takes five changes to insert one common item and two
+/// concurrent runs of two items.
 fn longer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 4, 5, 5) }
 }
 
-/// Defines all that runs over the list of types.
+/// Generates everything that iterates over the list of types: the exhaustive checks, the fuzzer's table, and
+/// the random histories.
 macro_rules! types {
     ($($name:literal, $what:literal, $subject:ident, $bounds:ident;)*) => {
         pub(super) fn add_to(protocol: Protocol) -> Protocol {
@@ -404,7 +420,8 @@ macro_rules! types {
 
         const FROM_BYTES: &[fn(&[u8]) -> Found] = &[$(|bytes| from_bytes(&$subject(), bytes)),*];
 
-        /// Explores so many random histories of each type, and reports each result with the name of the type.
+        /// Explores `histories` random histories of each type, and reports each result with the name of the
+        /// type.
         pub fn random_histories(bounds: Bounds, seed: u64, histories: u64, mut report: impl FnMut(&str, Found)) {
             $(report($name, random(&$subject(), bounds, seed, histories));)*
         }

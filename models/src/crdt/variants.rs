@@ -1,4 +1,6 @@
-//! All histories of a record with an enum. Each replica has a twin of an older release, which lacks a variant and gets the same bytes.
+//! History checks for a record that contains an enum, across releases. Each replica is a pair of *twins* that
+//! receive the same bytes, one of which lacks a variant, like an older release. That twin must keep and
+//! forward the values that it cannot decode.
 
 use arbitrary::Arbitrary;
 use quorate::crdt::{

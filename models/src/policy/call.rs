@@ -1,4 +1,5 @@
-//! The attempts of one call: each may be refused, or end with any class, at any time.
+//! Checks the retries, hedges and deadline of one call. At any time, each attempt may be refused, or finish
+//! with any class of result.
 
 use std::time::Duration;
 
@@ -15,10 +16,18 @@ use quorate_check::world::World;
 use super::TICK;
 use crate::waivers;
 
+/// Unless the call is idempotent, an attempt begins only if no other is in flight and no earlier one can have
+/// taken effect.
 const ONCE: &str = "a call that is not idempotent takes effect at most once";
+/// Retries and hedges together stay within `max_retries`. Attempts that were refused admission do not count.
 const ATTEMPTS: &str = "a call has at most max_retries further attempts";
+/// No attempt begins after the deadline. Until the call is over, its timer is set to fire by the deadline,
+/// and afterwards it emits nothing.
 const DEADLINE: &str = "a call ends by its deadline, and no attempt begins after it";
+/// After an `Overloaded` result, no attempt begins until its `retry_after` has passed.
 const PAUSE: &str = "no attempt begins during the pause that the service asked for";
+/// A call finishes with `Answered` exactly when an attempt gets an answer. It gives up only if no attempt is
+/// in flight, or at the deadline.
 const PATIENT: &str = "a call does not give up while an attempt may succeed";
 
 /// The pause that an overloaded service asks for.
@@ -35,7 +44,7 @@ pub(super) struct Attempts {
     /// Attempts that were admitted.
     made: u32,
     may_have_effect: bool,
-    /// The lowest reading of the clock since the current pause began.
+    /// When the current pause began, moved back if the clock goes back.
     paused: Option<Time>,
     end: Option<End>,
 }

@@ -1,4 +1,5 @@
-//! The safety properties of a policy, and their ghost state: what callers know, and an account for each part.
+//! The safety properties of a policy, and their ghost state: the tokens that callers hold, and a simple
+//! reference model of each part (breaker, retry budget, queue and rate limit).
 
 use std::time::Duration;
 
@@ -18,20 +19,39 @@ use smallvec::SmallVec;
 use super::shedding::sheds;
 use super::{PolicySpec, TICK};
 
+/// At most `max_calls` calls run, and at most `max_waiting` wait.
 const LIMITS: &str = "never more calls run or wait than the limits";
+/// No slot leaks or vanishes: the policy's running and waiting calls are exactly the ones whose tokens
+/// callers hold.
 const PERMITS: &str = "the outstanding tokens are exactly those that callers hold";
+/// The policy never finishes, starts or dismisses a call whose token is no longer outstanding.
 const ENDS_ONCE: &str = "every token ends once";
+/// The queue is first come, first served, and a new call never overtakes a waiting one.
 const ORDER: &str = "calls start in the order of their arrival";
+/// A call is queued only if the rate limit can serve it in time. It times out exactly at its `max_wait`, and
+/// the timer is set early enough that it never waits longer than necessary.
 const WAITS: &str = "a wait ends when it is due or no longer needed";
+/// A waiting call is shed if and only if the shedding rule selects it, and only when it is about to start.
 const SHED: &str = "exactly the calls that the rule selects are shed, in their turn";
+/// The policy's breaker equals a reference breaker that sees exactly the calls that run, and each of its
+/// transitions is reported.
 const BREAKER: &str = "the breaker admits and counts exactly the calls that run";
+/// A retry starts only if first attempts and the burst have paid for it.
 const BUDGET: &str = "retries stay within the budget";
+/// A call starts only if the rate limit has capacity for it.
 const RATE: &str = "calls stay within the quota";
+/// No call starts while a pause that the service asked for is in effect.
 const PAUSE: &str = "no call starts during a shared pause";
+/// A lease that was extended expires at its new time, and other leases still expire at their own.
 const LEASE: &str = "an extended lease ends on time, and delays no other";
+/// Each refusal names the first part that really refuses the call in the reference model.
 const REASON: &str = "a call is refused only for a true reason";
+/// Each request gets exactly one reply, of the matching kind.
 const ANSWERED: &str = "every request is answered once";
+/// `Policy::check` finds no violated invariant.
 const INVARIANTS: &str = "a node's own invariants";
+/// The policy cannot get stuck: from any state, if all calls are cancelled, the mode is normal and enough
+/// time passes, a new call is admitted.
 const RECOVERS: &str = "after all calls have ended, a later call is admitted";
 
 type Seen<'a> = Observation<'a, PolicySpec>;
@@ -98,7 +118,8 @@ fn recovers(world: &World<PolicySpec>) -> bool {
     })
 }
 
-/// Admits a call with a double lease and then, if there is room, an ordinary call. Neither of them ever ends.
+/// Checks `LEASE` on a copy of the breaker: admits one call with a lease of double length and, if possible,
+/// an ordinary call. Neither is ever finished, and each lease must expire at its own time.
 fn extends_one_lease(world: &World<PolicySpec>) -> bool {
     world.nodes().iter().all(|node| {
         let Some(mut breaker) = node.machine.breaker().cloned() else { return true };
@@ -107,11 +128,13 @@ fn extends_one_lease(world: &World<PolicySpec>) -> bool {
         breaker.extend_lease(&long, 2 * lease);
         let _ordinary = breaker.acquire(node.now, |_| 0);
         if !breaker.outstanding().any(|token| token == long) {
-            // A mode that refuses nothing has ended the oldest token.
+            // The long call's token is gone already. That is legitimate only in a mode that never refuses a
+            // call, where a full breaker forgets its oldest token to admit the second call.
             return breaker.mode() != Mode::Normal;
         }
         [lease, 2 * lease - TICK, 2 * lease].into_iter().all(|age| {
-            // The expiry of another lease may cause a transition, which ends all tokens.
+            // Another lease may expire first and open the breaker, which invalidates the long token too. So
+            // track whether that token itself was reported as expired.
             let mut has_expired = false;
             while let Some(event) = breaker.poll(node.now.after(age), |_| 0) {
                 has_expired |= matches!(event, breaker::Event::LeaseExpired { token, .. } if token == long);
@@ -127,7 +150,7 @@ fn extends_one_lease(world: &World<PolicySpec>) -> bool {
 struct Waiter {
     token: Token,
     attempt: Attempt,
-    /// The lowest reading of the clock since the request.
+    /// When the call was queued, moved back if the clock goes back.
     since: Time,
     max_wait: Duration,
 }
@@ -138,26 +161,30 @@ impl Waiter {
     }
 }
 
-/// The ghost state. Apart from `ended`, it follows from the state of a correct policy.
+/// The ghost state. Everything except `ended` follows from the state of a correct policy, so it adds few
+/// states to the search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
-    /// Each with its token of `breaker`.
+    /// The running calls: the policy's token for each, and the token that the reference `breaker` issued for
+    /// it.
     pub(super) running: SmallVec<[(Token, Option<Token>); 2]>,
     waiting: SmallVec<[Waiter; 2]>,
-    /// The last token that ended, to be finished again.
+    /// The last token that was finished or dismissed. We keep it so that we can try to finish it again.
     pub(super) ended: Option<Token>,
     /// The last reading of the clock.
     pub(super) now: Time,
     horizon: Duration,
     breaker: Option<Breaker>,
-    /// The transitions of `breaker` that the policy has yet to notify.
+    /// The transitions of the reference `breaker` that the policy has not reported yet.
     changes: Vec<Change>,
-    /// The retries that first attempts have not paid for, times the denominator of the share.
+    /// The used part of the retry budget: the retries that first attempts have not paid for yet, multiplied
+    /// by the denominator of the budget's share.
     spent: u32,
     quota: Option<Quota>,
-    /// Since when cells are in use, and the time that replenishes them.
+    /// The rate limit's debt, if any: a point in time, and how long it takes from then to replenish all used
+    /// cells.
     used: Option<(Time, Duration)>,
-    /// The lowest reading of the clock since the pause began, and its length.
+    /// When the current pause began (moved back if the clock goes back), and its length.
     pause: Option<(Time, Duration)>,
 }
 
@@ -197,7 +224,8 @@ impl History {
         ensure(seen.after.outstanding().eq(self.tokens().cloned()), PERMITS)?;
         ensure(seen.after.running() == self.running.len(), PERMITS)?;
         ensure(seen.after.breaker() == self.breaker.as_ref() && self.changes.is_empty(), BREAKER)?;
-        // Checked here, because the canonical form rebuilds the table.
+        // Check the invariants now, rather than as a property of the state. The canonical form rebuilds the
+        // table of calls, which could repair a corrupt one.
         ensure(seen.after.check().is_ok(), INVARIANTS)?;
         self.check_waits(config, seen.timers_set.last().map(|(_, delay)| delay.max))
     }
@@ -304,7 +332,8 @@ impl History {
         Ok(())
     }
 
-    /// The first waiting call lacks a place or a cell, and the timer expires before any wait must end.
+    /// If calls are still waiting after a step, checks that the first one really cannot start or be refused
+    /// yet, and that the timer fires no later than the next timeout or the next free cell.
     fn check_waits(&self, config: &Config, timer: Option<Duration>) -> Verdict {
         let Some(first) = self.waiting.first() else { return Ok(()) };
         let timer = timer.filter(|timer| !timer.is_zero()).ok_or(WAITS)?;
@@ -325,7 +354,7 @@ impl History {
             .or(self.spent_after(config, attempt).is_none().then_some(Refusal::Budget))
     }
 
-    /// `None` if the budget does not allow the attempt.
+    /// The value of `spent` after this attempt, or `None` if the retry budget does not allow the attempt.
     fn spent_after(&self, config: &Config, attempt: Attempt) -> Option<u32> {
         let Some(full) = config.budget else { return Some(0) };
         let (numerator, denominator) = full.share().into();
@@ -350,11 +379,12 @@ impl History {
         replenished.max(self.pause_left())
     }
 
-    /// A cell is left over once each waiting call has had one, or one interval after the last of them has left.
+    /// How long a new call would wait for the rate limit: until each waiting call has had its cell and one
+    /// more is free, or until one interval after the last of them times out, whichever is sooner.
     fn spare_cell(&self) -> Duration {
         let interval = self.quota.map_or(Duration::ZERO, Quota::interval);
         let reserve = self.quota.map_or(Duration::ZERO, |quota| interval * (quota.burst() - 1));
-        // Serves the waiting calls one by one, each as early as it may start.
+        // Simulate serving the waiting calls one by one, each as early as the rate limit allows.
         let mut all_served = self.next_cell();
         let mut full_at = self.debt();
         for _ in &self.waiting {

@@ -1,4 +1,5 @@
-//! A policy together with its rules for load shedding and pauses, as one machine.
+//! Wraps a policy together with a fixed rule for load shedding and for pauses, so that the checker can run
+//! them as one machine.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -10,11 +11,13 @@ use quorate::resilience::policy::{Config, Notice, Policy, Request};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Shedding {
     pub(super) policy: Policy,
-    /// The parameter of [`sheds`]. Without it, the policy takes its plain step.
+    /// The `limit` argument of [`sheds`]. If it is `None`, the policy sheds nothing.
     pub(super) limit: Option<Duration>,
 }
 
-/// The promises of a policy hold for any rule. This one is chosen so that an error in either argument changes the result.
+/// The shedding rule of the model. A policy must keep its promises under any rule, so this one need not be
+/// sensible. It is an exclusive or, so that a wrong `left` or a wrong `has_rivals` from the policy changes
+/// the result.
 pub(super) fn sheds(limit: Duration, left: Duration, has_rivals: bool) -> bool {
     (left <= limit) != has_rivals
 }
@@ -29,11 +32,12 @@ impl Machine for Shedding {
     type Notice = Notice;
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        // As in the driver, the pause precedes the end of the call. Without a limit it has no effect.
+        // Request the pause before we finish the failed call, as the driver does. This has no effect in
+        // worlds whose `max_pause` is zero.
         if let Input::Request(Request::Finish { outcome: Outcome::Failed, .. }) = input {
             self.policy.pause(Duration::MAX, cx.now());
         }
-        // The breakers of these worlds have no jitter, so a step makes no choice.
+        // The breakers in these worlds have no jitter, so the inner step needs no random choices.
         let mut inner = Recorder::new(cx.now(), &[]);
         match self.limit {
             Some(limit) => {

@@ -22,7 +22,8 @@ impl PolicySpec {
         })
     }
 
-    /// `draw(most)` returns a number up to `most`. A part whose size is 0 is left out.
+    /// Generates a random configuration. `draw(most)` returns a number from 0 to `most`. A part is left out
+    /// if the size picked for it is 0.
     pub(super) fn drawn(unit: Duration, mut draw: impl FnMut(u32) -> u32) -> Self {
         let bulkhead = bulkhead::Config { max_calls: 1 + draw(3), max_waiting: draw(4) };
         let config = Config {
@@ -40,7 +41,7 @@ impl Simulated for PolicySpec {
         self.unit
     }
 
-    /// As for the breaker, only the clock has faults.
+    /// Only the clock has faults. Like a breaker, a policy has no peers and no durable state.
     fn fault_model(&self) -> FaultModel {
         FaultModel { down_max: 0, paused_max: 0, network: false, clock_back: true, ..FaultModel::default() }
     }
@@ -72,7 +73,8 @@ impl Simulated for PolicySpec {
         Delay::exactly(self.unit)
     }
 
-    /// The service is healthy: all calls succeed.
+    /// The next request of the recovery phase, in which the service is healthy: finishes the held tokens with
+    /// a success, restores the normal mode, and then starts a new call.
     fn probe(&self, world: &World<Self>, serial: u64) -> Option<(NodeId, Request)> {
         let forced = world.machines().filter_map(|it| it.breaker()).any(|it| it.mode() != Mode::Normal);
         let request = match world.history().tokens().next() {

@@ -1,4 +1,5 @@
-//! The policy in a world: its callers, its operator, its clock, its canonical form, its coverage.
+//! The checker's specification of a policy: what its callers, its operator and its clock can do, how states
+//! are made canonical, and what coverage counts.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use crate::waivers;
 pub(super) struct PolicySpec {
     pub(super) config: Config,
     pub(super) callers: usize,
-    /// Callers wait for none, one or two of these.
+    /// The unit of time. A caller is willing to wait for zero, one or two units.
     pub(super) unit: Duration,
     /// Whether the mode and the quota change.
     pub(super) operator: bool,
@@ -52,7 +53,7 @@ impl PolicySpec {
         [self.config.quota, Quota::new(1, 2 * self.unit, 1).ok(), None]
     }
 
-    /// After this time every wait is over, and every cell is replenished.
+    /// A time long enough for every wait to finish, and for the rate limit to be fully replenished.
     pub(super) fn horizon(&self) -> Duration {
         let cells = self.quotas().into_iter().flatten().map(|quota| quota.interval() * quota.burst());
         let breaker = self.config.breaker.map(|breaker| breaker.lease + breaker.open_for.max);
@@ -89,7 +90,8 @@ impl Spec for PolicySpec {
         }
         let outcomes = [Outcome::Cancelled, Outcome::Failed, Outcome::Succeeded, Outcome::Ignored];
         for (at, token) in history.tokens().chain(&history.ended).enumerate() {
-            // Of a call that does not run, one outcome that a breaker counts and one that it does not.
+            // Try all four outcomes for a running call. For a waiting or finished one the outcome should not
+            // matter, so try only one that a breaker would count and one that it would not.
             let outcomes = outcomes.into_iter().take(if at < history.running.len() { 4 } else { 2 });
             requests.extend(outcomes.map(|outcome| Request::Finish { token: token.clone(), outcome }));
         }
@@ -136,7 +138,8 @@ impl ReductionClaims<Self> for PolicySpec {
         true
     }
 
-    /// The clock stops at the horizon before and after its last reading: further away, steps behave the same.
+    /// Makes tokens and times relative. The clock is kept within `horizon` of the policy's last reading,
+    /// because a step behaves the same at any greater distance.
     fn canonicalize(&self, _: NodeId, node: &Node<Self>, history: &History) -> Option<(Node<Self>, History)> {
         let (mut next, read) = (node.clone(), history.now);
         next.machine.policy = node.machine.canonicalize(read);

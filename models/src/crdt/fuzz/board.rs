@@ -1,4 +1,5 @@
-//! A record with one field of each kind of garbage, and edits of it that are compared with plain collections.
+//! A record to fuzz with, whose fields produce each kind of garbage. Edits to it are compared with a plain
+//! `Vec` and `BTreeMap`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,8 @@ const REPORTED: &str = "a join reports every key whose value it changes";
 const CONVERGES: &str = "replicas with the same changes have the same value";
 const SAVED: &str = "a saved state loads as it was";
 
-/// The length of a run of edits. Two runs split a block of the sorted tables.
+/// How many keys or items a bulk edit touches. Two such edits exceed 64 entries, which splits a leaf or a
+/// block in the sorted tables.
 const RUN: u8 = 40;
 const EDITS_MAX: u64 = 48;
 
@@ -37,7 +39,7 @@ pub(super) fn value(state: &State) -> String {
     serde_json::to_string(&state.plain()).unwrap_or_else(|error| error.to_string())
 }
 
-/// The operations of one change that are valid for `board`.
+/// Generates the operations of one change, all of which are valid for `board`.
 pub(super) fn arbitrary_change(board: &Board, u: &mut Unstructured<'_>) -> Drawn<Vec<BoardOp>> {
     let key: u8 = u.arbitrary()?;
     let run = key..key.saturating_add(RUN);
@@ -96,7 +98,8 @@ impl Reference {
         Self { steps: board.steps.range(..).copied().collect(), names: names.collect() }
     }
 
-    /// `list` is the list before the change, which gives the indices of items.
+    /// Applies `op` to the plain collections. `list` is the real list before the change, in which we look up
+    /// the index of each item id.
     fn apply(&mut self, op: &BoardOp, list: &List<u8>) -> Option<()> {
         let mut shift = |from: usize, to: usize| {
             let value = self.steps.remove(from);

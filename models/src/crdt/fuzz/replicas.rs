@@ -1,4 +1,5 @@
-//! The workload of CRDT replicas on a transport with short messages, so that changes and states travel in chunks.
+//! Fuzzes a group of CRDT replicas over a transport with a small message limit, so that changes and states
+//! travel in chunks.
 
 use std::mem::take;
 use std::time::Duration;
@@ -26,14 +27,15 @@ type Node = MixedReplica<Document<Board>>;
 
 struct Replicas {
     config: Config,
-    /// The node that lacks short digests.
+    /// The node that behaves like an older release, without short digests.
     older: Option<NodeId>,
     /// The most operations of one change, besides its increment.
     max_ops: usize,
     starts: u64,
     /// The state that each application has built from its notices.
     copies: Vec<State>,
-    /// The changes that were requested, and those that were acknowledged. Each has one increment.
+    /// How many changes were requested and not refused. Each increments the counter once, so its final value
+    /// must lie between `acknowledged` and this.
     requested: u128,
     acknowledged: u128,
     outbox: Requests<Node>,
@@ -76,8 +78,9 @@ pub fn cluster(bytes: &[u8]) -> Outcome {
     Cluster::start(workload, disks, transport)?.run(&mut u)
 }
 
-/// The number of nodes, and the most operations of a change. An input spends its time on encoding, copying and joining entries, for each
-/// pair of nodes. So few values select a large group or long changes.
+/// Maps a byte to the number of nodes and the limit on operations per change. Most of the run time goes into
+/// encoding, copying and joining entries for each pair of nodes, so only a few byte values select a large
+/// group or long changes.
 const fn dimensions(size: u8) -> (usize, usize) {
     let nodes = match size % 16 {
         15 => 4,
@@ -86,14 +89,14 @@ const fn dimensions(size: u8) -> (usize, usize) {
     };
     let max_ops = match size / 16 {
         15 => usize::MAX,
-        // The fewest items that are packed.
+        // The smallest number of list items for which a delta is packed.
         14 => 16,
         _ => 2,
     };
     (nodes, max_ops)
 }
 
-/// A disk with one change from each of so many runs of the first node.
+/// A disk whose log has one change from each of `runs` earlier epochs of the first node.
 fn disk_after(runs: u64, owner: Identity) -> Option<DiskOf<Node>> {
     let mut disk = DiskOf::<Node>::default();
     for run in 1..=runs {
@@ -109,7 +112,7 @@ impl Workload for Replicas {
     type Machine = Node;
 
     const MESSAGE_BYTES: usize = 512;
-    /// The older node exchanges whole digests, which have no limit.
+    /// The older node cannot use short digests, and a whole digest may exceed the message limit.
     const MAY_EXCEED_MESSAGES: bool = true;
 
     fn cluster(&self) -> ClusterId {

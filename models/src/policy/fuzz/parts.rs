@@ -1,4 +1,4 @@
-//! Fuzzing of the parts of admission control that a policy does not contain, each against its documented rules.
+//! Fuzzes the parts of admission control that `Policy` does not use, each against its documented rules.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -48,7 +48,8 @@ fn adaptive(bytes: &[u8]) -> Outcome {
         let began = now;
         now = now.after(millis(latency));
         let before = limit.limit();
-        // Up to eight calls end together, which is half of a round.
+        // Record the same signal up to eight times, which is half a round, so that short inputs complete
+        // rounds too.
         (0..=kind / 32).for_each(|_| limit.record(signal, 1 + kind / 8 % 4 * 3, began, now));
         let after = limit.limit();
         ensure((config.min..=max_calls).contains(&after), "the limit stays between min and max_calls")?;
@@ -59,7 +60,7 @@ fn adaptive(bytes: &[u8]) -> Outcome {
     Ok(changes)
 }
 
-/// The reference has a plain limiter for each key, and forgets none.
+/// Compares a `KeyedRateLimiter` with a reference that has a plain limiter for each key and never evicts one.
 fn keyed(bytes: &[u8]) -> Outcome {
     let quota_of =
         |number: u32| Quota::new(1, millis(1 + number % 4), 1 + number / 4 % 4).map_err(|it| it.to_string());
@@ -176,7 +177,8 @@ fn buffer(bytes: &[u8]) -> Outcome {
     let max_items = 1 + setup as usize / 64;
     let mut buffer =
         Buffer::new(max_items, overflows[setup as usize % 4]).map_err(|error| error.to_string())?;
-    // The items that have neither reached the consumer nor returned to the producer.
+    // The reference model: the items that were pushed, and have been neither popped nor handed back to the
+    // producer.
     let mut pending = VecDeque::new();
     let mut consumed = 0;
     for (item, (kind, _)) in operations.enumerate() {
