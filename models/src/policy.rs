@@ -9,7 +9,7 @@
 //! the ghost state feeds a second breaker exactly the calls that run, and the policy's breaker must equal
 //! that one.
 //!
-//! Each world leaves out the parts that it does not need, to keep the search small:
+//! Most worlds leave out the parts that they do not need, to keep the search small:
 //! - `queue`: calls wait for the bulkhead while the breaker opens and closes.
 //! - `overflow`: the queue fills up, so further calls must be refused.
 //! - `rates`: the retry budget and the rate limit are charged together or not at all.

@@ -37,7 +37,8 @@ pub(super) fn encoded(value: &impl Serialize) -> Option<Vec<u8>> {
     wire::encode(value, usize::MAX, &mut bytes).ok().map(|()| bytes)
 }
 
-/// Encodes `value` and decodes the bytes as `T`, as a replica of another release would.
+/// Encodes `value` and decodes the bytes as `T`, as a replica of another release would. Returns `None` unless
+/// the result encodes to the same bytes again.
 pub(super) fn transcode<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Option<T> {
     wire::decode(&encoded(value)?).ok()
 }

@@ -403,8 +403,8 @@ fn fewer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 3, 4, 5) }
 }
 
-/// Larger bounds for the interleaving check: it takes five changes to insert one common item and two
-/// concurrent runs of two items.
+/// Larger bounds for the interleaving check, from the standard level on: it takes five changes to insert one
+/// common item and two concurrent runs of two items.
 fn longer(level: Level) -> Bounds {
     Bounds { replicas: 3, changes: by_level(level, 4, 5, 5) }
 }

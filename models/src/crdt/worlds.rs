@@ -50,8 +50,8 @@ fn two_replicas(level: Level) -> (CrdtSpec, Limits) {
     (spec, limits(2, 1, by_level(level, 0, 1, 1), by_level(level, 2, 2, 3)))
 }
 
-/// Only one change, which leaves capacity for crashes and duplicated messages together. It checks that
-/// nothing is acknowledged before it is durable.
+/// Only one change, which keeps the search small enough to combine crashes with duplicated messages. It
+/// checks that nothing is acknowledged before it is durable.
 pub(crate) fn all_faults(level: Level) -> (CrdtSpec, Limits) {
     (two_replicas(level).0, limits(2, by_level(level, 1, 2, 2), by_level(level, 1, 1, 2), 1))
 }
@@ -122,8 +122,8 @@ fn late_patch(_: Level) -> (CrdtSpec, Limits) {
     (about_to_prune(&[]), Limits { wrong_starts: Some(1), ..limits(2, 0, 0, 1) })
 }
 
-/// The second replica is retired, so the first prunes without waiting for it. The retired replica's increment
-/// must still count exactly once when it arrives.
+/// The first replica may retire the second, and then prunes without waiting for it. The retired replica's
+/// increment must still count exactly once when it arrives.
 fn retirement(level: Level) -> (CrdtSpec, Limits) {
     let spec = CrdtSpec { retires: true, ..about_to_prune(&[Op::Increment]) };
     (spec, limits(by_level(level, 1, 1, 2), 0, 0, 3))

@@ -308,7 +308,7 @@ pub struct Delta<S> {
 pub struct Patch<S> {
     /// The events that the receiver must have.
     pub(super) base: CausalContext,
-    /// The state, without the entries of these events.
+    /// The sender's state, without the entries whose events are in `base`.
     pub(super) rest: Crdt<S>,
 }
 

@@ -389,8 +389,7 @@ impl<T> List<T> {
     /// adds any move to `delta`.
     ///
     /// We have just placed an item "before" or "after" `neighbour`, but it may have landed on either side of
-    /// the tombstone. Later operations may name `neighbour` again, and expect it on the right side of that
-    /// item.
+    /// the tombstone. Later operations may name `neighbour` again, and rely on the order that was requested.
     fn keep_at(&mut self, neighbour: ItemId, gap: usize, mut delta: Self, change: &mut Change<'_>) -> Self
     where
         T: Clone + PartialEq,

@@ -140,7 +140,7 @@ impl<'a> Change<'a> {
     }
 
     /// Whether garbage may be collected by an older release, which removes list tombstones without sealing
-    /// them first. New items must then not be placed beside tombstones.
+    /// them first (see `list/garbage.rs`). A new item must then not use a tombstone as its parent.
     pub(super) const fn has_older_collectors(&self) -> bool {
         self.replica.has_older_collectors
     }

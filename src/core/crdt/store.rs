@@ -32,8 +32,8 @@ macro_rules! dot_store {
 }
 pub(super) use dot_store;
 
-/// Implements the methods of [`DotStore`] that a wrapper around a single store simply forwards. The optional
-/// argument is the `Part` as which a search finds the wrapper.
+/// Implements the methods of [`DotStore`] that a wrapper around a single store simply forwards. If a `Part`
+/// is given, a join that searches for that part (see `Join::search`) finds this wrapper.
 macro_rules! forward_to_store {
     ($($part:expr)?) => {
         #[inline]

@@ -89,8 +89,8 @@ pub struct AdaptiveLimit {
     limit: u32,
     /// The latency without queueing, in nanoseconds. `None` until a round has had a successful call.
     baseline: Option<u64>,
-    /// A moving average of the rounds' latencies. Under load, the baseline is the minimum of this average.
-    /// The minimum of single rounds would keep sinking if latencies are noisy.
+    /// A moving average of the rounds' latencies. Under load, the baseline follows this average downwards. If
+    /// it followed single rounds, noisy latencies would keep pulling it lower.
     recent: u64,
     /// When the limit was last decreased. Moved back if the clock goes back.
     decreased: Time,
@@ -99,8 +99,8 @@ pub struct AdaptiveLimit {
 }
 
 /// Handles a mix of fast and slow calls, such as cache hits and misses. Decides whether the slow calls are
-/// inherently slow, or wait in a queue that the fast ones bypass. If they are just as slow at half the load,
-/// there is no queue.
+/// inherently slow, or wait in a queue that the fast ones bypass. If they are about as slow at half the load,
+/// we take that as evidence that there is no queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Mix {
     /// The concurrency and the latency of the busiest round that had about the current latency.
@@ -114,8 +114,9 @@ impl Mix {
     /// Records a slow round that also had fast calls. Returns whether its `latency` is independent of the load.
     fn explains(&mut self, load: u32, latency: u64, tolerated: u128) -> bool {
         let is_alike = |other: u64| latency.abs_diff(other) <= other / 3;
-        // If there is a real queue, the limit keeps the latency close to `tolerated`. So only far above that
-        // value do we treat widely differing latencies as noise rather than as a change.
+        // We compare this round with `busiest` only if their latencies are similar, because otherwise the
+        // service may have changed. A real queue would stay near `tolerated`, since the limit falls above
+        // that. So far above `tolerated`, we can put up to a factor of three down to noise.
         let is_far = u128::from(latency) > 8 * tolerated;
         let is_comparable =
             |other: u64| is_alike(other) || (is_far && latency.max(other) / 3 < latency.min(other));

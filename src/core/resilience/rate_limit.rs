@@ -93,7 +93,7 @@ impl RateLimiter {
         let wait = self.bucket.take(self.quota, cells, nanos(max_wait), now)?;
         if wait > 0 {
             // This reservation's start time assumes that earlier grants are used. Refunding one would let
-            // another caller take the same time, and together they would exceed the burst. So start a new
+            // another caller take the same time, and together they could exceed the burst. So start a new
             // generation, which makes earlier grants unrefundable.
             self.generation = self.generation.next();
         }

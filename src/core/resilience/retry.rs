@@ -315,8 +315,9 @@ impl Call {
         self.has_alternative && !should_wait
     }
 
-    /// How long the next attempt must wait for a pause that a server asked for. This is zero if it goes to
-    /// another server. We still keep `self.pause`, because a later attempt may return to the first server.
+    /// How long the next attempt must wait for a pause that a server asked for. This is zero if
+    /// `evades_refusals` lets it go to another server without waiting. We still keep `self.pause`, because a
+    /// later attempt may return to the first server.
     fn binding_pause(&mut self, now: Time) -> Duration {
         if self.evades_refusals(now) { Duration::ZERO } else { self.pause.left(now) }
     }

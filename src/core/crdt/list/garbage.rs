@@ -146,22 +146,25 @@ impl<'a> Needs<'a> {
             self.pin(then.dot(spot));
         }
         let used = self.retained.len();
-        // In an empty list we need not keep any tombstone as a parent. All concurrent insertions use the same
-        // one. Once it is gone, they are orphans sorted by dot, which is the order that they had as siblings.
+        // A list without visible items need not keep any tombstone. All concurrent insertions use the same
+        // one as their parent. Once it is gone, they are orphans sorted by dot, which is the order that they
+        // had as siblings.
         let gap_count = if then.len() == 0 { 0 } else { then.len() + 1 };
         let mut seals = Vec::new();
         for (index, previous) in gaps(then).take(gap_count) {
             let Some(target) = then.successor(previous, index).map(|spot| then.dot(spot)) else { continue };
             if let Some(top) = self.pin(target) {
-                // Attach the seal to `top`, the highest place that is kept only for `target`. A bridge never
-                // replaces the top of a path, so the seal cannot lose its parent.
+                // Attach the seal to `top`, the highest place that we keep only because of the tombstone
+                // `target`. When `shorten_paths` replaces a chain of tombstones by a bridge, it keeps the top
+                // one, so the seal cannot lose its parent.
                 seals.push(Marker { parent: (self.tree.dot(top), Side::Right), target, number: 0 });
             }
         }
         let unused = self.unused();
-        // If we would add at least as many seals as we remove places, this collection would not shrink the
-        // list. Postpone the seals to the next collection, unless the unsealed tombstones amount to more than
-        // two places per gap.
+        // If we remove some places but would add at least as many seals (see the module header), the list
+        // would not shrink. Then leave the seals to a later collection, unless the tombstones that wait for
+        // them average more than two per gap. If there is nothing to remove, always add the seals, or we
+        // would never make progress.
         if (1..=seals.len()).contains(&unused.len()) && self.retained.len() - used <= 2 * gap_count {
             seals.clear();
         }

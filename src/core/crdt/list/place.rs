@@ -1,7 +1,7 @@
 //! Places (positions in a list) as CRDT entries: what replicas store and exchange about the order of a list.
 //!
 //! A *continuation* is the place of an item that was inserted directly after the same actor's previous
-//! insertion, as in typing. Any other place is a *head*.
+//! insertion, with no other event of that actor in between, as in typing. Any other place is a *head*.
 //!
 //! Garbage collection adds two kinds of places that belong to no item: [seals and bridges](super::garbage).
 //! Each is encoded as a move whose "item" is the dot of another place. No real item has that dot, so a

@@ -224,10 +224,11 @@ impl<S: DotStore> AntiEntropy<S> {
         cx.send(to, whole);
     }
 
-    /// At startup, sends each neighbour an empty push if our whole digest does not fit into one message. Such
-    /// a digest can be sent only once the driver knows that the peer reads short digests. A datagram driver
-    /// drops the first message and asks for the peer's capabilities instead, and that message should not be
-    /// our first change.
+    /// At startup, sends each neighbour an empty push if our whole digest does not fit into one message.
+    ///
+    /// Until the driver knows that a peer reads short digests, it expands them, so our message is too long.
+    /// The packet driver (`node/framed.rs`) then drops the message and asks for the peer's capabilities
+    /// instead. The empty push triggers that early, so that the dropped message is not our first change.
     pub(super) fn greet_neighbours(&mut self, cx: &mut impl Context<Self>) {
         if self.has_long_digest() && self.room_beside_digest(cx).is_none() {
             self.neighbours().into_iter().for_each(|peer| self.send(peer, Purpose::Push, Changes::None, cx));

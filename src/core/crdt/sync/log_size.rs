@@ -58,8 +58,8 @@ impl<S: DotStore> AntiEntropy<S> {
         let bytes = self.log_size.bytes.saturating_add(entry_bytes);
         self.log_size.bytes = bytes;
         // `measure_state` encodes the whole state, so call it only if the log exceeds three times the last
-        // measurement. We compact at twice the new measurement, so if we don't, the log must grow by half
-        // before we measure again.
+        // measurement. Then compact if the log exceeds twice the new one. The gap between the two factors
+        // means that otherwise the log must grow by half before we measure again.
         bytes > MIN_LOG_BYTES && bytes / 3 > self.log_size.state_bytes && bytes / 2 > self.measure_state(cx)
     }
 

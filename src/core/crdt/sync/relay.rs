@@ -12,8 +12,9 @@
 //! **A report can be stale, because a holder may since have been restored from a backup.** So after each
 //! start, we compare digests with every member directly. The *baseline* is our digest once we have everything
 //! that they had at that time. We trust a report about a member only after that member has itself sent us a
-//! digest that covers the baseline. So the node that was restored last brings all members up to its baseline,
-//! and reports about later digests are true.
+//! digest that covers the baseline. So the node that was restored last keeps asking until all members have
+//! reached its baseline. Any digest beyond that baseline arose after the last restore, so reports about it
+//! are true.
 //!
 //! **Reports are not used for garbage collection**, which asks each member for its own digest.
 

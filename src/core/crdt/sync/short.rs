@@ -257,8 +257,9 @@ impl<S: DotStore> AntiEntropy<S> {
     /// release.
     pub(super) fn note_whole(&mut self, from: NodeId, digest: &Digest, purpose: Purpose) {
         self.short.readers.remove(&from);
-        // The current release never sends a long, unhashed digest in an `Answer`, so this sender is older.
-        // Other messages prove nothing, because the sender may not have known our capabilities yet.
+        // An `Answer` proves that the sender knows our capabilities, and the current release then never sends
+        // a long digest unhashed in an `Answer`. So this sender is older. A `Push` or an `Ask` proves
+        // nothing, because the current release also sends those with the whole digest.
         if purpose == Purpose::Answer && digest.is_long() {
             self.short.older.insert(from);
         }

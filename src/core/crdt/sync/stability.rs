@@ -103,7 +103,8 @@ impl<S: DotStore> AntiEntropy<S> {
         self.has_enough_epochs() && self.members().any(|member| member == self.me)
     }
 
-    /// Begins or continues a round. Returns it once its events are stable.
+    /// Starts or continues a round, in which we wait for every member to confirm a set of events. Returns the
+    /// round once all have done so.
     fn advance_round(&mut self) -> Option<Round> {
         let mut round = self.round.take().or_else(|| self.begin_round())?;
         let Round { events, pending, .. } = &mut round;

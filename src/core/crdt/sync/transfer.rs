@@ -26,7 +26,7 @@ use crate::machine::{Capabilities, Context};
 use crate::versions::{EPOCH_ENDS, RUNS};
 
 const MAX_CHUNK_BYTES: usize = 1 << 20;
-/// Both sides drop a transfer after so many sync intervals without a message.
+/// Both sides drop a transfer after this many sync intervals without a message.
 const ABANDONED_INTERVALS: u32 = 120;
 /// After this many sync intervals without a message, an incoming transfer no longer makes other senders wait.
 const STALLED_INTERVALS: u32 = 4;

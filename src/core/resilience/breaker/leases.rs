@@ -81,7 +81,8 @@ impl Outstanding {
         Some(first)
     }
 
-    /// Raises the extension of a token, if it is outstanding.
+    /// Makes the token's lease at least `extension` nanoseconds longer than the configured one. Does nothing
+    /// if the token is not outstanding.
     pub(super) fn extend(&mut self, serial: u64, extension: u64) {
         // Search from the newest lease, because a token is usually extended right after it is issued.
         let mut youngest_first = self.older.iter_mut().chain(&mut self.youngest).rev();

@@ -52,8 +52,9 @@ pub struct Shedder {
     /// A score that rises when an attempt runs out of time after waiting in the queue, and falls with each
     /// success.
     cuts: u32,
-    /// The longest full timeout among the attempts counted in `cuts`. We never require a call to have more
-    /// time left than this, so that callers with short deadlines cannot get calls with long deadlines shed.
+    /// The longest full timeout among the attempts counted in `cuts`. While `cuts` is high, `sheds` demands
+    /// that a call has nearly its full time left, but never more than this. Otherwise callers with short
+    /// deadlines could get calls with long deadlines shed.
     longest_cut: Duration,
 }
 

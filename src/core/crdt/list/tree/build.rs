@@ -76,7 +76,8 @@ impl Tree {
         Some(Self { order: Order::linked(&links)?, siblings: siblings.into_iter().collect(), ..self })
     }
 
-    /// Divides the places into runs, and notes the winning moves. Returns the first place of each run.
+    /// Divides the places into runs, and records the winning move of each moved item in `self.moves`. Returns
+    /// the first place of each run.
     fn form_runs<'a>(&mut self, places: &'a Places) -> Vec<&'a Place> {
         let all_cuts = self.cuts(places);
         let mut cuts = all_cuts.iter().copied().peekable();
