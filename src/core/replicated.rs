@@ -3,9 +3,9 @@
 //!
 //! [`docs/guides/service.md`] is the guide to the adapter.
 //!
-//! A [`Replica`] is a Raft node together with a copy of the state. It accepts writes and reads whether it leads or not,
-//! saves and restores snapshots, and follows changes of the members. Like every machine it does no I/O. After Ongaro's
-//! dissertation, chapter 6.
+//! A [`Replica`] is a Raft node together with a copy of the state. It accepts writes and reads whether it
+//! leads or not, saves and restores snapshots, and follows membership changes. Like every machine it does no
+//! I/O. The design follows chapter 6 of Ongaro's dissertation.
 //!
 //! # Start here
 //! Implement [`StateMachine`], and read [`Error`] to learn when a write may be repeated. With `driver::service`, that is all that you
@@ -77,26 +77,35 @@
 //! Requests that are pending at the same time may take effect in any order.
 //!
 //! # Overload
-//! A cluster that is offered more than its capacity serves about that capacity, and refuses the rest. Each node follows two rules:
+//! A cluster that is offered more than its capacity serves about that capacity, and rejects the rest. To that
+//! end, each node follows two rules:
 //!
-//! 1. **It repeats a write only if the log shows that the write was lost**, or in a new term. To learn that, it appends a *probe* of a few
-//!    bytes in each [`retry_interval`](Config::retry_interval) while a write waits.
-//! 2. **While a write has taken a third of [`request_timeout`](Config::request_timeout), the node has no more writes under way than it has just
-//!    finished.** After a write has timed out, that holds for another timeout, and until the log has passed that write.
-//!    Further writes wait at the node, and the oldest of them go last. If they time out there, they fail as
-//!    [`Error::NotApplied`], unless their caller has numbered them. [Renewals](StateMachine::is_keep_alive) do not wait.
+//! 1. **It retransmits a write only if the log shows that the write was lost**, or in a new term. To find
+//!    out, it appends a *probe* of a few bytes once per [`retry_interval`](Config::retry_interval) while a
+//!    write waits. A write that was sent before a probe, but is still missing when the probe is applied,
+//!    counts as lost.
+//! 2. **Once writes are slow, it limits the writes in flight to the number that have recently succeeded.** A
+//!    write is slow once it has taken a third of [`request_timeout`](Config::request_timeout). After a write
+//!    has timed out, the limit stays for another timeout, and until a probe shows that the log has passed
+//!    that write. Further writes queue at the node, and those that have waited long go last. If they time out
+//!    in the queue, they fail as [`Error::NotApplied`], unless their caller has numbered them.
+//!    [Renewals](StateMachine::is_keep_alive) skip the queue.
 //!
 //! These rules have limits:
 //!
-//! - Until a write is slow, all writes begin at once. So a sudden batch with 40 s of work blocks the log for 40 s, also for renewals.
-//!   [`max_pending_requests`](Config::max_pending_requests) and [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
-//! - A node cannot tell a long way from a long queue. If even a single write takes a third of the timeout, as with syncs of 1 s, some
-//!   writes fail while the load rises. Raise the timeout to three times the duration of a write.
-//! - Each replica may always have 16 writes under way, or one of 16 KiB or more. Where those of all replicas together take half of the timeout, fewer
-//!   writes succeed than the capacity allows, or none. On a host, each busy group counts.
-//! - The oldest waiting write of a session holds back its acknowledgement. So one session admits about
-//!   [`max_responses`](SessionLimits::max_responses) writes in each timeout, and refuses the others.
-//! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own requests time out until then.
+//! - Until a write is slow, all writes are sent immediately. So a sudden batch with 40 s of work blocks the
+//!   log for 40 s, even for renewals. [`max_pending_requests`](Config::max_pending_requests) and
+//!   [`max_pending_bytes`](Config::max_pending_bytes) bound such a batch.
+//! - A node cannot tell high latency from a long queue. If even a single write takes a third of the timeout,
+//!   as with fsyncs of 1 s, some writes fail while the load rises. Raise the timeout to three times the
+//!   duration of a write.
+//! - Each replica may always have 16 writes in flight, or one of 16 KiB or more. If these minimums of all
+//!   replicas together take half of the timeout, fewer writes succeed than the capacity allows, or none. On a
+//!   host, each busy group has its own minimum.
+//! - A session cannot acknowledge any response beyond its oldest waiting write. So one session admits about
+//!   [`max_responses`](SessionLimits::max_responses) writes per timeout, and rejects the others.
+//! - A majority sets the pace. A follower that is far behind catches up only after the overload, and its own
+//!   requests time out until then.
 //! - Reads are not limited, and a node of a release before 0.1.3 follows neither rule.
 //!
 //! # Sessions
@@ -120,8 +129,8 @@
 //! read again after a step has raised the index. A restored snapshot raises it too.
 //!
 //! # Work of the leader
-//! A command that rests on what only the leader knows must not commit under its successor. Send it with
-//! [`Request::WriteInTerm`], in the term of [`Replica::leadership`].
+//! If a command is based on something that only the current leader knows, a later leader must not append it.
+//! Send it with [`Request::WriteInTerm`], in the term of [`Replica::leadership`].
 //!
 //! # The archive
 //! History that never changes need not stay in memory. A state machine seals it into pages, and [hands them
@@ -143,9 +152,10 @@
 //! The node that receives a request decides before it proposes the command. A committed command runs on every replica,
 //! whatever its disk. The size of a disk comes from [`Request::DiskSpace`] and [`Config::max_disk_bytes`].
 //!
-//! A full node beside a quorum with room hands over its leadership, and falls behind until it has room again. Deleting data
-//! helps it too: the leader saves early snapshots, and sends them in place of the log. They are up to 32 intervals of the clock apart,
-//! or one interval for each 8 MiB of a larger state.
+//! If one node is full while a quorum has room, the full node hands over its leadership, and falls behind
+//! until it has room again. Deleting data helps that node too: the leader saves snapshots early, and sends
+//! them in place of the log. The pause between two such snapshots grows to 32 `clock_interval`s, or to one
+//! interval per 8 MiB of state if that is longer.
 //!
 //! # Damage
 //! After [`Request::Damaged`], a replica saves a snapshot from its memory, which replaces the damaged chunks or entries. It
@@ -156,7 +166,8 @@
 //! The module [`backup`] saves the state of a replica, and founds a new cluster from that file or from one surviving disk.
 //!
 //! # Which effects wait for the disk
-//! Answers and forwarded commands are immediate. An answer depends only on committed entries, which a majority has on disk.
+//! Answers and forwarded commands do not wait for an fsync. An answer depends only on committed entries,
+//! which a majority has on disk already, and a forwarded command promises nothing about the sender's disk.
 //!
 //! [`docs/guides/service.md`]: ../../quorate/manual/service/index.html
 

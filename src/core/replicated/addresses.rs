@@ -1,4 +1,8 @@
-//! The addresses of the members: from the configuration at first, then from the log.
+//! Tracks the network addresses of the members.
+//!
+//! A node knows up to three addresses for a member: the *configured* one from its setup, the *logged* one
+//! from the Raft membership, and the one at which the transport actually reaches the member. This module
+//! decides which of them to pass to the transport, to write to the log, and to report.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -9,28 +13,29 @@ use crate::Run;
 use crate::id::NodeId;
 use crate::raft::{ChangeError, MemberChange, MemberInfo, Membership, Refusal, Status, StoreId};
 
-/// The address of a member, in the terms of a transport.
+/// The address of a member, in the format of a particular transport.
 pub trait Place: Clone + PartialEq {
     /// The part that other nodes connect to.
     type Endpoint: Clone + PartialEq;
 
-    /// Reads an address of the log. `None` if it is missing, or has another format.
+    /// Parses an address from the log. Returns `None` if `bytes` is empty or has another format.
     fn decode(bytes: &[u8]) -> Option<Self>;
     /// The bytes for the log.
     fn encode(&self) -> Run<u8>;
     /// Where other nodes connect.
     fn endpoint(&self) -> &Self::Endpoint;
-    /// Whether a node can listen there, but other machines cannot connect to it.
+    /// Whether this is an address like `0.0.0.0`, on which a node can listen but to which other machines
+    /// cannot connect.
     fn is_wildcard(&self) -> bool;
     /// This address with another endpoint.
     #[must_use]
     fn moved_to(self, endpoint: Self::Endpoint) -> Self;
 }
 
-/// Returns the endpoint at which a peer answers.
+/// Looks up the endpoint at which the transport currently reaches a peer.
 type AnswersAt<'a, P> = &'a dyn Fn(NodeId) -> Option<<P as Place>::Endpoint>;
 
-/// What the transport does after a change of the members.
+/// An update of the transport's peers after a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, missing_docs, reason = "no part of the interface")]
 pub enum PeerChange<E> {
@@ -46,11 +51,11 @@ pub struct AddressBook<P> {
     /// The members when the node started.
     recovered: Arc<Membership>,
     membership: Arc<Membership>,
-    /// The store of this node, while it waits to be added.
+    /// Our store id, while we wait to be added to a cluster.
     pub joining: Option<StoreId>,
-    /// Whether other groups use the same peers.
+    /// Whether we are one Raft group of a host, and so share the transport's peers with other groups.
     is_hosted: bool,
-    /// Whether the node runs, and has passed addresses to its transport.
+    /// Whether `follow` has been called, that is, the node runs and has passed addresses to its transport.
     is_following: bool,
 }
 
@@ -72,7 +77,8 @@ impl<P: Place> AddressBook<P> {
         self.membership.members().iter().filter(|member| member.status != Status::Removed)
     }
 
-    /// `changes`, after those that record missing and outdated addresses in the log, for nodes that join later.
+    /// Prepends a `Move` to `changes` for each member whose logged address is missing or outdated. Nodes that
+    /// join later learn the addresses of their peers from the log.
     ///
     /// # Errors
     /// A change has a wildcard address.
@@ -90,9 +96,11 @@ impl<P: Place> AddressBook<P> {
         }
         let record = |member: &MemberInfo| {
             let logged = P::decode(&member.address);
-            // Bytes in another format belong to the application.
+            // If the logged bytes are in another format, the application put them there. Don't overwrite
+            // them.
             let is_ours = logged.is_some() || member.address.is_empty();
-            // An introduced address is not recorded: it may come from a node of another cluster.
+            // Record only configured addresses. One that a peer has announced on a connection may come from a
+            // node of another cluster.
             let location = self.configured.get(&member.node).filter(|it| !it.is_wildcard())?;
             let is_news = logged.as_ref() != Some(location)
                 && self.location(member, answers_at).as_ref() == Some(location);
@@ -101,11 +109,14 @@ impl<P: Place> AddressBook<P> {
         Ok(self.present().filter_map(record).chain(changes).collect())
     }
 
-    /// Adopts new members: the node connects to them, and disconnects from nodes that have left the list. Other peers stay, since a
-    /// node that catches up sees old lists without its leader.
+    /// Adopts a new membership, and returns how the transport must update its peers. We connect to all
+    /// members, and disconnect from nodes that were in the previous membership but are not in this one. Other
+    /// peers stay connected, because a node that catches up replays old memberships that may lack its current
+    /// leader.
     ///
-    /// The peers of a host outlive its groups, whose logs may disagree. So a group removes none, and passes on an address only if it
-    /// is new in its log, or if the peer answers at no other.
+    /// The groups of a host share its peers, and their logs may disagree about an address. So a hosted group
+    /// never removes a peer, and passes on an address only if that has just changed in its log, or if the
+    /// peer is not reachable anywhere.
     pub fn follow(
         &mut self,
         membership: Arc<Membership>,
@@ -134,11 +145,13 @@ impl<P: Place> AddressBook<P> {
         changes
     }
 
-    /// The address of `member` in the log, or else in the configuration. If it has moved since, the address at which it answers.
+    /// The best known address of `member`. That is the logged one, or the configured one if the log has none.
+    /// If the member has moved without the log being updated, it is the address that is actually in use.
     pub fn location(&self, member: &MemberInfo, answers_at: AnswersAt<'_, P>) -> Option<P> {
         let configured = self.configured.get(&member.node);
         let Some(logged) = self.logged(member) else { return configured.cloned() };
-        // An address that the log has received since the start is newer than the setup, even if the member has yet to move there.
+        // If the logged address has changed since we started, it is newer than our setup, so it wins even if
+        // the member has yet to move there. Only an unchanged address can be overridden.
         let is_old = self.recovered.get(member.node).is_some_and(|then| then.address == member.address);
         let in_use = if member.node == self.me {
             configured.filter(|own| !own.is_wildcard()).map(|own| own.endpoint().clone())
@@ -154,7 +167,8 @@ impl<P: Place> AddressBook<P> {
         })
     }
 
-    /// The address in the log. A wildcard counts only if there is no other address: it works among nodes of one machine.
+    /// The logged address of `member`. A wildcard works only among nodes on one machine, so we use it only if
+    /// no address is configured.
     fn logged(&self, member: &MemberInfo) -> Option<P> {
         let logged = P::decode(&member.address)?;
         (!logged.is_wildcard() || !self.configured.contains_key(&member.node)).then_some(logged)

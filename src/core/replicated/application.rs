@@ -1,8 +1,9 @@
 //! The interface through which a replica calls a state machine: type erasure without a second implementation.
 //!
-//! Every [`StateMachine`] is an [`Application`]. So is the boxed state machine of the driver, which has values where a
-//! state machine has constants, and bytes where it has types. A replica is written against this trait alone, so the
-//! driver compiles it once, and runs the code that the worlds check.
+//! Every [`StateMachine`] is an [`Application`]. So is the driver's type-erased state machine, which has
+//! methods in place of associated constants, and encoded bytes in place of associated types. `Replica` is
+//! written against this trait alone. So the driver compiles it once for all state machines, and runs the same
+//! code as the model checker.
 #![allow(missing_docs, reason = "the methods without a comment are those of `StateMachine`")]
 
 use alloc::vec::Vec;
@@ -22,7 +23,7 @@ pub struct Constants {
     pub name: &'static str,
 }
 
-/// A command as a replica proposes it.
+/// An encoded command, with the properties that a replica needs in order to admit it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PreparedCommand {
     /// `None` if the command does not read back as written.
@@ -33,20 +34,21 @@ pub struct PreparedCommand {
 }
 
 impl PreparedCommand {
-    /// A command of a state on disk.
+    /// Prepares a command for a state on disk, which has no `StateMachine` to ask for its properties.
     #[must_use]
     pub fn new<C: Data>(command: &C, encoding: Encoding, version: u32, may_grow: bool) -> Self {
         Self { encoded: Encoded::with(encoding, command), version, may_grow, is_keep_alive: false }
     }
 
-    /// Lets the command pass the quota as a deletion does. The caller has checked that the reserve holds it.
+    /// Marks the command as one that does not grow the state, so that the disk quota admits it like a
+    /// deletion. The caller must have checked that it fits into the disk's reserve.
     #[must_use]
     pub fn within_reserve(self) -> Self {
         Self { may_grow: false, ..self }
     }
 }
 
-/// The methods of a [`StateMachine`] that name none of its types.
+/// The methods of a [`StateMachine`] whose signatures use none of its associated types.
 pub trait Hooks {
     fn constants(&self) -> Constants;
     fn advance(&mut self, index: Index, elapsed: Duration);
@@ -58,7 +60,8 @@ pub trait Hooks {
     fn digest(&self) -> Option<u64>;
     fn is_copying_snapshot(&self) -> bool;
 
-    /// Decodes a part of a snapshot, and restores it. Returns false if `part` is no readable part of the application.
+    /// Decodes a part of a snapshot, and restores it. Returns false if `part` cannot be decoded as a part of
+    /// the application's state, for example because it describes a session.
     fn restore_part(&mut self, part: &[u8]) -> bool;
 }
 
@@ -89,7 +92,7 @@ pub trait Application: Hooks + Sized {
     fn take_response<'a>(&self, bytes: &'a [u8]) -> Option<(Self::Response, &'a [u8])>;
 }
 
-/// A response that a session can retain.
+/// A response that a session can keep, in order to answer retries of its command.
 pub trait Retainable {
     /// The size that counts against the limits of sessions.
     fn measure(&self, encoding: Encoding) -> u32;

@@ -20,22 +20,28 @@ use crate::raft::{self, Index, Notice, Position, Raft, Request, SnapshotInfo, Te
 use crate::time::Time;
 use crate::wire::Encoding;
 
-/// The id of all requests about snapshots. At most one of them is unanswered.
+/// The request id with which we ask Raft to save or read a chunk of a snapshot. One id is enough, because at
+/// most one such request is in flight.
 const SNAPSHOT: RequestId = RequestId(u64::MAX);
-/// The members' thresholds for a snapshot spread over this share. With a simple fraction, their snapshots would often coincide.
+/// Each member lowers its snapshot threshold by a different amount, up to this percentage, so that the
+/// members do not all save at the same time. With a simple fraction such as a third, their snapshots would
+/// often coincide.
 const SPREAD_PERCENT: u64 = 37;
-/// The log may grow as large as a snapshot of up to this size, and half as large as a greater one. During a compaction the
-/// disk holds two snapshots and the log.
+/// Up to this size of snapshot, we let the log grow as large as the snapshot before we compact it. For larger
+/// snapshots the limit falls to half their size, because during a compaction the disk holds two snapshots and
+/// the log.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The machine that contains an [`Applier`] with commands `C`.
 pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
-    /// The message to itself at which the host calls [`Applier::save_chunk`].
+    /// The message that the host sends to itself to learn that a chunk is durable. When it arrives, the host
+    /// must call [`Applier::save_chunk`].
     const CHUNK_SAVED: Self::Message;
 
     fn message(message: raft::Message<C>) -> Self::Message;
 
-    /// As `message`, for a chunk of a snapshot from level 1 on, or of one that covers `pages` of the archive.
+    /// Like `message`, for a snapshot chunk that not every release can restore: one from level 1 on (see
+    /// `level.rs`), or one whose snapshot covers `pages` pages of the archive.
     fn snapshot_message(message: raft::Message<C>, _level: u32, _pages: u64) -> Self::Message {
         Self::message(message)
     }
@@ -43,7 +49,7 @@ pub(crate) trait Host<C>: Machine<Cell = raft::Cell, Entry = raft::Entry<C>> {
     fn timer(timer: raft::Timer) -> Self::Timer;
 }
 
-/// The state of an [`Applier`]: a state machine, or the sessions around one.
+/// What an [`Applier`] applies entries to: a state machine, or a state machine wrapped in `Sessions`.
 pub(crate) trait Replicated {
     type Command;
     type Response;
@@ -92,35 +98,39 @@ impl<S: super::StateMachine> Replicated for S {
 pub(crate) struct Applier<T, C, E> {
     pub(crate) raft: Raft<C>,
     pub(crate) state: T,
-    /// The last entry in `state`.
+    /// The last entry that was applied to `state`.
     pub(crate) applied: Position,
-    /// The numbers of snapshots since the start.
+    /// How many snapshots were saved and restored since this node started.
     pub(crate) saved: u64,
     pub(crate) restored: u64,
     work: Work<T, E>,
-    /// Whether the current snapshot is withheld from followers until the one in `work` replaces it.
+    /// Whether we hold back the current snapshot from followers, because it is outdated and `work` is saving
+    /// a newer one.
     is_renewing: bool,
     compact_after_bytes: u64,
     /// The growth of the log since the last snapshot, and the size of that snapshot.
     pub(super) log_bytes: u64,
     snapshot_bytes: u64,
-    /// The earlier growth of the log, for which a snapshot was begun but not completed.
+    /// The bytes of log that a snapshot was begun for, but that no completed snapshot covers yet.
     pub(super) unsaved_bytes: u64,
     /// Whether the disk has no room for another chunk.
     pub(super) is_disk_full: bool,
-    /// The bytes of the chunks that this step has saved, until the quota takes them. `None` unless a quota measures the disk.
+    /// The bytes of snapshot chunks saved in this step, which `watch_quota` collects at its end. `None` until
+    /// the disk space has been reported.
     pub(super) new_chunk_bytes: Option<u64>,
     /// The notices of Raft that are not processed yet. Empty between steps.
     notices: VecDeque<(Notice<C>, Release)>,
     pub(super) backlog: Backlog<C>,
     pub(super) archive: Archive,
-    /// The encoding of new snapshots. `None` at level 0.
+    /// The encoding of new snapshots. `None` at level 0, which supports only postcard.
     pub(super) encoding: Option<Encoding>,
-    /// The active level of a replica.
+    /// The active level of the cluster (see `level.rs`). It stays 0 unless the host is a `Replica`.
     pub(super) level: u32,
-    /// Whether leaders must not prefer this node.
+    /// If set, our heartbeat replies report priority 0, so that a leader does not hand over to us because of
+    /// our configured priority.
     pub(crate) hides_priority: bool,
-    /// The same, for as long as its disk is full or lacks a page.
+    /// Has the same effect as `hides_priority`, while we would make a bad leader, for example because our
+    /// disk is full or has a corrupt page. See `repair.rs`.
     pub(super) is_impaired: bool,
     /// Set if the state is on disk.
     pub(super) external: Option<Box<External<C>>>,
@@ -135,7 +145,7 @@ enum Work<T, E> {
     Restore { snapshot: SnapshotInfo, chunk: u64, state: T, bytes: Vec<u8> },
 }
 
-/// What the host must handle.
+/// What `next_event` reports to the machine that contains the applier.
 pub(crate) enum Event<C, R> {
     /// The next entry was applied. There is a response if the entry has a command.
     Applied(Option<R>),
@@ -182,7 +192,8 @@ where
         }
     }
 
-    /// Steps Raft. Before its own step ends, the host calls [`next_event`](Self::next_event) until there is none.
+    /// Steps Raft, passes its effects on to the host, and queues its notices. Before its own step ends, the
+    /// host must call [`next_event`](Self::next_event) until that returns `None`.
     pub(crate) fn step<H: Host<C>>(&mut self, input: InputOf<Raft<C>>, cx: &mut impl Context<H>) {
         let (is_leveled, (known, pages)) = (self.encoding.is_some(), self.archive.covered);
         let hides_priority = self.hides_priority || self.is_impaired;
@@ -194,7 +205,9 @@ where
         let mut cx = InnerContext::new(cx, |effect: EffectOf<Raft<C>>, cx| {
             cx.emit(match effect {
                 Effect::Persist(record) => Effect::Persist(record),
-                // The level and the pages of a snapshot are unknown until it is restored. Raft repeats the chunk.
+                // Send only chunks of the snapshot that ends at `known`. We learn the level and the archive
+                // pages of a snapshot only by saving or restoring it, and for a state on disk only a copy may
+                // be sent (see `disk.rs`). Dropping the chunk is safe, because Raft retransmits it.
                 Effect::Send { message, .. } if snapshot_in(&message).is_some_and(|last| last != known) => {
                     return;
                 }
@@ -226,7 +239,8 @@ where
         self.step(Input::Request(request), cx);
     }
 
-    /// Processes the notices of Raft up to the next event. Unless `may_apply`, committed entries wait in the backlog.
+    /// Applies the next committed entry, or processes Raft's notices until one concerns the host. If
+    /// `may_apply` is false, committed entries stay in the backlog, unless that has grown too large.
     pub(crate) fn next_event<H: Host<C>>(
         &mut self,
         may_apply: bool,
@@ -261,7 +275,8 @@ where
         }
     }
 
-    /// Whether the limit of memory overrides the budget of a step.
+    /// Whether the backlog takes so much memory that we apply entries even though this step has used up its
+    /// budget (see `budget.rs`).
     fn is_overfull(&self) -> bool {
         self.backlog.bytes / 2
             > self
@@ -283,6 +298,8 @@ where
         matches!(self.work, Work::Save { .. })
     }
 
+    /// Whether the log has grown enough to be compacted. The threshold rises with the size of the state, so
+    /// that the cost of snapshots stays proportional to the bytes written.
     pub(super) fn is_snapshot_due(&self) -> bool {
         let state_bytes = self.snapshot_bytes.max(self.external_bytes());
         let of_snapshot = state_bytes.min(SMALL_SNAPSHOT_BYTES).max(state_bytes / 2);
@@ -313,10 +330,13 @@ where
     ) -> Option<Event<C, T::Response>> {
         match (notice, &self.work) {
             (Notice::Committed { entries, .. }, _) => self.backlog.push(entries),
-            // The chunk is not durable yet. The message arrives when it is, so one chunk is in memory at a time.
+            // Raft has taken the chunk, but it is not durable yet. `send` holds our message to ourselves back
+            // until it is, and only then do we encode the next chunk. So one chunk is in memory at a time.
             (Notice::SnapshotSaved { .. }, Work::Save { .. }) => cx.send(self.raft.id(), H::CHUNK_SAVED),
             (Notice::SnapshotSaved { .. }, _) => self.saved = self.saved.saturating_add(1),
-            // Raft will refuse the read in progress. With two reads, a chunk of one snapshot could count for the other.
+            // A newer snapshot has arrived while we restore an older one. Don't start reading it yet: with
+            // two reads in flight, we could take a chunk of one snapshot for a chunk of the other. Raft will
+            // refuse the read in flight, and the `Refused` arm below then starts over.
             (Notice::Restore { .. }, Work::Restore { .. }) => {}
             (Notice::Restore { snapshot }, _) => self.begin_restore(snapshot, cx),
             (Notice::SnapshotChunk { data, .. }, _) => return self.restore_chunk(&data, cx),
@@ -326,7 +346,8 @@ where
                     _ => return Some(Event::RestoreFailed(snapshot.last.index)),
                 }
             }
-            // A leader has begun to send its own snapshot. The next attempt begins once the log has grown again.
+            // Raft has refused to save our chunk, for example because a leader has begun to send us its own
+            // snapshot. Give up, and try again once the log has grown again.
             (Notice::Refused { id: SNAPSHOT, .. }, _) => self.work = Work::None,
             (notice, _) => return Some(Event::Notice(notice, release)),
         }
@@ -348,11 +369,13 @@ where
         begins
     }
 
-    /// A leader replaces an outdated snapshot before it sends it. The follower then skips a log that is longer than the state.
+    /// Saves a new snapshot if a follower is about to receive one that is far behind our log. Otherwise the
+    /// follower would have to fetch a log that is larger than the state after restoring it.
     fn renew_outdated_snapshot(&mut self, now: Time) {
         let is_saving = self.is_saving();
         self.is_renewing &= is_saving;
-        // A log that fits into one window of appends takes only one round trip.
+        // A new snapshot is not worthwhile if the log fits into `max_inflight_bytes`, because sending the log
+        // then takes only one round trip.
         let limit = self.raft.snapshot_bytes().max(self.raft.config().max_inflight_bytes as u64);
         let is_outdated = self.log_bytes.saturating_add(self.unsaved_bytes) > limit;
         if is_outdated && !self.is_impaired && self.raft.take_new_transfers(now) {
@@ -368,7 +391,8 @@ where
         Some(self.snapshot_bytes)
     }
 
-    /// The chunks that are restored, and all chunks, while the state waits for a snapshot.
+    /// While a snapshot is being restored or waits for that: the number of chunks restored so far, and their
+    /// total.
     pub(crate) fn restored_chunks(&self) -> Option<(u64, u64)> {
         match (&self.work, self.raft.snapshot()) {
             (Work::Restore { snapshot, chunk, .. }, _) => Some((*chunk, snapshot.chunks)),
@@ -400,7 +424,8 @@ where
         *chunk = chunk.saturating_add(1);
         if is_last {
             self.work = Work::None;
-            // Before the record that completes the snapshot, and compacts the log.
+            // The last chunk completes the snapshot and compacts the log, after which a replay can no longer
+            // rebuild the archive pages that the snapshot covers. So persist those pages first.
             self.archive.flush(cx);
         }
         self.request(request, cx);
@@ -448,14 +473,14 @@ where
         let index = last.index;
         (self.state, self.applied) = (state, last);
         self.archive.covered = (index, 0);
-        // The snapshot contains the entries that still wait.
+        // Drop the backlog, because the snapshot already contains the effect of those entries.
         (self.backlog, self.log_bytes, self.unsaved_bytes) = (Backlog::EMPTY, 0, 0);
         self.restored = self.restored.saturating_add(1);
         self.request(Request::Restored { index }, cx);
     }
 }
 
-/// The last index of the snapshot that `message` is about.
+/// If `message` carries a chunk of a snapshot, returns the last index of that snapshot.
 fn snapshot_in<C>(message: &raft::Message<C>) -> Option<Index> {
     if let raft::Message::InstallSnapshot { chunk, .. } = message {
         Some(chunk.snapshot.last.index)
@@ -464,7 +489,8 @@ fn snapshot_in<C>(message: &raft::Message<C>) -> Option<Index> {
     }
 }
 
-/// Nodes inside encoded commands and snapshots are not renamed, so worlds with such bytes are not symmetric.
+/// Renames node ids for the checker's symmetry reduction. Ids inside encoded commands and snapshots cannot be
+/// renamed, so a world that has any must not be declared symmetric.
 #[cfg(feature = "check")]
 impl<T: crate::id::Permute, C: Payload + crate::id::Permute, E> crate::id::Permute for Applier<T, C, E> {
     fn permute(&mut self, by: &crate::id::Permutation<'_>) {

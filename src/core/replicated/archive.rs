@@ -1,7 +1,11 @@
-//! The archive: sealed pages of history, in a log of the node's own store.
+//! The archive: history that never changes, which a state machine moves out of memory into a separate log of
+//! the node's store.
 //!
-//! A page is a [`Chunk`] whose hash covers all pages before it. Page `n` is at index `n + 1`. The log only grows, and may be
-//! ahead of the state: after a restart, or after a fetch.
+//! The state machine *seals* a page by returning it from `take_page`. A snapshot *covers* the pages that were
+//! sealed up to its last entry, but contains only their count, size and hash. Each page is stored as a
+//! [`Chunk`] whose hash also covers all earlier pages, and page `n` is at index `n + 1`. The archive is never
+//! truncated, so it can have more pages than the state has sealed: after a restart, or after a fetch from the
+//! leader (see `fetch.rs`).
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -19,14 +23,16 @@ use crate::raft::{Cell, Chunk, Entry, EntryPayload, Index, Term};
 
 /// The log of the [archive](super#the-archive) in a replica's store.
 pub const ARCHIVE: LogId = LogId(255);
-/// Pages are written in groups of this size, since a store may need a sync of its own for them.
+/// We buffer pages until they reach this size, because a store may need a separate fsync for each write to
+/// the archive.
 pub(super) const GROUP_BYTES: usize = 1 << 20;
-/// What each page counts besides its bytes, so that empty pages are limited as well.
+/// Added to the size of each page, so that empty pages also count against the limits.
 pub(crate) const PAGE_OVERHEAD_BYTES: usize = 32;
-/// The most reads of pages at the disk. They delay the next write.
+/// The most page reads that are in flight at the disk. Each one delays the next write to the store.
 const MAX_LOADS: usize = 16;
 
-/// The pages that a state has sealed. Self-describing snapshots contain the names of the fields.
+/// A summary of the pages that a state has sealed. Don't rename the fields: self-describing snapshots contain
+/// their names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Sealed {
     pub(super) pages: u64,
@@ -48,9 +54,10 @@ impl Sealed {
 /// The pages that a node has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Archive {
-    /// The number of pages whose records were emitted.
+    /// The number of pages that we have passed to `persist`. They may not be durable yet.
     pub(super) written: u64,
-    /// The pages after those. The log can rebuild them.
+    /// The pages after those, buffered in memory. Losing them in a crash is harmless, because replaying the
+    /// Raft log seals them again.
     unwritten: Vec<Arc<Chunk>>,
     unwritten_bytes: usize,
     /// The hash of the last page.
@@ -83,7 +90,8 @@ impl Archive {
         self.unwritten.push(page);
     }
 
-    /// Emits the records of all pages. Every later record is durable only with them.
+    /// Persists the buffered pages. Records become durable in order, so any later record implies that these
+    /// pages are durable.
     pub(super) fn flush<C, H: Machine<Entry = Entry<C>>>(&mut self, cx: &mut impl Context<H>) {
         if !self.unwritten.is_empty() {
             let first = self.written;
@@ -110,7 +118,10 @@ pub(super) fn size_of_page(page: &Chunk) -> usize {
 }
 
 impl<S: Application> Replica<S> {
-    /// The state has changed: archives its new pages, except for those that this node has already.
+    /// Adds the pages that the state has just sealed to the archive.
+    ///
+    /// After a restart or a fetch we may have some of them already. We skip those, but compare the hash of
+    /// our last page. A mismatch means that our archive is not the history of this state, so we halt.
     pub(super) fn archive_pages(&mut self, cx: &mut impl Context<Self>) {
         let (archive, state) = (&mut self.applier.archive, &mut self.applier.state);
         let first = state.sealed.pages.saturating_sub(state.new_pages.len() as u64);
@@ -137,6 +148,8 @@ impl<S: Application> Replica<S> {
         let unwritten =
             page.checked_sub(archive.written).and_then(|at| archive.unwritten.get(usize::try_from(at).ok()?));
         let refusal = |cause| Notice::Failed { id, error: Error::NotApplied(cause) };
+        // These three answers need not wait for an fsync. A failure promises nothing, and a sealed page
+        // derives from committed entries, so a crash cannot change it.
         if page >= archive.sealed {
             cx.notify_immediate(refusal(Cause::NoSuchPage(page)));
         } else if let Some(page) = unwritten {
@@ -155,7 +168,8 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Answers the readers of `page`. The load may have been that for a peer.
+    /// Answers the requests that wait for `page`, and starts the next queued load. If none waits for it, the
+    /// page was loaded for a peer that fetches it, and we do nothing.
     pub(super) fn on_page_loaded(&mut self, page: u64, found: Option<&Chunk>, cx: &mut impl Context<Self>) {
         let wanted = &mut self.applier.archive.wanted;
         let Some(at) = wanted.iter().take(MAX_LOADS).position(|wanted| *wanted == page) else { return };

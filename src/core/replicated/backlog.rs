@@ -5,13 +5,14 @@ use alloc::collections::VecDeque;
 use crate::Payload;
 use crate::raft::{Entries, Entry, Term};
 
-/// What each entry counts besides its command, so that empty entries are limited and compacted as well.
+/// Added to the size of each entry, so that entries without a command also count towards the memory limit and
+/// the snapshot threshold.
 const ENTRY_BYTES: u64 = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Backlog<C> {
     batches: VecDeque<Entries<C>>,
-    /// The applied entries of the first batch.
+    /// How many entries of the first batch have been popped.
     done: usize,
     pub(super) len: usize,
     pub(super) bytes: u64,

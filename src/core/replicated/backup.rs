@@ -168,7 +168,8 @@ pub enum Stage {
     Writing,
 }
 
-/// What a backup or a surviving disk contains, in this order.
+/// One item read from a backup or from a surviving store. The variants arrive in this order. Only a backup
+/// has a `Header` item, and only a store has `Entry` items.
 enum Item {
     Header(format::Header),
     Chunk(Run<u8>),

@@ -1,7 +1,9 @@
-//! The budget of a step: a long run of entries or reads is spread over many steps, so that heartbeats leave in between.
+//! Limits how often one step calls the state machine. A long run of entries or reads is spread over many
+//! steps, so that the node can send heartbeats in between.
 //!
-//! [`Timer::Work`] continues the run. During its first milliseconds a message of the node to itself does so as well: a fast
-//! state machine then depends on no timer, however coarse the timers of the driver are.
+//! If work is left at the end of a step, we set [`Timer::Work`] to continue it. A driver's timers may be
+//! coarse, which would throttle a fast state machine. So for the first `TIME_SLICE` we also continue by
+//! sending `Message::Continue` to ourselves.
 
 use core::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::time::{Delay, Time};
 
 /// For how long a replica works before it lets timers and other nodes' messages in.
 pub const TIME_SLICE: Duration = Duration::from_millis(5);
-/// How often a replica checks whether a snapshot is copied.
+/// How often we poll whether the state machine has finished copying its state for a snapshot.
 pub(super) const COPY_POLL: Duration = Duration::from_millis(1);
 /// New writes wait while the backlog is this many times `max_pending_requests`.
 const BACKLOG_FACTOR: usize = 4;
@@ -23,7 +25,7 @@ pub(super) struct Budget {
     calls: usize,
     /// The start of the time slice, while [`Timer::Work`] is set.
     slice: Option<Time>,
-    /// Whether a [`Message::Continue`] is on its way.
+    /// Whether a [`Message::Continue`] is in flight.
     is_continuing: bool,
 }
 
@@ -34,7 +36,9 @@ impl Budget {
 }
 
 impl<S: Application> Replica<S> {
-    /// During a run, other inputs make no calls: a burst of them would add up to one long step.
+    /// Grants this step its calls of the state machine. While work is left over from earlier steps, only
+    /// `Timer::Work` and `Message::Continue` get a budget. Otherwise a burst of other inputs would each use a
+    /// full budget, and block the node as one long step would.
     pub(super) fn open_budget(&mut self) {
         self.budget.calls = if self.budget.slice.is_none() { self.config.max_calls_per_step } else { 0 };
     }
@@ -51,7 +55,7 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Ends a step, and schedules the work that is left.
+    /// Called at the end of each step. Schedules another step if entries or reads are left.
     pub(super) fn close_budget(&mut self, cx: &mut impl Context<Self>) {
         self.budget.calls = 0;
         if !self.has_work() {
@@ -84,9 +88,12 @@ impl<S: Application> Replica<S> {
         self.halt.is_none() && (self.applier.has_work() || self.ready_read().is_some())
     }
 
-    /// Backpressure: writes that time out make room for new ones, so the backlog could grow without end.
+    /// Whether so many committed entries wait to be applied that we must stop sending writes.
+    /// `max_pending_requests` alone does not bound the backlog, because a write that times out frees its slot
+    /// while its entry stays in the log.
     pub(super) fn is_overloaded(&self) -> bool {
-        // Raft withholds committed entries from a database that is behind.
+        // With a state on disk, Raft stops delivering entries while the database is behind, so the backlog
+        // stays short. Measure the distance to the commit index instead.
         let withheld =
             self.applier.external.as_ref().map(|_| self.raft().commit().0.saturating_sub(self.applied().0));
         let waiting =

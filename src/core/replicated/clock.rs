@@ -1,4 +1,10 @@
-//! The periodic entries of a leader: log time, by which sessions and deadlines expire, and versions for rolling upgrades.
+//! The leader's periodic work: it advances log time, and raises the state machine's version during a rolling
+//! upgrade.
+//!
+//! *Log time* is the sum of all `Operation::Advance` entries, each of which records the time that has passed
+//! on a leader's clock. Sessions and deadlines expire by log time, so that all replicas expire them at the
+//! same entry. An *interval*, here and in the other files of this module, is one `clock_interval`: the period
+//! of `Timer::Clock`.
 
 use alloc::collections::BTreeMap;
 use core::mem::take;
@@ -21,8 +27,8 @@ const TICK: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Clock {
-    /// The reading of the leader's clock up to which time is counted. It never decreases within a leadership, so a clock
-    /// that steps back counts no time twice.
+    /// The reading of our clock up to which time has been accounted for. It never decreases while we lead, so
+    /// no time is counted twice if the clock steps back.
     counted: Time,
     /// The versions that members have reported in this interval. Older reports do not count: their sender may have been
     /// downgraded since.
@@ -31,18 +37,20 @@ pub(super) struct Clock {
     /// Set while the state has a deadline.
     #[cfg_attr(feature = "check", permute(skip))]
     alarm: Option<Alarm>,
-    /// Whether the state may have another deadline. False between steps.
+    /// Whether the state's next deadline may have changed, so that `serve_deadline` must run. False between
+    /// steps.
     pub(super) is_stale: bool,
 }
 
-/// How a leader serves the deadlines of the state.
+/// The leader's timer for the next deadline of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Alarm {
     /// Since when this leader knows of a deadline.
     since: Time,
     /// When [`Timer::Deadline`] expires, if it is set.
     due: Option<Time>,
-    /// Whether an advance is proposed, but not applied. The next one waits for it, or for [`Timer::Clock`].
+    /// Whether we have proposed an `Advance` that is not applied yet. `serve_deadline` proposes no other
+    /// until then. If the entry is lost, [`Timer::Clock`] proposes the next one.
     is_advancing: bool,
 }
 
@@ -76,7 +84,8 @@ impl<S: Application> Replica<S> {
         cx.set_timer(Timer::Clock, Delay::exactly(self.config.clock_interval));
     }
 
-    /// The leader has changed. A new leader counts from now on, since its predecessor has counted the time before.
+    /// Resets the clock after a change of leader. A new leader counts time only from now on, because its
+    /// predecessor may already have counted the time before.
     pub(super) fn restart_clock(&mut self, now: Time) {
         let counted = if self.raft().is_leader() { now } else { Time::ZERO };
         self.clock = Clock { counted, ..Clock::default() };
@@ -97,10 +106,13 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// If the entry is refused or lost, sessions and deadlines only expire later.
+    /// Proposes an `Advance` for the time since the last one, if there is a session or a deadline that could
+    /// expire. We never retry the entry: losing it only makes things expire later.
     fn advance_log_time(&mut self, cx: &mut impl Context<Self>) {
         if self.clock.alarm.is_some() {
-            // After a stall, renewals wait behind this entry. It would expire all of their leases.
+            // If we were stalled, for example in a paused process, lease renewals have queued up and will
+            // follow this entry in the log. Counting the whole stall would expire all those leases first, so
+            // count at most two intervals.
             let stall = cx
                 .now()
                 .since(self.clock.counted)
@@ -127,7 +139,9 @@ impl<S: Application> Replica<S> {
         let Some(left) = self.state().next_deadline() else { return self.clock.alarm = None };
         let (now, counted) = (cx.now(), self.clock.counted);
         let alarm = self.clock.alarm.get_or_insert(Alarm { since: now, due: None, is_advancing: false });
-        // The time after a leader's last advance is lost. So intervals begin short, and double.
+        // The time since a leader's last `Advance` is lost when it is deposed, so with a series of short
+        // leaderships a distant deadline would never come. So we advance after one heartbeat interval at
+        // first, and then double the gap each time.
         let longest = counted.since(alarm.since).max(self.config.raft.heartbeat_interval);
         let ticks = left.min(longest).as_nanos().div_ceil(TICK.as_nanos()).max(1);
         let due = counted.after(TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX)));
@@ -152,7 +166,8 @@ impl<S: Application> Replica<S> {
             .map(|member| member.node)
     }
 
-    /// Proposes the highest version that all members support, learners included. Otherwise asks them again.
+    /// Proposes the highest version that all members support, learners included, if that is above the active
+    /// one. Otherwise, if we support a higher version, asks the members for theirs again.
     fn raise_version(&mut self, cx: &mut impl Context<Self>) {
         let reports = take(&mut self.clock.reports);
         let versions = self.other_members().map(|node| reports.get(&node).copied().unwrap_or(0));
@@ -160,6 +175,7 @@ impl<S: Application> Replica<S> {
         if version > self.version() {
             self.propose(IGNORED, Operation::SetVersion(version), cx);
         } else if self.supported_version() > self.version() {
+            // The question says nothing about our durable state, so it need not wait for an fsync.
             self.other_members().for_each(|node| cx.send_immediate(node, Message::AskVersion));
         }
     }

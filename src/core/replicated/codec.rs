@@ -1,10 +1,10 @@
-//! The bytes of commands and of snapshots.
+//! Encodes commands and snapshots.
 //!
-//! A value is decoded once on trial before it is stored. Otherwise one command that cannot be decoded would halt every
-//! replica, and one such snapshot would replace the only readable copy of the state.
+//! We decode each value once as a test before we store it. Otherwise one command that cannot be decoded would
+//! halt every replica, and one such snapshot would replace the only readable copy of the state.
 //!
-//! Commands are bytes in the log. So a release can replicate a command that it cannot apply, and the application's
-//! types need neither sizes nor cheap clones.
+//! The log holds commands as opaque bytes. So a release can replicate a command that it cannot apply, and the
+//! application's types need not report their size or be cheap to clone.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -66,9 +66,11 @@ impl<I: Iterator<Item: Data>> PartSource for I {
     }
 }
 
-/// Cuts the parts of a snapshot into chunks. Each part follows its length, and may span chunks.
+/// Cuts the parts of a snapshot into chunks. Each part is prefixed with its length, and may span chunks.
 ///
-/// All encoders are equal and hash alike: the log, the index of the snapshot and the number of the next chunk determine one.
+/// All encoders compare equal and hash alike. That is sound for the model checker, because an encoder's
+/// content follows from the log, the snapshot's index and the number of the next chunk, which are compared
+/// elsewhere.
 #[derive(Clone)]
 #[allow(unreachable_pub, reason = "the default of a public type parameter")]
 pub struct Encoder<I> {
@@ -84,7 +86,8 @@ impl<I: PartSource> Encoder<I> {
         Self { parts: Some(parts), encoding, bytes: VecDeque::new() }
     }
 
-    /// Encodes parts until more than `max_bytes` wait, and returns whether they do. `None` if a part cannot be encoded.
+    /// Encodes parts until more than `max_bytes` are buffered or the parts run out. Returns whether more than
+    /// `max_bytes` are buffered, or `None` if a part cannot be encoded.
     pub(super) fn fill(&mut self, max_bytes: usize) -> Option<bool> {
         while self.bytes.len() <= max_bytes
             && let Some(parts) = &mut self.parts
@@ -98,7 +101,8 @@ impl<I: PartSource> Encoder<I> {
         Some(self.bytes.len() > max_bytes)
     }
 
-    /// Adds a part after those of the source, once [`fill`](Self::fill) has found no more.
+    /// Appends an extra part. Call this only after [`fill`](Self::fill) has exhausted the source, to keep the
+    /// parts in order.
     pub(super) fn push(&mut self, part: &impl Data) -> Option<()> {
         self.push_bytes(&self.encoding.encode(part).ok()?)
     }

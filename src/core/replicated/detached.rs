@@ -1,4 +1,5 @@
-//! The replicated state outside of a replica: read from a backup or a disk, it founds a new cluster.
+//! Rebuilds the replicated state without a running replica, from a backup or from the store of a stopped
+//! node. A restore uses it to start a new cluster.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -20,7 +21,7 @@ pub(super) struct Detached<S: Application> {
     pub(super) state: Sessions<S, S::Response>,
     /// The last entry in the state.
     pub(super) last: Position,
-    /// The pages that its snapshot covers.
+    /// The archive pages that the restored snapshot covers (see `archive.rs`).
     pub(super) covered: Sealed,
     /// The start of a part that continues in the next chunk.
     rest: Vec<u8>,
@@ -48,7 +49,8 @@ impl<S: Application> Detached<S> {
         self.rest.extend(chunk);
         let Self { state, rest, max_version, .. } = self;
         let is_readable = take_parts(rest, |part| state.version <= *max_version && state.add_part(part));
-        // A version that is too high explains unreadable parts.
+        // Check the version first. If it is too new for us, that is why a part was unreadable, and it is the
+        // more useful error.
         self.check_support()?;
         if is_readable { Ok(()) } else { Err(Halt::UnreadableSnapshot(self.last.index)) }
     }
@@ -79,8 +81,9 @@ impl<S: Application> Detached<S> {
         }
     }
 
-    /// The first snapshot of a new cluster, which ends at `index`. It has the old version, level and id offset, and no sessions. Also
-    /// returns the pages after the [covered](Self::covered) ones.
+    /// Turns the state into the first snapshot of a new cluster, which ends at `index`. The snapshot keeps
+    /// the version, level and id offset, but drops the sessions. Also returns the archive pages that were
+    /// sealed after the [covered](Self::covered) ones.
     pub(super) fn into_snapshot(mut self, index: Index) -> (EncoderOf<S>, Vec<Arc<Chunk>>) {
         self.state.application.index_jumped(self.last.index, index);
         self.state.take_pages();

@@ -1,12 +1,15 @@
-//! Detection of divergence: all replicas hash their state at one entry, and the leader appends its hash.
+//! Detects replicas whose states have diverged, for example because `apply` is not deterministic.
 //!
-//! The leader may be the wrong one. So a replica that differs from it is only *suspected*, and asks all members for their digests:
-//! - A replica that differs from a majority of the voters is *outvoted*, also if it leads. A restart forgets that, so the others
-//!   go on asking until it agrees.
+//! The leader appends `TakeDigest`, at which every replica hashes its state. It then appends its own hash,
+//! the *digest*, in `CompareDigest`. A replica whose digest differs is only *suspected*, because the leader
+//! may be the wrong one. It starts a *dispute*, in which it asks all members for their digests:
+//! - A replica that differs from a majority of the voters is *outvoted*, even if it is the leader. A restart
+//!   forgets that, so the others keep asking until it agrees with them.
 //! - A replica that agrees with a majority is no longer suspected.
 //!
-//! Both a suspected and an outvoted replica count as diverged. A member that is silent, or lacks [`DISPUTES`](crate::versions::DISPUTES), counts for neither side.
-//! Equal replicas send none of these messages.
+//! Suspected and outvoted replicas both count as diverged. A member that does not reply, or lacks the
+//! capability [`DISPUTES`](crate::versions::DISPUTES), counts for neither side. As long as all digests are
+//! equal, there are no disputes.
 
 use alloc::collections::BTreeMap;
 
@@ -19,7 +22,8 @@ use crate::quorum::SlotSet;
 use crate::raft::{Index, Status};
 use crate::time::Time;
 
-/// The digests that are retained of each member. One that lags by more intervals is not compared.
+/// How many recent digests we keep for each member. A member that lags by more comparisons than this is not
+/// compared.
 const REPORTS_MAX: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -33,9 +37,10 @@ pub(super) struct Digests {
     suspicion: Option<Suspicion>,
     /// The first entry at which this replica differed from a majority.
     outvoted: Option<Index>,
-    /// Whether such a majority has agreed on another digest. Otherwise no other leader would be better.
+    /// Whether a majority has agreed on one digest that differs from ours. Only then is our digest a reason
+    /// to hand over the leadership: if all replicas differ, no other leader would be better.
     pub(super) is_overruled: bool,
-    /// The last digests of the members, with those of this replica. Empty until the first dispute.
+    /// The recent digests of each member, including ourselves, by index. Empty until the first dispute.
     reports: BTreeMap<NodeId, BTreeMap<Index, u64>>,
 }
 
@@ -72,7 +77,8 @@ impl Digests {
 
 impl<S: Application> Replica<S> {
     pub(super) fn request_digests(&mut self, cx: &mut impl Context<Self>) {
-        // While entries wait, an earlier request may be among them. Its comparison is then lost, not wrong.
+        // An earlier `TakeDigest` may still wait to be applied, so we may propose a second one. That is
+        // harmless: at worst a comparison is skipped.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();
         if is_due && (self.digests.latest.is_some() || self.has_digests()) {
             self.propose(IGNORED, Operation::TakeDigest, cx);
@@ -86,7 +92,8 @@ impl<S: Application> Replica<S> {
             .map_or_else(|| self.state().digest().is_some(), |it| it.may_have_digests)
     }
 
-    /// A replay of the log would otherwise hash the whole state once for each interval of the past.
+    /// Whether half a `clock_interval` has passed since we last hashed the state. Without this limit,
+    /// replaying the log would hash the whole state at every old `TakeDigest` entry.
     pub(super) fn is_digest_due(&self, now: Time) -> bool {
         !self
             .digests
@@ -124,6 +131,7 @@ impl<S: Application> Replica<S> {
         if self.digests.latest.is_some_and(|(at, own, _)| at == index && own != digest) {
             let first = self.digests.suspicion.map_or(index, |suspicion| suspicion.first);
             self.digests.suspicion = Some(Suspicion { first, last: index, leader: peer });
+            // Digests depend only on committed entries, so the notice need not wait for an fsync.
             cx.notify_immediate(Notice::Diverged { peer, index });
             self.continue_dispute(cx);
             self.judge_digests(index, cx);
@@ -131,10 +139,12 @@ impl<S: Application> Replica<S> {
     }
 }
 
-/// Disputes. Their effects are immediate, because a digest depends only on committed entries.
+/// Disputes. Their messages and notices need not wait for an fsync, because a digest depends only on
+/// committed entries.
 impl<S: Application> Replica<S> {
-    /// Asks the members until each party to a dispute has confirmed the latest digest. It is repeated in each interval, because
-    /// messages may be lost, and members may restart.
+    /// Sends our latest digest to all members, as long as it is disputed or a member that has reported before
+    /// has yet to report for the same entry. Runs once per `clock_interval`, because messages may be lost and
+    /// members may restart.
     pub(super) fn continue_dispute(&mut self, cx: &mut impl Context<Self>) {
         let members = self.applier.raft.membership();
         self.digests
@@ -149,7 +159,9 @@ impl<S: Application> Replica<S> {
         self.other_members()
             .for_each(|node| cx.send_immediate(node, Message::DisputeDigest { index, digest }));
 
-        // The voter that would decide may have skipped this entry. Without writes, no other comparison would follow.
+        // The voter that would break the tie may have no digest for this entry, and without further writes
+        // the leader would start no new comparison. So mark the digest as stale, which triggers one if we
+        // lead.
         let is_decided = self.is_majority(index, |other| other == digest)
             || self.is_majority(index, |other| other != digest);
         let have_all_voted =
@@ -169,7 +181,8 @@ impl<S: Application> Replica<S> {
             Some(digest) => cx.send_immediate(from, Message::ReportDigest { index, digest }),
             None if self.raft().is_leader() => self.on_comparison_asked(from),
             None => {
-                // A replay or a snapshot has skipped that entry, and no later comparison has made up for it.
+                // We are past the disputed entry but have no digest for it or a later one, because a replay
+                // or a snapshot skipped it. Ask the leader for a new comparison, so that we can take part.
                 let is_skipped =
                     index <= self.applied() && self.digests.latest.is_none_or(|(at, ..)| at < index);
                 if let Some(leader) = self.raft().leader().filter(|_| is_skipped) {
@@ -203,7 +216,9 @@ impl<S: Application> Replica<S> {
     fn judge_digests(&mut self, index: Index, cx: &mut impl Context<Self>) {
         let Some(own) = self.digests.report(self.raft().id(), index) else { return };
         if self.is_majority(index, |digest| digest == own) {
-            // A leader that never replies may lack disputes. While it leads, only its followers can report the divergence.
+            // A majority agrees with us, so the leader that we differed from is the wrong one. But if it has
+            // never replied, its release may lack disputes, and then it never learns that. Keep our suspicion
+            // while it leads, so that the divergence shows in at least one node's status.
             let is_informed = |leader| {
                 self.digests.reports.contains_key(&leader)
                     || self.raft().leader().is_some_and(|it| it != leader)
@@ -227,7 +242,7 @@ impl<S: Application> Replica<S> {
         self.raft().membership().is_quorum(self.reporters(index, counts))
     }
 
-    /// The members whose digest at `index` is known, and `counts`.
+    /// The members whose digest at `index` is known and satisfies `counts`.
     fn reporters(&self, index: Index, counts: impl Fn(u64) -> bool) -> SlotSet {
         let reports = self.digests.reports_at(index).filter(|(_, digest)| counts(*digest));
         let slots = reports.filter_map(|(node, _)| self.raft().membership().slot_of(node));

@@ -1,19 +1,24 @@
-//! A state on disk: the decisions of a replica whose commands are applied by a database, outside of its steps.
+//! A state on disk: a replica whose commands are applied by a database, on other threads. This module makes
+//! the decisions, and the driver carries them out.
 //!
-//! The database stores a [`Stamp`] in each transaction, which names the last entry in its data. Sessions stay in Raft's snapshot.
-//! A *marker* is a snapshot with only the sessions. A *copy* also has the files of the database.
+//! In each transaction, the database also stores a [`Stamp`], which names the last log entry in its data.
+//! Sessions are not in the database, but in Raft's snapshot. There are two kinds of snapshots. A *marker* has
+//! only the sessions, and lets us compact the log because the database has the rest. A *copy* also has the
+//! files of the database, and is made only for a follower that needs a snapshot.
 //!
-//! The replica is an ordinary one, whose state is [`Echo`]. [`OnDisk`] stands between its Raft node and that state. It passes
-//! committed entries to the database first, and then to the replica, with each command replaced by its response. So sessions,
-//! forwarding and reads are those of a state in memory, and they see an entry only once the data has it.
+//! The replica is an ordinary one, whose state machine is [`Echo`]. [`OnDisk`] stands between its Raft node
+//! and that state machine. It passes committed entries to the database first, and then to the replica, with
+//! each command replaced by its response. So sessions, forwarding and reads work as for a state in memory,
+//! and see an entry only once the database has applied it.
 //!
-//! All work on the database is a [`Job`]. Two workers carry them out, each one at a time: one changes the database, and the other
-//! copies it.
+//! All work on the database is a [`Job`]. Two workers carry out jobs, one at a time each: one changes the
+//! database, and the other copies it.
 //!
 //! # Invariants
-//! - The stamp never decreases while the node runs, and is never before the replica's applied entry.
-//! - The durable stamp is never before a marker.
-//! - A marker is never sent.
+//! - The stamp never decreases while the node runs, and is never behind the replica's applied entry.
+//! - The durable stamp is never behind a marker. Otherwise a crash would lose entries that the log no longer
+//!   has.
+//! - A marker is never sent to a follower, because it lacks the data.
 #![allow(missing_docs, reason = "only the driver and the models use these items")]
 
 // | file | concern |
@@ -64,7 +69,7 @@ pub(super) use self::external::External;
 pub use self::job::{EncodedBatch, FilePart, Job, JobResult};
 pub use self::stamp::Stamp;
 
-/// A job of this length shows in the health.
+/// If a job takes longer than this, the node's health reports `Condition::Applying`.
 const SLOW_JOB: Duration = Duration::from_secs(1);
 /// A leader hands over once a job has lasted this long. Another node may have a faster disk.
 const HANDOVER_AFTER: Duration = Duration::from_secs(60);
@@ -74,7 +79,7 @@ const HANDOVER_AFTER: Duration = Duration::from_secs(60);
 /// Pass each input of the replica through [`step`](Self::step). After that, and after [`finish`](Self::finish), take all jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OnDisk<S: Application, E = EncoderOf<S>> {
-    /// That of the database, as of its last finished job. `None` before its first batch.
+    /// The database's stamp as of its last finished job. `None` before its first batch.
     stamp: Option<Stamp>,
     /// The committed entries that are in no batch yet.
     queue: Backlog<Operation>,
@@ -89,7 +94,7 @@ pub struct OnDisk<S: Application, E = EncoderOf<S>> {
     jobs: VecDeque<(Job, Release)>,
 }
 
-/// A job that changes the database, while it is out.
+/// A job in progress at the worker that changes the database.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Work {
     /// `None` unless the job is a batch.
@@ -155,7 +160,7 @@ impl<S: Application> OnDisk<S> {
         self.settle(replica, cx);
     }
 
-    /// A job has ended.
+    /// Handles the result of a job.
     pub fn finish(&mut self, replica: &mut Replica<S>, result: JobResult, cx: &mut impl Context<Replica<S>>) {
         if replica.halt.is_some() {
             return;
@@ -205,7 +210,8 @@ impl<S: Application> OnDisk<S> {
         self.saver.is_backing_up = is_backing_up;
     }
 
-    /// What a node waits for, if the replica alone would report `condition`.
+    /// Refines the `condition` that the replica reports with what we know about the database: the progress of
+    /// loading a snapshot, or a slow job.
     #[must_use]
     pub fn condition(&self, condition: Condition, now: Time) -> Condition {
         let busy_for = self.work.as_ref().map_or(Duration::ZERO, |work| now.since(work.since));
@@ -239,28 +245,32 @@ impl<S: Application> OnDisk<S> {
         Ok(())
     }
 
-    /// Takes each step that is possible without a further input.
+    /// Calls `advance` until nothing more can be done without a new input.
     fn settle(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) {
         while replica.halt.is_none() {
             match self.advance(replica, cx) {
-                // The replica processes what Raft has reported meanwhile, and the entries that it was given.
+                // `Timer::Work` serves as an empty input here. It lets the replica process Raft's new
+                // notices, and the entries that we have given it.
                 Ok(true) => replica.step(Input::Timer(Timer::Work), cx),
                 Ok(false) => return,
                 Err(halt) => replica.stop(halt, cx),
             }
         }
-        // A node that has stopped begins no further job.
+        // The replica has halted, so drop the jobs that have not been handed out yet.
         self.jobs.clear();
     }
 
-    /// Returns whether the replica has anything new to process.
+    /// Handles Raft's notices, and starts the next piece of work. Returns whether the replica has anything
+    /// new to process.
     fn advance(&mut self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) -> Result<bool, Halt> {
         while let Some(notice) = replica.applier.external.as_mut().and_then(|it| it.notices.pop_front()) {
             self.on_notice(replica, notice, cx)?;
         }
-        // The replica has counted the responses, and not the commands.
+        // The replica sees responses in place of commands, so its own count of the log's size is wrong.
+        // Overwrite it with ours.
         replica.applier.log_bytes = self.log_bytes;
-        // Snapshots go first: they begin only between two batches, and steady writes leave no other gap.
+        // Try snapshots before the next batch. They can begin only between two batches, so steady writes
+        // would otherwise starve them.
         Ok(self.admission.release(replica, self.stamp)?
             || self.continue_loading(replica, cx)?
             || self.continue_saving(replica, cx)
@@ -277,7 +287,7 @@ impl<S: Application> OnDisk<S> {
         match notice {
             Notice::Committed { entries, .. } => self.queue.push(entries),
             Notice::Restore { .. } => {
-                // The snapshot contains the entries that still wait.
+                // Drop the queued entries, because the snapshot already contains their effect.
                 self.queue = Backlog::EMPTY;
                 self.loading.restart();
                 self.abandon_save(replica, cx);
@@ -300,7 +310,7 @@ impl<S: Application> OnDisk<S> {
         self.admission.forget_answered(replica);
         let now = cx.now();
         let slow = self.work.as_mut().filter(|work| now.since(work.since) >= HANDOVER_AFTER);
-        // Once for each job: the next leader may be just as slow.
+        // Hand over at most once per job, because the next leader may be just as slow.
         if let Some(work) = slow.filter(|work| !work.has_handed_over)
             && let Some(&to) = replica.raft().successors(now).first()
         {

@@ -1,9 +1,11 @@
-//! A follower fetches the pages that a leader's snapshot covers.
+//! Transfers archive pages (see `archive.rs`) to a follower that is about to install a snapshot.
 //!
-//! Each chunk of such a snapshot arrives with the number of these pages. The follower withholds it from Raft until it has
-//! emitted their records. To Raft, this is only a slow network. So no snapshot is durable or acknowledged without its pages.
+//! A snapshot does not contain the pages that it covers, so each of its chunks arrives with their number. A
+//! follower that lacks some holds the chunk back from Raft, fetches the pages, and persists them first. So a
+//! snapshot never becomes durable, and is never acknowledged, without its pages. To Raft, this looks like a
+//! slow network.
 //!
-//! Pages come from committed entries. So they are valid from any member, and in any term.
+//! Pages derive from committed entries, so they are valid whichever member sends them, and in any term.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -24,7 +26,7 @@ use crate::time::Delay;
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Transfers {
     fetch: Option<Fetch>,
-    /// The requests of members that wait for the disk.
+    /// At the leader: the first byte that each member has asked for, while we load that page from disk.
     requests: BTreeMap<NodeId, PageOffset>,
 }
 
@@ -32,18 +34,20 @@ pub(super) struct Transfers {
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 struct Fetch {
     leader: NodeId,
-    /// The leader's latest message about its snapshot, and the pages that this covers.
+    /// The leader's latest `InstallSnapshot`, which we hold back from Raft, and the number of pages that its
+    /// snapshot covers.
     withheld: raft::Message<Operation>,
     pages: u64,
     /// The number and the first bytes of a page that exceeds one message.
     #[cfg_attr(feature = "check", permute(skip))]
     partial: (u64, Vec<u8>),
-    /// The time until a request is repeated. It adapts, so that repetitions do not congest a slow link.
+    /// The retransmission timeout. It doubles on each timeout and halves on each reply, so that retries do
+    /// not congest a slow link.
     #[cfg_attr(feature = "check", permute(skip))]
     patience: Duration,
 }
 
-/// The follower.
+/// The follower's side of a fetch.
 impl<S: Application> Replica<S> {
     /// While this node fetches pages of the [archive](super#the-archive): the number that it has, and the number that it needs.
     pub fn fetched_pages(&self) -> Option<(u64, u64)> {
@@ -59,7 +63,8 @@ impl<S: Application> Replica<S> {
     ) {
         let is_current =
             matches!(message, raft::Message::InstallSnapshot { term, .. } if term >= self.raft().term());
-        // Raft rejects the leaders of earlier terms and of other clusters.
+        // Pass the message straight to Raft if we have all its pages, or if Raft will reject it anyway
+        // because it is from an earlier term or for another store.
         if pages <= self.applier.archive.len() || !is_current || self.raft().is_for_other_store(&message) {
             return self.pass_snapshot(leader, message, cx);
         }
@@ -81,14 +86,16 @@ impl<S: Application> Replica<S> {
         self.applier.step(Input::Message { from, message }, cx);
     }
 
-    /// The first byte that this node lacks. The state may have sealed the partial page meanwhile.
+    /// The first byte of the archive that we lack. We ignore a partly fetched page if our own state has
+    /// produced that page in the meantime.
     fn next_offset(&self) -> PageOffset {
         let page = self.applier.archive.len();
         let partial = self.transfers.fetch.as_ref().map(|fetch| &fetch.partial).filter(|it| it.0 == page);
         PageOffset { page, byte: partial.map_or(0, |(_, bytes)| bytes.len() as u64) }
     }
 
-    /// The request waits for the earlier records, so the follower's disk sets the pace.
+    /// Asks the leader for the next pages. `send` holds the request back until our earlier records are
+    /// durable, so pages cannot arrive faster than our disk stores them.
     fn request_pages(&self, cx: &mut impl Context<Self>) {
         let Some(fetch) = self.transfers.fetch.as_ref().filter(|_| !self.has_fetched()) else { return };
         cx.set_timer(Timer::Fetch, Delay::exactly(fetch.patience));
@@ -99,7 +106,8 @@ impl<S: Application> Replica<S> {
 
     pub(super) fn on_fetch_timeout(&mut self, cx: &mut impl Context<Self>) {
         let leader = self.raft().leader();
-        // On a slow link, pages delay the heartbeats, and this node forgets its leader for a while. The fetch must outlast that.
+        // Give up the fetch only if we know of a different leader. On a slow link, pages delay the
+        // heartbeats, so we may have no leader for a while although the fetch is making progress.
         self.transfers.fetch.take_if(|fetch| leader.is_some_and(|leader| leader != fetch.leader));
         if let Some(fetch) = &mut self.transfers.fetch {
             fetch.patience = fetch.patience.saturating_mul(2).min(self.config.request_timeout);
@@ -135,7 +143,8 @@ impl<S: Application> Replica<S> {
             archive.push(Arc::new(page));
         }
         fetch.partial = (archive.len(), bytes);
-        // In this order, the next pages travel while these are written.
+        // Request before we persist, so that the request does not wait for the fsync of these pages. The next
+        // pages then travel while these are written.
         self.request_pages(cx);
         self.applier.archive.flush(cx);
     }
@@ -151,7 +160,7 @@ impl<S: Application> Replica<S> {
     }
 }
 
-/// The leader.
+/// The leader's side of a fetch.
 impl<S: Application> Replica<S> {
     pub(super) fn on_fetch_pages(&mut self, from: NodeId, start: PageOffset, cx: &mut impl Context<Self>) {
         let written = self.applier.archive.written;
@@ -179,6 +188,8 @@ impl<S: Application> Replica<S> {
             if start.page == page
                 && let Some(message) = reply(*start, entries, max_bytes)
             {
+                // Pages derive from committed entries, and the notice is only a diagnostic, so neither needs
+                // to wait for an fsync.
                 cx.send_immediate(*to, message);
                 if let Some(slot) = raft.membership().slot_of(*to)
                     && let Some(peer) = raft.observe_gap(slot, Gap::Page { page, byte: start.byte }, cx.now())
@@ -191,7 +202,8 @@ impl<S: Application> Replica<S> {
     }
 }
 
-/// As many pages as fit. Only the first one is cut, if it does not fit alone.
+/// Builds a reply with as many pages from `start` on as fit into `max_bytes`. Only the first page is ever
+/// split, if it is too large by itself.
 fn reply(start: PageOffset, entries: &[Entry<Operation>], max_bytes: usize) -> Option<Message> {
     let mut loaded = entries.iter().map_while(page_in);
     let first = loaded.next()?;

@@ -1,8 +1,10 @@
-//! A new cluster chooses its id offset before its first write or session.
+//! Delays the first writes and sessions of a new cluster until it has chosen its id offset.
 //!
-//! Without the offset, the first ids of all clusters are equal. So the leader withholds writes and new sessions until level 2
-//! is active. That level needs all members, but a majority must suffice for progress: the leader gives up once a member
-//! reports a lower level, or has been silent for too long.
+//! The id offset is a random number that is added to session and lease ids. Without it, a cluster that is
+//! recreated would issue the same ids as its predecessor, whose clients may still use them. The offset is set
+//! when level 2 becomes active (see `level.rs`), so the leader holds back writes and new sessions until then.
+//! But raising the level needs every member, and a majority must be enough for progress. So the leader stops
+//! waiting once a member reports a lower level, or after half of `request_timeout`.
 
 use alloc::vec::Vec;
 use core::mem::replace;
@@ -38,7 +40,8 @@ impl Founding {
 }
 
 impl<S: Application> Replica<S> {
-    /// The leader has changed. The senders of withheld operations repeat them.
+    /// Called when the leader changes. We drop the withheld operations, because their senders will retry
+    /// them.
     pub(super) fn restart_founding(&mut self, now: Time) {
         self.founding = match self.founding {
             Founding::Over => Founding::Over,
@@ -47,7 +50,8 @@ impl<S: Application> Replica<S> {
         };
     }
 
-    /// At the leader: proposes an operation whose sender repeats it if it is lost.
+    /// At the leader: proposes an operation that may be lost or duplicated without harm. While the cluster
+    /// waits for its id offset, an `Open` is held back instead.
     pub(super) fn propose_repeatable(&mut self, operation: Operation, cx: &mut impl Context<Self>) {
         match (&mut self.founding, &operation) {
             (Founding::Waiting { withheld, .. }, Operation::Open { .. }) => {
@@ -59,10 +63,11 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A timer has expired. A question for the level may have been lost.
+    /// Called on every timer. While we wait for level 2, asks the members for their levels again, in case a
+    /// message was lost.
     pub(super) fn continue_founding(&mut self, cx: &mut impl Context<Self>) {
         let Founding::Waiting { since, .. } = self.founding else { return };
-        // The requests that wait must not time out.
+        // Give up after half of `request_timeout`, so that the requests that we hold back can still succeed.
         if cx.now().since(since) >= self.config.request_timeout / 2 {
             self.end_founding(cx);
         } else if self.leadership().is_some() {

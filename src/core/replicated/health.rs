@@ -10,9 +10,9 @@ use crate::id::{ClusterId, NodeId};
 use crate::raft::{self, Index, StoreId};
 use crate::time::Time;
 
-/// A node is no longer alive once it has stood still for this long.
+/// A node fails its liveness probe once its event loop or its disk has hung for this long.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
-/// A node dials a former member until that member has not answered for this long.
+/// We stop dialling a removed member once it has not answered for this long.
 const FORMER_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The health as of a node's latest step. The driver's `Health` describes the public fields.
@@ -29,11 +29,12 @@ pub struct Vitals {
     pub room_bytes: Option<u64>,
     pub full_disk: Option<NodeId>,
     pub cluster_identity: Option<u64>,
-    /// The time of that step, by the clock of the readers.
+    /// When that step ran, on the same clock as the `now` that is passed to `read`.
     pub at: Time,
     pub is_stopped: bool,
     pub disk_timeout: Duration,
-    /// Even an idle node takes a step in each interval of its clock.
+    /// The node counts as stalled if its latest step is older than this. Even an idle node takes a step once
+    /// per `clock_interval`.
     pub(crate) stalled_after: Duration,
     /// How long a follower stays ready while its leader does not answer on its connection.
     pub(crate) patience: Duration,
@@ -42,7 +43,8 @@ pub struct Vitals {
 }
 
 impl Vitals {
-    /// The health for a reader at `now`, who does not wait for a step. `joining` is the store of a node that waits to be added.
+    /// The health as of `now`, derived from the latest step so that the reader need not wait for the event
+    /// loop. `joining` is the store id of a node that waits to be added.
     #[must_use]
     pub fn read(&self, now: Time, is_stopping: bool, joining: Option<StoreId>) -> Self {
         let mut health = self.clone();
@@ -64,10 +66,12 @@ impl Vitals {
         health
     }
 
-    /// Adds what only the transport knows. A follower that receives heartbeats may be unable to send, and then serves no request.
+    /// Reports `LeaderUnreachable` if our connection to the leader is down, which only the transport knows. A
+    /// follower may still receive heartbeats while it cannot send, and it then serves no request.
     ///
-    /// `unanswered_for` returns for how long a peer has not answered on this node's connections: zero while it answers, and `None`
-    /// if it never has. A node that starts without a way to its leader is thus never ready.
+    /// `unanswered_for` returns for how long a peer has not answered on our connections: zero while it
+    /// answers, and `None` if it never has. So a node that cannot reach its leader from the start is never
+    /// ready.
     #[must_use]
     pub fn with_connections(mut self, unanswered_for: impl FnOnce(NodeId) -> Option<Duration>) -> Self {
         if matches!(self.condition, Condition::Ready | Condition::CatchingUp(_))
@@ -79,14 +83,16 @@ impl Vitals {
         self
     }
 
-    /// Whether the node goes on dialling `peer`, which has no connection to it, and has not answered for this long.
+    /// Whether we should keep dialling `peer`, which has no connection to us and has not answered for
+    /// `unanswered_for`. We give up only on removed members.
     #[must_use]
     pub fn dials(&self, peer: NodeId, unanswered_for: Duration) -> bool {
         unanswered_for < FORMER_MEMBER_TIMEOUT || !self.former_members.contains(&peer)
     }
 }
 
-/// The condition of a node whose disk has been in one call for `busy_for`. A hung disk is the cause of whatever else it waits for.
+/// Replaces `condition` by `DiskHangs` if the disk's current call, which has lasted `busy_for`, exceeds
+/// `disk_timeout`. A hung disk is then the likely cause of whatever else the node waits for.
 #[must_use]
 pub fn with_disk(condition: Condition, busy_for: Duration, disk_timeout: Duration) -> Condition {
     match condition {

@@ -1,7 +1,12 @@
-//! Rolling upgrades of this library: new operations and parts of snapshots are used once all members support them.
+//! Rolling upgrades of this library.
 //!
-//! The leader cannot reach a node before it is added, so an outdated node can become a learner. It receives nothing of a
-//! higher level, so it stays behind and is not promoted. The leader reports it.
+//! The *level* of a cluster says which of this library's operations and snapshot parts are in use. (The
+//! *version* does the same for the application.) The leader asks all members for the highest level that they
+//! support, and raises the level through the log once all of them support it.
+//!
+//! The leader cannot ask a node before it is added, so a node with an old release can still become a learner.
+//! `for_peer` drops all messages of a higher level to it, so it stays behind and is not promoted. The leader
+//! reports it with `Notice::Outdated`.
 
 use alloc::collections::BTreeMap;
 
@@ -23,7 +28,8 @@ pub const CAPABILITIES: Capabilities = Raft::<Operation>::CAPABILITIES
     .union(PAGES)
     .union(DISPUTES)
     .union(VERSION_REPLY);
-/// Asks for the receiver's level. A node of level 0 can decode this message, which has no effect there: no session has id 0.
+/// Asks for the receiver's level. The question is disguised as closing session 0, which never exists, so that
+/// a node of level 0 can decode it and it has no effect there.
 pub const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 
 /// What a leader knows about the levels of the members.
@@ -31,7 +37,7 @@ pub const ASK_LEVEL: Message = Message::Forward(Operation::Close(SessionId(0)));
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Levels {
     reports: BTreeMap<NodeId, u32>,
-    /// Whether rules were proposed in this interval.
+    /// Whether we have proposed new `Rules` in this `clock_interval`. We do so at most once per interval.
     is_proposed: bool,
 }
 
@@ -45,22 +51,26 @@ impl<S: Application> Replica<S> {
         SERVICE_LEVEL.min(self.config.max_level)
     }
 
-    /// Whether a member may be unable to decode this node's commands.
+    /// Whether writes must wait because the state machine uses an encoding other than postcard, which members
+    /// may be unable to decode before level 1.
     pub(super) fn lacks_encoding(&self) -> bool {
         self.state().constants().encoding != Encoding::Postcard && self.level() == 0
     }
 
-    /// The state may have another version or level.
+    /// Called when the version or the level may have changed. Wakes the writes that waited for that, and
+    /// updates the format of new snapshots.
     pub(super) fn on_upgraded(&mut self) {
         self.is_unblocked = true;
         self.applier.level = self.level();
         self.applier.encoding = (self.level() > 0).then_some(self.state().constants().encoding);
     }
 
-    /// Begins an interval at the leader: asks the members that have not reported this node's level.
+    /// Runs at the leader once per `clock_interval`. Asks the members that have not yet reported our level,
+    /// and proposes new rules if possible.
     pub(super) fn check_levels(&mut self, cx: &mut impl Context<Self>) {
         let (wanted, members) = (self.supported_level(), self.applier.raft.membership());
-        // An old report must not raise the level: its sender may have been downgraded since.
+        // While the level is still to be raised, discard the reports of the last interval. Their senders may
+        // have been downgraded since.
         let is_raised = self.level() >= wanted;
         self.clock.levels.reports.retain(|node, _| is_raised && members.get(*node).is_some());
         self.clock.levels.is_proposed = false;
@@ -70,6 +80,7 @@ impl<S: Application> Replica<S> {
 
     pub(super) fn ask_levels(&self, cx: &mut impl Context<Self>) {
         for node in self.other_members().filter(|node| self.reported_level(*node) < self.supported_level()) {
+            // The question says nothing about our durable state, so it need not wait for an fsync.
             cx.send_immediate(node, ASK_LEVEL);
         }
     }
@@ -79,6 +90,7 @@ impl<S: Application> Replica<S> {
             return;
         }
         if self.clock.levels.reports.insert(peer, reported) != Some(reported) && reported < self.level() {
+            // The notice is only a diagnostic, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Outdated { peer, level: self.level() });
         }
         self.propose_rules(cx);
@@ -87,7 +99,9 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A [`Message::Supports`] that the leader has not asked for answers the question for the level: see [`for_peer`].
+    /// Treats a [`Message::Supports`] as a report of level 0, if we had no reason to ask for versions.
+    /// [`for_peer`] turns `ASK_LEVEL` into `AskVersion` for a node of level 0, so this is how such a node
+    /// answers.
     pub(super) fn on_version_reported(&mut self, peer: NodeId, cx: &mut impl Context<Self>) {
         if self.level() > self.reported_level(peer) && self.version() == self.supported_version() {
             self.on_level_reported(peer, 0, cx);
@@ -117,17 +131,20 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// The id of a store is random, and a new cluster has new stores. The time covers stores with default ids, and copies of a
-    /// disk image. A call of [`Context::choose`] would make exhaustive checks of a replica infeasible.
+    /// Derives the cluster's id offset (see `founding.rs`) from our store id, which is random and differs in
+    /// a recreated cluster. The time is mixed in for stores with default ids, and for clones of one disk
+    /// image. We avoid [`Context::choose`], because the model checker would have to explore every value.
     fn new_id_offset(&self, now: Time) -> u64 {
         let store = self.raft().origin().map_or(0, |origin| origin.store);
-        // The low bits of the clock must reach all bits of the offset: 2^64 divided by the golden ratio spreads them.
+        // Two clock readings may differ only in their low bits. Multiplying by 2^64 divided by the golden
+        // ratio spreads that difference over the whole offset.
         let nanos = u64::try_from(now.since(Time::ZERO).as_nanos()).unwrap_or(0);
         ActiveLevel::new(SERVICE_LEVEL, store ^ nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15)).id_offset
     }
 }
 
-/// The form of `message` that a node with the capabilities `peer` can follow.
+/// Adapts `message` to a peer with the capabilities `peer`. Returns `None` if the peer could not decode it,
+/// or could not apply its content.
 pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> {
     let known = level_of(peer);
     let is_old = known == 0;
@@ -157,7 +174,8 @@ pub(super) fn for_peer(message: Message, peer: Capabilities) -> Option<Message> 
         {
             None
         }
-        // The reply distinguishes an outdated member from one that is down.
+        // A node of level 0 would not answer `ASK_LEVEL`. Ask for its version instead, so that its reply lets
+        // us tell an outdated member from one that is down.
         ASK_LEVEL if is_old => Some(Message::AskVersion),
         message => Some(message),
     }

@@ -161,7 +161,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether a follower may forward this operation: a duplicate of it does no harm.
+    /// Whether a duplicate of this operation in the log does no harm. Followers may forward only such
+    /// operations, because the network can duplicate a message.
     pub(super) const fn is_repeatable(&self) -> bool {
         matches!(
             self,

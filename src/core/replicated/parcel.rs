@@ -1,7 +1,8 @@
-//! The messages between hosts (multi-Raft): the short messages of many groups travel in one parcel.
+//! The messages between hosts, each of which runs many Raft groups (multi-Raft).
 //!
-//! Each heartbeat and each reply is a message of its own group. Nothing is concluded from the life of a host: a group that has
-//! stopped falls silent, and is replaced.
+//! A *letter* is one group's message, and a *parcel* is a batch of letters that travels in one frame.
+//! Heartbeats are batched but not merged: each group still sends its own. So a live host does not vouch for
+//! its groups, and if one replica stops, its peers notice the silence.
 #![allow(
     missing_docs,
     clippy::exhaustive_enums,
@@ -22,14 +23,16 @@ use crate::raft;
 
 /// The most short messages in one parcel. Each takes less than 200 bytes.
 const LETTERS_MAX: usize = 256;
-/// Notes up to this length use the connection of urgent messages.
+/// Notes up to this length are sent on the connection for urgent messages, where they do not queue behind
+/// bulk data.
 const URGENT_NOTE_BYTES: usize = 16 << 10;
 
 /// The message in a frame between two hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Parcel(#[serde(deserialize_with = "check_mark")] u8, pub Content);
 
-/// The first byte of a parcel. No message of a plain node begins with it, so neither kind can read the other's.
+/// The first byte of a parcel. No message of a single-group node begins with it, so hosts and such nodes
+/// cannot misread each other's messages.
 const MARK: u8 = 0x7F;
 
 fn check_mark<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
@@ -46,7 +49,8 @@ pub enum Content {
     Note(Encoded),
 }
 
-/// A message of one group. Each group has its own stores and identity, so the origin travels with the message.
+/// A message of one group. It carries its own `origin`, because each group has its own store id and cluster
+/// identity.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Letter {
     pub group: GroupId,
@@ -62,7 +66,7 @@ impl Parcel {
         (Self(MARK, Content::Note(Encoded(bytes.into()))), is_urgent)
     }
 
-    /// The form of this parcel that a host with the capabilities `peer` can follow.
+    /// Adapts each letter to a host with the capabilities `peer`, and drops those that it could not use.
     #[must_use]
     pub fn for_peer(self, peer: Capabilities) -> Option<Self> {
         let Content::Letters(letters) = self.1 else { return Some(self) };
@@ -76,13 +80,13 @@ impl Parcel {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Parcels(BTreeMap<(NodeId, Class), Vec<Parcel>>);
 
-/// In the order in which parcels leave.
+/// The priority of a letter. The parcels for one host are sent in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Class {
     Urgent,
     /// Acknowledgements and commit indices.
     Short,
-    /// Each of these may need a whole frame.
+    /// All other letters. Each may fill a whole frame, so it gets its own parcel.
     Bulk,
 }
 

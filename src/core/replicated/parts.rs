@@ -1,7 +1,9 @@
-//! The replicated state as the parts of a snapshot. At level 0 and without an archive, it has only the first three kinds.
+//! Converts the replicated state to and from the parts of a snapshot.
 //!
-//! All parts are variants of one stored enum. Two types share its variants: [`Part`] has those of this library, and
-//! [`ApplicationPart`] the one with a type of the application. So a program compiles only the latter for each state machine.
+//! On disk, all parts are variants of one enum, but two Rust types share its variants: [`Part`] has those of
+//! this library, and [`ApplicationPart`] has the one that contains the application's type. So only the latter
+//! is compiled for each state machine. At level 0 (see `level.rs`) and without an archive, a snapshot uses
+//! only the first three variants, which every release can read.
 #![allow(unreachable_pub, reason = "the default of a public type parameter names these types")]
 
 use alloc::collections::BTreeMap;
@@ -23,32 +25,35 @@ use crate::wire::{self, EncodeError, Encoding};
 /// The first bytes of a [`Part::Session`] in postcard.
 const SESSION_TAG: [u8; 2] = [wire::VERSION, 1];
 
-/// A part of a snapshot. Self-describing snapshots contain the names of these variants and of their fields.
+/// A part of a snapshot. Don't rename the variants or their fields: self-describing snapshots contain the
+/// names.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Part {
     /// The version: always the first part.
     Version(u32),
     /// A session.
     Session(SessionId, StoredSession),
-    /// See [`ApplicationPart`].
+    /// A placeholder for the variant that [`ApplicationPart`] encodes.
     Application(Never),
     /// The rules. They precede the sessions.
     Rules(Rules),
     /// This session is released.
     Released(SessionId),
-    /// A number that has run. Its response is encoded separately, so that an unreadable one affects nothing else.
+    /// A command number that has run in a session, with its response if that is kept. The response is encoded
+    /// separately, so that an unreadable one does not spoil the rest of the snapshot.
     Response(SessionId, u64, Option<Encoded>),
     /// The pages that the snapshot covers, if there are any. A release without an archive cannot decode this part.
     Archive(Sealed),
     /// The id offset, from level 2 on.
     IdOffset(u64),
-    /// Only for a state on disk: the end of the sessions.
+    /// Only for a state on disk: follows the sessions, and says whether the database's files follow.
     Content(Content),
     /// Only for a state on disk: a part of its files.
     File(FilePart),
 }
 
-/// A part of the application's state. The other variants give it its position in [`Part`].
+/// A part of the application's state. The two placeholder variants give `Application` the same discriminant
+/// as in [`Part`].
 #[derive(Serialize, Deserialize)]
 enum ApplicationPart<P> {
     Version(Never),
@@ -62,7 +67,8 @@ pub(super) struct StoredSession {
     limits: SessionLimits,
     idle_ms: Option<u32>,
     acknowledged: u64,
-    /// Empty from level 1 on. For level 0, see [`encode_session`].
+    /// Always empty in memory. At level 0, [`encode_session`] writes the responses in place of this map. From
+    /// level 1 on, each is a separate `Part::Response`.
     responses: BTreeMap<u64, Never>,
 }
 
@@ -87,7 +93,7 @@ type Inlined<R> = Vec<(u64, R)>;
 /// The parts of a snapshot.
 #[derive(Clone)]
 pub struct Parts<R, I> {
-    /// That of the responses.
+    /// The encoding of the responses.
     encoding: Encoding,
     version: Option<u32>,
     rules: Option<Rules>,
@@ -120,8 +126,10 @@ impl<R: Retainable, I: PartSource> PartSource for Parts<R, I> {
     }
 }
 
-/// A session of level 0 ends with the map of its responses. That level has only postcard, in which a map is its length, and then
-/// each key and value.
+/// Encodes a session, and inlines `responses` as the format of level 0 requires.
+///
+/// `session` ends with an empty map, which we replace by one with the responses. That is possible because
+/// level 0 has only postcard, in which a map is its length followed by each key and value.
 fn encode_session<R: Retainable>(
     encoding: Encoding,
     session: &Part,
@@ -184,7 +192,8 @@ impl<S: Application> Sessions<S, S::Response> {
         }
     }
 
-    /// Returns false if the part cannot be decoded. Most parts are the application's, so it is asked first.
+    /// Restores one part of a snapshot. Returns false if it cannot be decoded. Most parts belong to the
+    /// application, so we try that first.
     pub(super) fn add_part(&mut self, bytes: &[u8]) -> bool {
         if self.application.restore_part(bytes) {
             return true;

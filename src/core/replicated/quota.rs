@@ -1,12 +1,19 @@
-//! The quota: growth is refused before a disk is full.
+//! The disk quota: rejects writes that would grow the state before a disk is actually full.
 //!
-//! The snapshot and the log are *stored*. The next snapshot is written beside them, and is assumed to be no larger than both. So
-//! they may take half of the disk, after a *reserve* for deletions, trailing entries and the overhead of the store. A state that
-//! grows by more than its commands defeats this estimate. Its snapshot is abandoned before it fills the disk, and counts from
-//! then on. The archive is never copied, so it counts once.
+//! The *stored* bytes are the snapshot plus the log. The next snapshot is written next to them, and we assume
+//! that it is no larger than both together. So they may take half of what is left of the disk after a
+//! *reserve* for deletions, trailing entries and the store's overhead. The archive is never copied, so it
+//! counts only once. A node's *room* is the number of bytes by which the stored bytes may still grow, and a
+//! node is *full* if its room is less than the largest command.
 //!
-//! A state on disk counts three times. Each side of a transfer holds its database, the files of the copy, and their chunks. Bytes
-//! that are in no copy count once: those that the database will reuse, and its growth since the current copy began.
+//! A state that grows by more than the size of its commands defeats this estimate. We then abandon its
+//! snapshot before it fills the disk, and from then on assume that the next one needs at least as much.
+//!
+//! A state on disk (see `disk.rs`) counts three times, because both sides of a transfer hold the database,
+//! the files of its copy, and the snapshot chunks made from them. Bytes that are in no copy count once: free
+//! pages that the database will reuse, and its growth since the current copy began.
+//!
+//! An *interval* is one `clock_interval`.
 
 mod minority;
 mod relief;
@@ -25,17 +32,20 @@ use crate::raft::lagging::SnapshotReason;
 
 /// The reserve is a quarter of the disk, up to this size.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
-/// More room than this is not reported to peers.
+/// Room of this size or more is *ample*: reports to peers are capped at this value, and it sets no limit for
+/// them.
 const AMPLE_BYTES: u64 = 1 << 30;
-/// For how many intervals of the clock the report of a peer counts. A node that is down blocks nothing.
+/// A peer's report of its room expires after this many intervals, so that a node that is down does not block
+/// writes.
 const REPORT_INTERVALS: u8 = 3;
-/// After how many intervals a node without room repeats a snapshot that was refused or abandoned.
+/// After how many intervals a full node retries a snapshot that was refused or abandoned.
 const RETRY_INTERVALS: u8 = 8;
-/// The longest pause between the early snapshots of a node without room, in intervals.
+/// The longest pause, in intervals, between two snapshots that are saved early in order to free space.
 const MAX_PAUSE_INTERVALS: u8 = 32;
-/// A host asks for no early snapshot of a shorter log.
+/// A log below this size is never compacted merely because it exceeds `allowed_log_percent`.
 const SMALL_LOG_BYTES: u64 = 64 << 10;
-/// A host is nearly full if it grants room for fewer commands of the largest size than this, and a smaller log than this.
+/// A host counts as nearly full if our group's room is less than `NEARLY_FULL_COMMANDS` commands of the
+/// largest size, and `allowed_log_percent` is below `NEARLY_FULL_LOG_PERCENT`.
 const NEARLY_FULL_COMMANDS: u64 = 16;
 const NEARLY_FULL_LOG_PERCENT: u64 = 10;
 
@@ -51,10 +61,11 @@ pub(super) struct Quota {
     relief: Relief,
     /// The room that peers have reported, and the intervals for which each report still counts.
     peers: BTreeMap<NodeId, (u64, u8)>,
-    /// The most room, and the most bytes of trailing entries, that a host grants to this group.
+    /// On a host with many groups: our share of its room, and of its trailing entries (see `allowance.rs`).
+    /// Otherwise unlimited.
     allowed_room: u64,
     allowed_trailing_bytes: u64,
-    /// The percentage of the stored bytes that the host grants to the log.
+    /// On a host: the percentage of the stored bytes that the log may take before we compact it early.
     allowed_log_percent: u64,
 }
 
@@ -64,22 +75,25 @@ struct Disk {
     capacity: u64,
     used: u64,
     free: u64,
-    /// What a follower has accepted, and no measurement has shown yet.
+    /// The bytes that we have accepted from the leader, but that no `DiskSpace` report reflects yet.
     unmeasured: u64,
-    /// The same for the chunks of this node's own snapshot. Both take the same free bytes, and faster than the disk is measured.
+    /// The same for the chunks of our own snapshot. Both kinds of writes can use up `free` between two
+    /// reports.
     unmeasured_chunks: u64,
-    /// What was written of an abandoned snapshot, until another one is complete.
+    /// How many bytes of a snapshot we had written when we abandoned it, as a lower bound for the next one.
+    /// Reset once a snapshot completes.
     abandoned: u64,
-    /// The room that the peers know.
+    /// The room that we last reported to our peers.
     reported: u64,
     is_report_due: bool,
-    /// Whether a command has run since the last early snapshot began.
+    /// Whether a command has run since `watch_quota` last began a snapshot.
     is_changed: bool,
-    /// The intervals since then.
+    /// The intervals since that snapshot began.
     intervals: u8,
-    /// The intervals until a command causes the next one. It doubles until there is room again.
+    /// The intervals that a full node waits between two such snapshots. It doubles each time, until there is
+    /// room again.
     pause: u8,
-    /// Whether the host was nearly full since the last snapshot that followed up on that.
+    /// Whether the host has been nearly full since our last follow-up snapshot (see `watch_quota`).
     was_nearly_full: bool,
 }
 
@@ -109,7 +123,7 @@ impl Disk {
         (self.capacity / 4).min(MAX_RESERVE_BYTES)
     }
 
-    /// The bytes for `stored`, the next snapshot and the reserve.
+    /// The disk space needed for `stored` bytes, the next snapshot of them, and the reserve.
     fn needed(&self, stored: u64) -> u64 {
         stored.saturating_add(stored.max(self.abandoned)).saturating_add(self.reserve())
     }
@@ -159,11 +173,13 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn own_room(&self) -> Option<u64> {
-        // The growth during a copy may use half of the reserve, before it pauses the writes.
+        // A database grows while it is being copied, because it keeps old pages for the copy. That growth is
+        // temporary, so we let it use half of the reserve before it counts against the room.
         self.room_without(self.applier.growth_during_copy().min(self.quota.disk?.reserve() / 2))
     }
 
-    /// The room without the growth during a copy. If that growth caused a marker or a handover, each copy would abort itself.
+    /// Our room, ignoring the temporary growth of a database that is being copied. We use this to decide on
+    /// early snapshots and handovers. Both abort the copy, so otherwise a copy could abort itself every time.
     fn lasting_room(&self) -> Option<u64> {
         self.room_without(self.applier.growth_during_copy())
     }
@@ -184,7 +200,7 @@ impl<S: Application> Replica<S> {
         log.into_iter().fold(state, u64::saturating_add)
     }
 
-    /// The bytes that count once, beside those that are stored.
+    /// The bytes that count once, in addition to `stored_bytes`: the archive, and the files of a database.
     fn single_bytes(&self) -> u64 {
         self.applier.state.sealed.bytes.saturating_add(self.applier.file_bytes())
     }
@@ -196,7 +212,8 @@ impl<S: Application> Replica<S> {
         self.quota.allowed_log_percent = log_percent;
     }
 
-    /// Admits a write, or refuses it before it is in any log or message.
+    /// Checks whether the disks have room for a write. This runs before the write is proposed or forwarded,
+    /// so a rejected attempt has no effect.
     pub(super) fn check_quota(
         &self,
         command: &Encoded,
@@ -207,7 +224,8 @@ impl<S: Application> Replica<S> {
             return Ok(());
         };
         if self.quota.minority.is_declining() {
-            // This node would not receive the entry, and so could not answer.
+            // We are dropping the leader's entries for lack of space, so we would never apply this write and
+            // could not answer it.
             return Err(Cause::DiskFull(self.raft().id()));
         }
         let (bytes, pending) = (command.size_bytes() as u64, self.pending.bytes() as u64);
@@ -219,7 +237,9 @@ impl<S: Application> Replica<S> {
                 .is_some_and(|open| open.responses.contains_key(&it.number))
         };
         if !may_grow || number.is_some_and(has_run) {
-            // These need room in the log as well. The last bytes of the disk are for elections, so that reads go on.
+            // Deletions and retries of finished commands are exempt from the quota, but their entries still
+            // need space in the log. Keep the last bytes of the disk free for elections, so that reads
+            // continue to work.
             let fits =
                 |disk: Disk| disk.free >= bytes.saturating_add(pending).saturating_add(disk.reserve() / 16);
             return if self.quota.disk.is_none_or(fits) {
@@ -228,7 +248,8 @@ impl<S: Application> Replica<S> {
                 Err(Cause::DiskFull(self.raft().id()))
             };
         }
-        // All members admit writes at the same time, so each has a share of the room.
+        // Every member admits writes concurrently against the same room, so limit our pending bytes to an
+        // equal share of it.
         let members = self.raft().membership().members().len() as u64;
         if bytes > room {
             Err(Cause::DiskFull(node))
@@ -244,7 +265,8 @@ impl<S: Application> Replica<S> {
         let disk = self.quota.disk.get_or_insert(Disk::new(capacity));
         let growth = used.saturating_sub(disk.used);
         disk.unmeasured = disk.unmeasured.saturating_sub(growth.saturating_sub(disk.unmeasured_chunks));
-        // A complete snapshot never shows as growth, because it frees its predecessor and the log.
+        // Once the snapshot is complete, stop expecting its chunks. They may never show up as growth, because
+        // completing it frees the previous snapshot and the log.
         disk.unmeasured_chunks =
             if self.applier.is_saving() { disk.unmeasured_chunks.saturating_sub(growth) } else { 0 };
         (disk.capacity, disk.used, disk.free) = (capacity, used, free);
@@ -252,7 +274,8 @@ impl<S: Application> Replica<S> {
         self.check_room_for_chunk();
     }
 
-    /// So many bytes of the leader's messages, and of this node's own chunks, are on their way to the disk.
+    /// Records bytes that are about to be written, but that no `DiskSpace` report reflects yet: `accepted`
+    /// from the leader's messages, and `chunks` of our own snapshot.
     fn expect_growth(&mut self, accepted: u64, chunks: u64) {
         if let Some(disk) = self.quota.disk.as_mut().filter(|disk| disk.free < AMPLE_BYTES) {
             disk.unmeasured = disk.unmeasured.saturating_add(accepted);
@@ -280,14 +303,16 @@ impl<S: Application> Replica<S> {
         if let Some(disk) = &mut self.quota.disk {
             disk.is_report_due = disk.reported < AMPLE_BYTES;
             disk.intervals = disk.intervals.saturating_add(1);
-            // Duplicates never show as growth, and a compaction hides some.
+            // Let the expected growth decay, because some of it never shows in a report: duplicate messages
+            // are not written, and a compaction frees space at the same time.
             disk.unmeasured /= 2;
             disk.unmeasured_chunks /= 2;
         }
         self.check_room_for_chunk();
     }
 
-    /// Ends a step: reports a change of the room, and compacts the log if room is short.
+    /// Called at the end of each step. Tells our peers if our room has changed noticeably, and compacts the
+    /// log early if room is short.
     pub(super) fn watch_quota(&mut self, cx: &mut impl Context<Self>) {
         if let Some(bytes @ 1..) = self.applier.new_chunk_bytes.as_mut().map(take) {
             self.expect_growth(0, bytes);
@@ -295,14 +320,18 @@ impl<S: Application> Replica<S> {
         let (Some(mut disk), Some(room), None) = (self.quota.disk, self.own_room(), self.halt) else {
             return;
         };
-        // An almost empty disk may still be too small for the leader's snapshot.
+        // Report no room while we drop the leader's messages, whatever `room` says: even an almost empty disk
+        // may be too small for the leader's snapshot.
         let shown = if self.quota.minority.is_declining() { 0 } else { room.min(AMPLE_BYTES) };
         let is_report_due = take(&mut disk.is_report_due);
         if is_report_due || shown.abs_diff(disk.reported) > disk.reported / 8 {
             disk.reported = shown;
+            // The report is only an estimate that safety does not depend on, so it need not wait for an
+            // fsync.
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(shown)));
         }
-        // A power of two, so that the configuration seldom changes.
+        // Limit the trailing entries to about an eighth of the reserve. Round to a power of two, so that
+        // Raft's configuration seldom changes.
         let trailing = (disk.reserve() / 8).next_power_of_two().min(self.quota.allowed_trailing_bytes);
         let trailing = trailing.try_into().unwrap_or(usize::MAX);
         self.applier.raft.set_trailing_bytes(self.config.raft.trailing_bytes.min(trailing));
@@ -311,13 +340,15 @@ impl<S: Application> Replica<S> {
             disk.abandoned = 0;
         }
         let room = self.lasting_room().unwrap_or(room);
-        // A few bytes in the log can delete most of the state, so a node without room saves a snapshot after any command.
+        // A tiny command can delete most of the state, and only a new snapshot frees that space. So a full
+        // node saves one after any command, with growing pauses.
         let is_full = room < self.config.raft.max_command_bytes as u64;
         if !is_full {
             disk.pause = 1;
         }
         let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
-        // The first deletions of a series end the lack of room. One later snapshot frees the space of the others.
+        // In a series of deletions, the first few are enough to end `is_full`, so the rest would trigger no
+        // snapshot. If the host was nearly full, save one more snapshot later to free their space too.
         let is_nearly_full = room / NEARLY_FULL_COMMANDS < self.largest_command();
         disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
         let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;
@@ -327,7 +358,8 @@ impl<S: Application> Replica<S> {
             || (is_full && is_unsaved && disk.intervals >= RETRY_INTERVALS);
         let is_due =
             is_short || follows_up || self.applier.log_bytes > allowed_log_bytes.max(SMALL_LOG_BYTES);
-        // Only a lack of room may cost a follower its progress.
+        // With `Growth`, Raft postpones the snapshot for followers that still need the log. Override that
+        // with `Disk` only if we are really short of space.
         let reason = if is_short { SnapshotReason::Disk } else { SnapshotReason::Growth };
         if is_due && self.applier.compact(reason, cx.now()) {
             (disk.is_changed, disk.intervals) = (false, 0);
@@ -339,7 +371,8 @@ impl<S: Application> Replica<S> {
         self.quota.disk = Some(disk);
     }
 
-    /// Gives up the snapshot that is being saved, if its next chunk would take the room for deletions.
+    /// Abandons the snapshot that is being saved, if its next chunk would use the disk space that we keep for
+    /// deletions.
     pub(super) fn abandon_oversized_snapshot(&mut self, cx: &mut impl Context<Self>) {
         if self.applier.is_disk_full
             && let Some(disk) = &mut self.quota.disk

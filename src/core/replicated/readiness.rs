@@ -99,12 +99,14 @@ impl<S: StateMachine> Machine for WatchedReplica<S> {
         }
         let is_start = matches!(input, Input::Start);
         self.step_replica(input, cx);
-        // Only a read at the leader shows what a restarted node has missed.
+        // A restarted node cannot tell by itself which commits it has missed. `CatchUp` asks the leader for a
+        // read index, and we are not ready until we have applied it.
         if is_start {
             self.step_replica(Input::Request(Request::CatchUp), cx);
         }
         self.watch.publish(&self.replica, cx.now(), &mut self.vitals);
-        // A halted replica ignores its timers, so its Raft would name a leader for ever.
+        // A halted replica ignores its timers, so its Raft node would never forget its leader, and we could
+        // report `Ready` for ever.
         if self.replica.halt().is_some() {
             self.vitals.condition = Condition::Stopped;
         }

@@ -1,4 +1,5 @@
-//! A replica whose disk is damaged or full: it repairs what its memory holds, and leaves the rest to a better leader.
+//! Reacts to a corrupt or full disk. A replica replaces corrupt entries and chunks by saving a new snapshot
+//! from memory. If it cannot fix the problem that way, it hands over its leadership to a healthier node.
 
 use alloc::vec::Vec;
 use core::mem::take;
@@ -12,15 +13,16 @@ use crate::raft::lagging::SnapshotReason;
 use crate::raft::{self, Index, Role};
 use crate::time::Time;
 
-/// The intervals of the clock between two snapshots for a repair. One that fails would otherwise be repeated at once.
+/// The `clock_interval`s between two snapshots for a repair. Without a pause, one that fails would be retried
+/// immediately.
 const SAVE_INTERVALS: u8 = 4;
-/// The intervals between two transfers of the leadership. Each one delays writes, and the next leader may lack the same page. So
-/// the pause doubles for as long as the cause remains.
+/// The initial pause between two leadership transfers, in intervals. Each transfer delays writes, and the
+/// next leader may have the same problem. So the pause doubles for as long as the cause remains.
 const TRANSFER_INTERVALS: u8 = 2;
-/// For how many intervals the report of a damaged page counts.
+/// For how many intervals we count as impaired after a corrupt archive page was reported.
 const PAGE_INTERVALS: u8 = 128;
 
-/// Each number counts intervals of the clock.
+/// Countdowns and pauses for repairs, all in `clock_interval`s.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Repair {
     until_save: u8,
@@ -42,10 +44,12 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Ends a step: begins a snapshot, once the state has all that is damaged.
+    /// Called at the end of each step. Begins a snapshot once we have applied far enough that it would
+    /// replace corrupt entries or chunks.
     pub(super) fn continue_repair(&mut self, now: Time) {
         let is_due = self.repair.until_save == 0 && self.raft().is_repaired_by(self.applied());
-        // A state that may be wrong must not replace the log that could rebuild it.
+        // If our state has diverged it may be wrong. Don't compact then, because the log is what could
+        // rebuild a correct state.
         let is_trusted = self.halt.is_none() && self.digests.diverged().is_none();
         if is_due && is_trusted && self.applier.compact(SnapshotReason::Disk, now) {
             self.repair.until_save = SAVE_INTERVALS;
@@ -59,7 +63,8 @@ impl<S: Application> Replica<S> {
         }
         let owes_page = take(owes_page);
         let stays_damaged = self.digests.diverged().is_some() && self.raft().is_repaired_by(self.applied());
-        // An overruled leader would spread its state through snapshots, until that state has the majority.
+        // Hand over if we cannot do a leader's job. That includes a state that a majority disagrees with
+        // (`is_overruled`): our snapshots would spread it to followers until it became the majority.
         let should_resign = owes_page || stays_damaged || self.digests.is_overruled || self.is_outgrown();
         let should_resign = should_resign || self.applier.cannot_copy();
         self.applier.is_impaired = should_resign || self.repair.page_report > 0;
@@ -76,7 +81,9 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A voter that is up to date, and has room. They take turns by the term, because two may lack the same page.
+    /// Picks a successor that has all committed entries, and that is not full as well if our problem is disk
+    /// space. The choice rotates with the term, because two nodes that lack the same page could otherwise
+    /// hand over to each other for ever.
     fn better_leader(&self, cx: &impl Context<Self>) -> Option<NodeId> {
         let raft = self.raft();
         let Role::Leader(leader) = raft.role() else { return None };

@@ -1,4 +1,4 @@
-//! A replica, and one step of it.
+//! `Replica` and its `step` function, which routes each input to the other files of this module.
 
 use super::application::Application;
 use super::applier::{Applier, Encoder, Event, Host};
@@ -40,7 +40,8 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(super) window: Window,
     pub(super) last_probe: ProbeNumber,
     pub(super) fence: Fence,
-    /// Whether the fence is needed for local reads. The node then repeats its read until it succeeds.
+    /// Whether local reads need the `fence` (see `request/catch_up.rs`). If so, we retry the read that
+    /// determines it until that succeeds.
     pub(super) is_catching_up: bool,
     pub(super) founding: Founding,
     pub(super) own_session: OwnSession,
@@ -50,7 +51,8 @@ pub struct Replica<S: Application, E = EncoderOf<S>> {
     pub(super) quota: Quota,
     pub(super) repair: Repair,
     pub(super) transfers: Transfers,
-    /// Whether requests that waited for an attempt may succeed now. False between steps.
+    /// Set when something has changed that may let waiting requests proceed, so that `attempt_blocked` runs.
+    /// False between steps.
     pub(super) is_unblocked: bool,
     pub(super) halt: Option<Halt>,
 }
@@ -126,7 +128,8 @@ impl<S: Application> Machine for Replica<S> {
                 self.applier.step(Input::Loaded { log, from, entries }, cx);
             }
         }
-        // Reads go first, or a steady flow of entries would use up every budget.
+        // Answer ready reads before applying more entries. Otherwise a steady flow of entries would use up
+        // the budget of every step (see `budget.rs`), and starve the reads.
         if self.applier.has_work() {
             self.answer_reads(cx);
             // The disk may have filled since the snapshot began.
@@ -146,6 +149,8 @@ impl<S: Application> Replica<S> {
         if message.of_raft().is_some_and(|message| self.declines(message)) {
             return;
         }
+        // The immediate replies below report only what this release supports, and `Rejected` is a diagnostic.
+        // None of them depends on our durable state, so they need not wait for an fsync.
         match message {
             Message::Raft(message)
             | Message::Snapshot(message)
@@ -192,7 +197,9 @@ impl<S: Application> Replica<S> {
         while self.halt.is_none() {
             let term_before = self.applier.applied.term;
             match self.applier.next_event(self.may_call(), cx) {
-                // This check precedes the next entry, and every answer from the new state.
+                // The entry or snapshot may have raised the version or level beyond what we support. Halt
+                // before we apply another entry or answer from this state, because we might behave
+                // differently from the other replicas.
                 Some(_) if self.version() > self.supported_version() => {
                     self.stop(Halt::UnsupportedVersion(self.version()), cx);
                 }
@@ -205,6 +212,7 @@ impl<S: Application> Replica<S> {
                 }
                 Some(Event::Restored) => self.on_restored(cx),
                 Some(Event::RestoreFailed(index)) => self.stop(Halt::UnreadableSnapshot(index), cx),
+                // The notice is only a diagnostic, so it need not wait for an fsync.
                 Some(Event::SaveFailed) => cx.notify_immediate(Notice::SnapshotFailed),
                 Some(Event::Notice(notice, release)) => self.on_raft_notice(notice, release, cx),
                 None if self.is_unblocked => self.attempt_blocked(cx),
@@ -245,13 +253,15 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Stops for good. Raft stops as well, since a leader that applies nothing would keep its clients waiting.
+    /// Halts this replica for good, and fails all pending requests. We stop stepping Raft as well, because a
+    /// leader that applies nothing would keep its clients waiting.
     pub(crate) fn stop(&mut self, halt: Halt, cx: &mut impl Context<Self>) {
         self.halt = Some(halt);
         self.window = Window::default();
         for key in self.pending.keys() {
             self.fail(key, Cause::Stopped, cx);
         }
+        // The notice says nothing about our durable state, so it need not wait for an fsync.
         cx.notify_immediate(Notice::Halted(halt));
     }
 }
@@ -415,7 +425,8 @@ impl<S: Application + Default> Recover for Replica<S> {
     }
 }
 
-/// Nodes inside commands, queries and snapshots are not renamed. A world with such nodes is not symmetric.
+/// Renames node ids for the checker's symmetry reduction. Ids inside commands, queries and snapshots are not
+/// renamed, so a world that has any must not be declared symmetric.
 #[cfg(feature = "check")]
 impl<S: Application<Response: crate::id::Permute> + crate::id::Permute + Clone> crate::id::Permute
     for Replica<S>

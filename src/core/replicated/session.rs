@@ -1,7 +1,8 @@
-//! One client session: the numbers that have run, and their responses.
+//! One client session: the command numbers that have run, and their responses.
 //!
-//! A number stays until it is acknowledged, even if its response does not. So sizes and encodings, which may differ between
-//! releases, never decide whether a command runs.
+//! We remember a number until the client acknowledges it, even if its response is dropped for being too
+//! large. So whether a command runs never depends on the size or encoding of a response, which may differ
+//! between releases.
 
 use alloc::collections::BTreeMap;
 
@@ -12,14 +13,17 @@ use super::SessionLimits;
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 pub(super) struct Session<R> {
     pub(super) limits: SessionLimits,
-    /// The log time without a write. `None` after a write: the next advance began before the write, so it does not count.
+    /// The log time since the last write (see `clock.rs`). `None` right after a write, so that the next
+    /// `Advance` is not counted: part of its time passed before the write.
     pub(super) idle_ms: Option<u32>,
     pub(super) acknowledged: u64,
-    /// Each number from `acknowledged` on that has run, with its response and the size of it, if that is retained.
+    /// Each number from `acknowledged` on that has run. The value is its response and the size of that, or
+    /// `None` if the response was dropped.
     pub(super) responses: BTreeMap<u64, Option<(R, u32)>>,
-    /// The sum of the sizes.
+    /// The total size of the responses in `responses`.
     pub(super) bytes: u64,
-    /// Whether a new session may replace this one.
+    /// Whether the client has released this session, so that a new one may evict it once `max_sessions` are
+    /// open.
     pub(super) is_released: bool,
 }
 
@@ -35,7 +39,8 @@ impl<R> Session<R> {
         }
     }
 
-    /// Forgets the responses below `number`, and returns their size. A late attempt has an old number, which has no effect.
+    /// Forgets the responses below `number`, and returns the bytes freed. A delayed attempt may carry an
+    /// older `number`, which changes nothing.
     pub(super) fn acknowledge(&mut self, number: u64) -> u64 {
         self.acknowledged = self.acknowledged.max(number);
         let before = self.bytes;

@@ -1,6 +1,8 @@
-//! Client sessions deduplicate commands (thesis, 6.3). They are a state machine around that of the application.
+//! Client sessions, which make a retried command run only once (Raft thesis, 6.3). `Sessions` wraps the
+//! application's state machine, and is replicated with it.
 //!
-//! The limits of sessions come through the log, so replicas with different configurations decide alike.
+//! The limits of sessions are part of log entries, so replicas make the same decisions even if their
+//! configurations differ.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -31,7 +33,7 @@ pub(crate) struct Sessions<S, R> {
     pub(super) bytes: u64,
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) sealed: Sealed,
-    /// The last sealed pages, until they are archived.
+    /// The archive pages that the application has just sealed, until `archive_pages` takes them.
     #[cfg_attr(feature = "check", permute(skip))]
     pub(super) new_pages: Vec<Arc<Chunk>>,
 }
@@ -42,16 +44,16 @@ pub(crate) enum Outcome<R> {
     Written(R),
     /// The result of one attempt in a session.
     Attempted(CommandNumber, Result<R, Cause>),
-    /// A session for this node, unless too many are open.
+    /// The session that was opened for the given node, or `None` if too many are open.
     Opened(NodeId, Option<SessionId>),
     /// The command cannot be decoded.
     Unreadable,
     /// The version or the rules were set.
     VersionSet,
-    /// Log time has advanced: whether it has reached a deadline of the application.
+    /// Log time has advanced. The flag says whether it has reached a deadline of the application.
     Advanced(bool),
     TakeDigest,
-    /// The digest of this node at this index.
+    /// The digest that the given leader computed at the given index.
     CompareDigest(NodeId, Index, u64),
     Nothing,
 }
@@ -105,7 +107,8 @@ impl<S: Application> Replicated for Sessions<S, S::Response> {
                 Outcome::VersionSet
             }
             Operation::Upgrade { rules, id_offset } => {
-                // A leader that has not applied the first upgrade yet may propose another one.
+                // Only the first `Upgrade` sets the id offset. A leader that has not applied that entry yet
+                // may propose a second one, with a different offset.
                 if self.rules.level < 2 && rules.level >= 2 {
                     self.id_offset = ActiveLevel::new(rules.level, id_offset).id_offset;
                 }
@@ -142,7 +145,8 @@ impl<S: Application> Sessions<S, S::Response> {
     pub(super) fn set_version(&mut self, version: u32) {
         if version > self.version {
             self.version = version;
-            // The replica halts at a version that the application does not know.
+            // Never pass the application a version that it does not know. In that case the replica halts
+            // right after this entry anyway.
             self.application.set_version(version.min(self.application.constants().version));
         }
     }
@@ -180,7 +184,8 @@ impl<S: Application> Sessions<S, S::Response> {
         self.bytes = self.bytes.saturating_sub(self.open.remove(&id).map_or(0, |session| session.bytes));
     }
 
-    /// Runs the command, unless an earlier attempt has run or may have run.
+    /// Applies one attempt of a numbered command. The command runs unless the session shows that it has run
+    /// before, or can no longer rule that out because the session is gone or the number was acknowledged.
     fn attempt(&mut self, index: Index, command: &Encoded, attempt: CommandNumber) -> Outcome<S::Response> {
         let refuse = |cause| Outcome::Attempted(attempt, Err(cause));
         let Some(session) = self.open.get_mut(&attempt.session) else { return refuse(Cause::SessionExpired) };
@@ -226,14 +231,16 @@ impl<S: Application> Sessions<S, S::Response> {
         }
     }
 
-    /// Passes the level to the application. The replica halts at a level that this release does not know.
+    /// Passes the level and the id offset to the application, from level 2 on. A level that this release does
+    /// not know is not passed on, because the replica is about to halt.
     pub(super) fn announce_level(&mut self) {
         if (2..=SERVICE_LEVEL).contains(&self.rules.level) {
             self.application.set_level(ActiveLevel::new(self.rules.level, self.id_offset));
         }
     }
 
-    /// The level never decreases. Lower limits also apply to the responses that are already retained.
+    /// Adopts `rules`, unless that would lower the level. If the new limits are smaller, responses that we
+    /// already keep are dropped to fit them.
     pub(super) fn set_rules(&mut self, rules: Rules) {
         if rules.level < self.rules.level.max(1) {
             return;

@@ -1,4 +1,6 @@
-//! The groups of one host (multi-Raft) share its time, its cache and its disk.
+//! Divides the event loop's time, the log cache and the disk of a host among its Raft groups (multi-Raft).
+//!
+//! A *survey* is the periodic count of the groups that have written since the previous one.
 
 use alloc::collections::BTreeSet;
 use core::mem::take;
@@ -7,13 +9,16 @@ use core::time::Duration;
 use crate::id::GroupId;
 use crate::time::Time;
 
-/// The snapshots of all groups together take one part in this many of the event loop's time.
+/// The snapshots of all groups together may take `1 / PARTS` of the event loop's time.
 const PARTS: u32 = 4;
-/// The most time that counts for one chunk. A longer time means that the process was suspended.
+/// Caps the time that we charge for one chunk. A longer measurement most likely means that the process was
+/// suspended.
 const CHUNK_TIME_MAX: Duration = Duration::from_millis(250);
-/// All groups learn the free space when it has changed by this fraction. A group that writes always learns it.
+/// We tell all groups the free space when it has changed by `1 / FREE_STEPS`. A group that writes is told in
+/// any case.
 const FREE_STEPS: u64 = 64;
-/// Groups are paced if at least this many have written in an interval, with this many batches in all.
+/// Pacing (see `Survey::is_paced`) is switched on if at least `PACED_GROUPS` groups have written since the
+/// last survey, with at least `PACED_BATCHES` batches in total.
 const PACED_GROUPS: usize = 4;
 const PACED_BATCHES: usize = 256;
 
@@ -39,20 +44,22 @@ impl SnapshotTurns {
 /// Counts the groups that write, to divide the cache among them. Divisors are powers of two, so that limits seldom change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct WriterCount {
-    /// The groups that have written since the last survey, their batches, and the divisor of the busy groups at that survey.
+    /// The groups that have written since the last survey, and the number of their batches. `sharers` is the
+    /// number of busy groups at that survey, rounded up to a power of two.
     busy: BTreeSet<GroupId>,
     batches: usize,
     sharers: usize,
-    /// The free space that all groups know.
+    /// The free disk space that we last announced to all groups.
     announced: Option<u64>,
 }
 
 /// What the groups of a host get until the next survey.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Survey {
-    /// Whether each group has only one batch of proposals under way.
+    /// Whether each group must wait for its previous batch of proposals to commit before it appends the next
+    /// one. That makes batches fewer and larger.
     pub is_paced: bool,
-    /// Whether all groups must learn the free space.
+    /// Whether the free disk space has changed enough to be announced to all groups.
     pub is_space_news: bool,
     busy: BTreeSet<GroupId>,
     running: usize,
@@ -65,7 +72,8 @@ impl WriterCount {
         Self { busy: BTreeSet::new(), batches: 0, sharers: 1, announced: free }
     }
 
-    /// A group writes a batch. For its first one since the survey, returns the new divisor of its cache.
+    /// Records that `group` writes a batch. If it is the group's first since the last survey, returns the
+    /// number by which the group must now divide its cache limits.
     pub fn on_batch(&mut self, group: GroupId) -> Option<usize> {
         self.batches = self.batches.saturating_add(1);
         self.busy.insert(group).then(|| self.sharers.max(self.busy.len().next_power_of_two()))
@@ -77,7 +85,7 @@ impl WriterCount {
         self.sharers.max(self.busy.len())
     }
 
-    /// Ends an interval, with this many `running` groups and this `free` space.
+    /// Ends the current survey period, given the number of `running` groups and the `free` disk space.
     pub fn survey(&mut self, running: usize, free: Option<u64>) -> Survey {
         let busy = take(&mut self.busy);
         self.sharers = busy.len().next_power_of_two();
@@ -92,7 +100,8 @@ impl WriterCount {
 }
 
 impl Survey {
-    /// The divisor of a group's cache. The busy groups share one whole cache, and the others a second one.
+    /// The number by which `group` must divide its cache limits. The busy groups share one cache of the
+    /// configured size, and the idle groups share a second one.
     #[must_use]
     pub fn sharers(&self, group: GroupId) -> usize {
         if self.busy.contains(&group) { self.busy.len() } else { self.running }.next_power_of_two()

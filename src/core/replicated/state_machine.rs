@@ -32,7 +32,7 @@ pub struct ActiveLevel {
 }
 
 impl ActiveLevel {
-    /// With this limit, the sum of an offset and an index is exact as a number of JSON.
+    /// Keeps an offset plus an index below 2^53, so that ids survive JSON parsers that use floating point.
     const ID_OFFSETS: u64 = 1 << 52;
 
     /// A value for tests of a state machine. `id_offset` is taken modulo 2^52.

@@ -11,7 +11,7 @@ use crate::time::Time;
 pub enum StopReport {
     /// Whether the cluster can do without this node now. If so, the node stops once its callers are answered.
     HandedOver(bool),
-    /// The node stops at once.
+    /// The deadline has passed, so the node stops immediately.
     Overdue,
 }
 
@@ -27,7 +27,7 @@ pub struct Stopping {
 }
 
 impl Stopping {
-    /// Begins a stop, which lasts as long as a request at most.
+    /// Begins a graceful stop, which may last up to `request_timeout`.
     #[must_use]
     pub fn new(config: &Config, now: Time) -> Self {
         Self {
@@ -38,7 +38,8 @@ impl Stopping {
         }
     }
 
-    /// The target of the next transfer to request. The successors take turns, in case one cannot win.
+    /// The node to which we should now try to transfer the leadership, if any. We rotate through the
+    /// successors, in case one of them cannot win.
     pub fn next_transfer(&mut self, raft: &Raft<Operation>, now: Time) -> Option<NodeId> {
         if now < self.next_attempt || raft.transfer_target().is_some() {
             return None;
@@ -50,15 +51,17 @@ impl Stopping {
         Some(to)
     }
 
-    /// The news after a step.
+    /// What the driver must be told after a step, if anything.
     pub fn report(&mut self, raft: &Raft<Operation>, now: Time) -> Option<StopReport> {
         if now >= self.deadline {
             return Some(StopReport::Overdue);
         }
-        // A transfer lasts until the successor is elected, which may need the vote of this node.
+        // Wait until a transfer has finished, because the successor may need our vote to be elected.
         let is_handed_over = raft.transfer_target().is_none() && raft.successors(now).is_empty();
         let is_new = core::mem::replace(&mut self.is_handed_over, is_handed_over) != is_handed_over;
-        // Repeated, because a request that the full queue refuses leaves the table of callers without a notice.
+        // Keep reporting `true` after every step, so that the driver checks again whether callers still wait.
+        // A request that a full queue rejects leaves without a notice, so nothing else would trigger that
+        // check.
         (is_new || is_handed_over).then_some(StopReport::HandedOver(is_handed_over))
     }
 }

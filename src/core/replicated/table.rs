@@ -1,5 +1,5 @@
-//! The sessions around a state, without a replica. A world puts them behind an atomic log, so that its clients can number
-//! their commands.
+//! Client sessions without a replica, for the model checker. A world that replaces Raft by an atomic log uses
+//! this, so that its clients can still number and retry their commands.
 
 use alloc::vec::Vec;
 

@@ -13,44 +13,51 @@ use crate::id::NodeId;
 use crate::raft::{self, Index, MemberInfo, Membership, Mode, Raft, Role, Status};
 use crate::time::Time;
 
-/// A member is live, a state is current, and a lost connection is excused, for this many election timeouts.
+/// How many maximum election timeouts may pass before we report a problem: a silent member, a state that
+/// lags, or a lost connection to the leader.
 const PATIENCE: u32 = 4;
 
 /// What a node observes besides the state of Raft.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Watch {
-    /// The latest message of a leader.
+    /// The sender and the time of the latest message from a leader.
     contact: Option<(NodeId, Time)>,
-    /// The highest commit index that a leader has sent. That of Raft ends with the node's own log.
+    /// The highest commit index that a leader has sent us. Raft's own commit index is capped at the end of
+    /// our log, so it does not show how far we lag.
     commit: Index,
-    /// Whether the leader's latest heartbeat has named no entry, and so no commit index. That lasts while this node waits for a snapshot.
+    /// Whether the leader's latest heartbeat named no entry, so that we cannot tell its commit index. That is
+    /// the case while we wait for a snapshot.
     is_commit_hidden: bool,
-    /// A committed index, and when the node learned of it. Under load, a node has never applied the very latest one.
+    /// A recent commit index, and when we learned of it. We count as current if we apply it soon enough.
+    /// Comparing with the very latest commit index would not work, because under load a node always trails
+    /// that.
     goal: Option<(Index, Time)>,
     is_current: bool,
     /// Since when the node has known no leader.
     alone_since: Option<Time>,
-    /// When it last found a leader after a long time without one, or was receiving or loading a snapshot.
+    /// When we last rejoined the cluster: we found a leader after a long time without one, or were receiving
+    /// or loading a snapshot.
     returned: Option<Time>,
     /// The members whose latest reply to a heartbeat was not admitted: it came from another store or cluster.
     strangers: BTreeSet<NodeId>,
     /// The voters that have refused to record this node's store.
     rejections: BTreeMap<NodeId, raft::Rejection>,
-    /// At a leader: the live members that lack entries, each with its last index, and since when that has not changed.
+    /// At the leader: for each live member that lacks entries, its matched index and since when that has not
+    /// moved.
     behind: BTreeMap<NodeId, (Index, Time)>,
-    /// The members when the former ones were last published, and whether they were committed.
+    /// The membership from which `former_members` was last computed, and whether it was committed then.
     members: Option<(Arc<Membership>, bool)>,
 }
 
-/// What a state waits for: the finished part, and the whole.
+/// What a replica must still load before it is ready. Each pair is the number done and the total.
 #[derive(Clone, Copy)]
 pub(crate) struct Loads {
     /// The chunks of a snapshot on its disk.
     pub(crate) chunks: Option<(u64, u64)>,
     /// The pages of the leader's archive.
     pub(crate) pages: Option<(u64, u64)>,
-    /// Whether it has yet to apply a read index of this run. A heartbeat names no commit index beyond its receiver's log, so only
-    /// a read shows what a restarted node has missed.
+    /// Whether it has yet to apply a read index obtained since it started. A heartbeat names no commit index
+    /// beyond its receiver's log, so only such a read shows what a restarted node has missed.
     pub(crate) awaits_fence: bool,
 }
 
@@ -88,7 +95,8 @@ impl Watch {
         }
     }
 
-    /// The replica has admitted or refused `message`.
+    /// Records whether `admit_message` has accepted `message`, in order to report members that reply from the
+    /// wrong store.
     pub fn on_admission(
         &mut self,
         from: NodeId,
@@ -128,7 +136,8 @@ impl Watch {
         raft: &Raft<C>,
         now: Time,
     ) {
-        // The leader of another cluster may have the same id. Raft rejects its messages only in the step.
+        // The leader of another cluster may have the same node id as ours. Raft rejects its messages only
+        // later, in the step, so we must filter them here.
         let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));
@@ -162,7 +171,8 @@ impl Watch {
         health.room_bytes = replica.admitted_room().map(|(_, bytes)| bytes);
         let largest = raft.config().max_command_bytes as u64;
         health.full_disk = room.filter(|(_, bytes)| *bytes < largest).map(|(node, _)| node);
-        // If the cluster is full already, a learner makes nothing worse, and may have to replace a lost node.
+        // Flag full members only while the cluster as a whole has room. If it is full anyway, a full learner
+        // makes nothing worse, and may be needed to replace a lost node.
         let has_room = health.room_bytes.is_none_or(|bytes| bytes >= largest);
         if raft.is_leader() && replica.config().enforce_quota && has_room {
             for member in &mut health.members {
@@ -174,7 +184,8 @@ impl Watch {
         }
     }
 
-    /// Updates the part of `health` that follows from Raft. Its status must be current.
+    /// Updates the fields of `health` that follow from Raft. The caller must have updated `health.status`
+    /// first.
     pub(crate) fn publish_raft<C: Payload>(
         &mut self,
         raft: &Raft<C>,
@@ -199,7 +210,8 @@ impl Watch {
         self.publish_former_members(raft, health);
     }
 
-    /// They change only with the members and with their commit, so most steps skip the search.
+    /// Updates `health.former_members`. They change only when the membership changes or commits, so most
+    /// steps skip the computation.
     fn publish_former_members<C: Payload>(&mut self, raft: &Raft<C>, health: &mut Vitals) {
         let is_committed = raft.members_index() <= raft.commit();
         let is_published = self.members.as_ref().is_some_and(|(members, was_committed)| {
@@ -211,7 +223,8 @@ impl Watch {
         }
     }
 
-    /// Replies to heartbeats do not wait for the disk. So only its log shows a leader that the disk of a member hangs.
+    /// At the leader: marks members that lack entries and have stored none for `disk_timeout`. Heartbeat
+    /// replies do not wait for an fsync, so this is the only sign that a member's disk hangs.
     fn mark_stuck(&mut self, now: Time, health: &mut Vitals) {
         let is_behind = |member: &MemberHealth| {
             let gets_snapshot = matches!(member.waits_for, Some(Obstacle::Snapshot(_)));
@@ -247,7 +260,8 @@ impl Watch {
         let Some((goal, since)) = self.goal else {
             return self.goal = raft.leader().map(|_| (self.commit, now));
         };
-        // What its log lacks on its return may have been committed long ago. A state that only trails its log is usual under load.
+        // Trailing the commit index a little is normal under load. But if we have just rejoined and our log
+        // lacks committed entries, those may be very old, so we are not current.
         let has_just_returned = self.returned.is_some_and(|at| now.since(at) <= patience(raft));
         let lacks_old_entries = has_just_returned && self.commit > raft.last().index;
         let is_recent = now.since(since) <= patience(raft) && !lacks_old_entries;
@@ -272,7 +286,7 @@ impl Watch {
         }
         let own = raft.membership().get(raft.id()).map(|member| member.status);
         let is_removed = own == Some(Status::Removed) || (own.is_none() && !raft.config().voters.is_empty());
-        // A leader must still commit its own removal.
+        // A leader that is being removed keeps working until it has committed that change.
         if is_removed && !raft.is_leader() {
             Condition::Removed
         } else if let Some(chunks) = loads.chunks {
@@ -317,7 +331,8 @@ impl Watch {
             }
             _ if !is_live => Some(Obstacle::Contact),
             _ if peer.loses_long_messages() => Some(Obstacle::Stuck),
-            // Before its first chunk, a member may wait for pages of the archive, or for a newer snapshot.
+            // A transfer counts as stuck only after its first chunk. Before that, the member may be fetching
+            // archive pages, or we may be saving a newer snapshot for it.
             (Mode::Snapshot(transfer), _)
                 if transfer.chunk > 0 && peer.is_stalled(now, raft.config().disk_timeout) =>
             {
@@ -333,7 +348,8 @@ impl Watch {
             }
             _ => is_promoted.then_some(Obstacle::Promotion),
         });
-        // A former leader may be alive, and silent like any follower.
+        // A follower can judge only its current leader. Other members, including a former leader, send it
+        // nothing even when they are healthy.
         let is_known = is_expected || (raft.leader() == Some(node) && contact.is_some());
         MemberHealth { node, status, lag, last_contact, is_live: is_known.then_some(is_live), waits_for }
     }

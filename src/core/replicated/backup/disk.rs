@@ -1,7 +1,9 @@
-//! Backups and recovery of a state on disk.
+//! Backups and disaster recovery for a state on disk. `replicated/disk.rs` defines *stamp*, *marker* and
+//! *copy*.
 //!
-//! A backup has the usual format. Its parts are those of a copy without sessions, and its index and version are those of the copy's
-//! stamp. A restore and a recovery both rebuild the database first, and then complete the new store with a marker.
+//! A backup has the usual file format. It contains a copy of the database without sessions, and takes its
+//! index and version from the copy's stamp. A restore and a recovery both rebuild the database first, and
+//! then complete the new Raft store with a marker.
 #![allow(missing_docs, reason = "only the driver and the models use these items")]
 
 use alloc::vec::Vec;
@@ -69,7 +71,7 @@ impl CopyWriter {
     /// Returns the next bytes of the backup.
     ///
     /// # Errors
-    /// A restore would refuse the path.
+    /// The path of `part` leaves the database's directory, so a restore would reject it.
     pub fn add(&mut self, part: FilePart) -> Result<Vec<u8>, BackupFault> {
         if !part.is_inside() {
             return Err(BackupFault::NotEncodable);
@@ -120,7 +122,7 @@ pub trait Database {
 pub struct Rebuild<'a, D> {
     cluster: NewCluster,
     database: &'a mut D,
-    /// That of the database.
+    /// The stamp that the database currently has.
     stamp: Option<Stamp>,
     contents: Contents<Sessions<Echo, Response>>,
     /// The stamp of the copy that is being unpacked.
@@ -128,7 +130,8 @@ pub struct Rebuild<'a, D> {
 }
 
 impl<'a, D: Database> Rebuild<'a, D> {
-    /// The `max_version` of the cluster must be no higher than the version of the database.
+    /// Prepares a rebuild. The `max_version` in the configuration of `cluster` must not exceed the version
+    /// that the database supports.
     pub fn new(cluster: NewCluster, database: &'a mut D) -> Self {
         Self { cluster, database, stamp: None, contents: Contents::new(Sessions::new(Echo)), unpacking: None }
     }
@@ -154,7 +157,8 @@ impl<'a, D: Database> Rebuild<'a, D> {
         if !header.application.is_empty() && header.application != application {
             return Err(BackupFault::OtherApplication(header.application).into());
         }
-        // The first block shows the kind and the version. A refusal for those leaves no store behind.
+        // Check the first block before we create the store. It shows whether this is a backup of a state on
+        // disk, and its version, so rejecting it for either reason leaves nothing behind.
         let Item::Chunk(first) = next_item()? else { return Err(BackupFault::NotABackup.into()) };
         let mut preview = self.contents.clone();
         if preview.feed(&first).and(preview.content).is_none() {
@@ -190,7 +194,8 @@ impl<'a, D: Database> Rebuild<'a, D> {
             checked.map_err(BackupFault::Incompatible)?;
         }
 
-        // As at a start: the snapshot has the sessions, and may have to replace the data.
+        // Read the snapshot as a restart would. It has the sessions, and if it is a copy that is newer than
+        // the database, it replaces the database.
         while let Item::Chunk(chunk) = survivor.next_item()? {
             self.add_chunk(&chunk, header.last)?;
         }
@@ -198,7 +203,9 @@ impl<'a, D: Database> Rebuild<'a, D> {
             self.end_snapshot(header.last)?;
         }
 
-        // The data may be ahead of the log. If the log has another entry at the stamp, the rest of that log is obsolete.
+        // Replay the log only if it contains the entry that the database is stamped with. The database may be
+        // ahead of the log, and if the log has a different entry at that index, the rest of it was never
+        // committed.
         let stamped = self.stamped();
         if stamped == header.last || raft.term_at(stamped.index) == Some(stamped.term) {
             self.replay(&mut survivor, header.last, &raft)?;
@@ -208,13 +215,15 @@ impl<'a, D: Database> Rebuild<'a, D> {
 
     fn begin(&mut self, source: Identity) -> Result<(), D::Error> {
         self.cluster.check_differs(source.cluster).map_err(BackupFault::Setup)?;
-        // The last records name the position of the snapshot.
+        // The position of the new snapshot is not known yet. Only `last_records` needs it, so any value will
+        // do here.
         self.database.write(&self.founding(Position::default()).first_records())
     }
 
     /// Reads a chunk of the snapshot up to `last`, and unpacks its files if the database needs them.
     fn add_chunk(&mut self, chunk: &[u8], last: Position) -> Result<(), D::Error> {
-        // The files of a copy that is older than the data are of no use.
+        // We have the sessions already, and the database is at least as new as this snapshot, so skip its
+        // files.
         let had_content = self.contents.content.is_some();
         if had_content && self.unpacking.is_none() {
             return Ok(());
@@ -260,7 +269,8 @@ impl<'a, D: Database> Rebuild<'a, D> {
                     _ => has_entries = false,
                 }
             }
-            // A batch ends at a new version or level, so no command runs under one that this release lacks.
+            // The planner ends a batch at each change of version or level. So checking between batches
+            // ensures that no command runs under one that this release does not support.
             self.check_version(planner.version())?;
             if planner.level() > SERVICE_LEVEL {
                 return Err(BackupFault::Incompatible(Halt::UnsupportedLevel(planner.level())).into());
@@ -278,7 +288,9 @@ impl<'a, D: Database> Rebuild<'a, D> {
         }
     }
 
-    /// Stamps the data with the jumped index. Only once that is durable does a marker complete the store.
+    /// Completes the new cluster. We first stamp the database with the new cluster's identity and starting
+    /// index, and fsync it. Only then do we write the marker that completes the store, because a marker must
+    /// never be ahead of the durable database.
     fn found(self, source: Identity, age: Option<Duration>) -> Result<Restored, D::Error> {
         let Stamp { last, version, .. } = self.stamp.ok_or(BackupFault::Empty)?;
         let Member { me, config } = &self.cluster.member;
@@ -323,7 +335,8 @@ impl<'a, D: Database> Rebuild<'a, D> {
     }
 }
 
-/// The owner of a store, and the last entry of its log. Survivors are compared by that.
+/// The owner of a store, and the position of its last log entry. A recovery uses that position to pick the
+/// newest surviving store.
 ///
 /// # Errors
 /// The store is empty or unusable.
@@ -340,7 +353,8 @@ fn raft_of(store: Store<'_>) -> Result<Raft<Operation>, BackupFault> {
     Raft::recover(member, store, 0).map_err(BackupFault::Recover)
 }
 
-/// The parts of a snapshot without sessions, up to its content. A new cluster chooses its level and its id offset anew.
+/// Encodes the leading parts of a snapshot without sessions, up to and including `content`. The level and the
+/// id offset are left out, so the new cluster chooses its own.
 fn without_sessions(version: u32, content: Content) -> Result<EncoderOf<Echo>, BackupFault> {
     let sessions = Sessions { version, ..Sessions::<Echo, Response>::new(Echo) };
     let mut encoder = Encoder::new(sessions.parts_without_sessions(), Encoding::Postcard);

@@ -103,14 +103,15 @@ pub(super) struct Decoder {
     expected: Expected,
 }
 
-/// What follows in the file.
+/// What the decoder expects next in the file.
 #[derive(Clone, Debug, Default)]
 enum Expected {
     #[default]
     Format,
     Header,
     Chunk,
-    /// Nothing is read here, but a file without pages must end.
+    /// The snapshot has ended. No block is read in this state, but we check that a file without pages ends
+    /// here.
     StateEnd,
     PageLength,
     /// The rest of the page that begins at `offset` of the file.
@@ -123,7 +124,7 @@ enum Expected {
 }
 
 impl Decoder {
-    /// No bytes mean the end of the file.
+    /// Appends the next bytes of the file. An empty slice signals the end of the file.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.input.drain(..take(&mut self.consumed));
         self.input.extend(bytes);
@@ -138,7 +139,7 @@ impl Decoder {
 
     fn parse(&mut self) -> Result<Option<Item>, BackupFault> {
         loop {
-            // These need no further block.
+            // First handle the states that can make progress without reading another block.
             match &mut self.expected {
                 Expected::Format => {
                     if !self.read_format()? {
@@ -195,7 +196,7 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Returns false if bytes are missing.
+    /// Parses the magic bytes and the format number. Returns false if more input is needed.
     fn read_format(&mut self) -> Result<bool, BackupFault> {
         if !self.input.iter().zip(&MAGIC).all(|(found, expected)| found == expected) {
             return Err(BackupFault::NotABackup);
@@ -214,7 +215,7 @@ impl Decoder {
         Ok(true)
     }
 
-    /// `None` if bytes are missing.
+    /// Reads the next block and verifies its checksum. Returns `None` if more input is needed.
     fn read_block(&mut self) -> Result<Option<Vec<u8>>, BackupFault> {
         let damaged = BackupFault::Damaged(self.chain.bytes);
         let unread = self.input.get(self.consumed..).unwrap_or_default();
@@ -233,7 +234,8 @@ impl Decoder {
         Ok(Some(data.to_vec()))
     }
 
-    /// Nothing may follow the last block.
+    /// Called after the last block. Returns whether the end of the file has been signalled, and fails if
+    /// further bytes follow.
     const fn is_at_end(&self) -> Result<bool, BackupFault> {
         if self.consumed < self.input.len() {
             Err(BackupFault::Damaged(self.chain.bytes))

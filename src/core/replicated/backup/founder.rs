@@ -1,4 +1,4 @@
-//! A state from a backup or from a surviving disk founds a new cluster.
+//! Writes the first store of a new cluster, from a state that was read from a backup or a surviving disk.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -20,9 +20,11 @@ use crate::replicated::detached::Detached;
 use crate::replicated::replica::EncoderOf;
 use crate::replicated::{Halt, Member, Operation};
 
-/// The jump if the clock is of no use. A cluster needs weeks for so many entries.
+/// How far log indices jump ahead if the wall clock cannot be used. Even a fast cluster needs weeks to append
+/// this many entries.
 const FALLBACK_JUMP: u64 = 1 << 40;
-/// A clock before this many microseconds, in the year 2005, was never set.
+/// A wall clock below this many microseconds of Unix time, in the year 2005, is taken as never having been
+/// set.
 const EARLIEST_MICROS: u64 = 1 << 50;
 
 /// The cluster that a restore or a recovery founds. It rejects all nodes and sessions of the old one, and other nodes join it
@@ -76,7 +78,8 @@ impl NewCluster {
         Ok(())
     }
 
-    /// With the old id, an old node could still redirect connections, and its certificate would be valid.
+    /// Checks that the new cluster has a different id than the `old` one. Otherwise a leftover node of the
+    /// old cluster could still redirect connections, and its certificate would be accepted.
     pub(super) fn check_differs(&self, old: ClusterId) -> Result<(), ConfigError> {
         let cluster = self.member.config.raft.cluster;
         require!(
@@ -112,10 +115,10 @@ pub(super) struct Founder<S: Application> {
     founding: Option<Founding>,
     /// `None` after the last chunk.
     encoder: Option<EncoderOf<S>>,
-    /// The pages that the old snapshot covers, and those of them that have arrived.
+    /// The archive pages that the old snapshot covers, and those of them that we have copied so far.
     covered: Sealed,
     copied: Sealed,
-    /// The pages that the state has sealed since that snapshot.
+    /// The pages that the state has produced since that snapshot, while we replayed the log.
     later: Vec<Arc<Chunk>>,
     /// The copied pages that are in no record yet, and their size.
     group: Vec<Arc<Chunk>>,
@@ -126,7 +129,7 @@ pub(super) struct Founder<S: Application> {
 }
 
 impl<S: Application> Founder<S> {
-    /// Also returns the first records.
+    /// Returns the founder, and the first records to write, which mark the store as unfinished.
     pub(super) fn new(
         cluster: &NewCluster,
         source: Identity,
@@ -173,7 +176,8 @@ impl<S: Application> Founder<S> {
         Ok(self.page_record(later))
     }
 
-    /// The record of the next chunk, and in the end those that complete the store.
+    /// Returns the next records to write: one for each chunk of the snapshot, then those that complete the
+    /// store, and then `None`.
     pub(super) fn next_state_records(
         &mut self,
         cluster: &NewCluster,
@@ -198,7 +202,7 @@ impl<S: Application> Founder<S> {
             .then_some(Progress { done: self.written, total: self.encoder.is_none().then_some(self.written) })
     }
 
-    /// The record with the waiting pages, and then `later`.
+    /// Builds one record from the buffered pages, followed by `later`.
     fn page_record(&mut self, later: Vec<Arc<Chunk>>) -> Option<StoreRecord> {
         let first = self.copied.pages.saturating_sub(self.group.len() as u64);
         let mut pages = take(&mut self.group);
@@ -210,7 +214,9 @@ impl<S: Application> Founder<S> {
     }
 }
 
-/// The index after which a new cluster or a rescued shard continues, if the old one has reached at least `last`.
+/// The index after which a new cluster or a rescued shard continues, given that the old one reached at least
+/// `last`. It is the Unix time in microseconds if the clock is plausible, so that it also exceeds the indices
+/// that the old one used after `last`.
 pub(crate) fn next_index(last: Index, unix_time: Duration) -> Option<Index> {
     let micros = u64::try_from(unix_time.as_micros()).ok();
     let usable =
@@ -218,7 +224,8 @@ pub(crate) fn next_index(last: Index, unix_time: Duration) -> Option<Index> {
     usable.or(last.0.checked_add(FALLBACK_JUMP)).filter(|index| *index <= MAX_SNAPSHOT_INDEX).map(Index)
 }
 
-/// About when a restore has founded the cluster that has reached `index`, if its indices have jumped to the clock.
+/// Estimates when a cluster was restored, as Unix time, from a log `index` that it has reached. Returns
+/// `None` if its indices never jumped to the clock (see `next_index`).
 pub(super) fn founded_at(index: Index) -> Option<Duration> {
     (index.0 >= EARLIEST_MICROS).then(|| Duration::from_micros(index.0))
 }

@@ -1,4 +1,5 @@
-//! A state is rebuilt in memory from a backup or a store. It founds no cluster, and its archive is not read.
+//! Rebuilds a state in memory from a backup or a store, for the recovery of shards. Unlike `restoration.rs`,
+//! this creates no new cluster and ignores the archive.
 #![allow(missing_docs, reason = "only the driver uses these items")]
 
 use alloc::vec::Vec;
@@ -30,7 +31,7 @@ impl<S: StateMachine> Loader<S> {
         }
     }
 
-    /// No bytes mean the end of the backup.
+    /// Passes the next bytes of the backup. An empty slice signals its end.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), BackupFault> {
         self.decoder.feed(bytes);
         while let Some(item) = self.decoder.next_item()?.filter(|item| !matches!(item, Item::End)) {
@@ -46,12 +47,14 @@ impl<S: StateMachine> Loader<S> {
         self.header.as_ref().map(|header| header.last)
     }
 
-    /// A salvage may have copied this backup from a file of another cluster.
+    /// The cluster named in the backup's header. It may not be the expected one, because a salvage can copy a
+    /// backup from another cluster's file.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.header.as_ref().map(|header| header.source.cluster)
     }
 
-    /// When its snapshot was taken. A backup of a stopped store has no time.
+    /// When the backup's snapshot was taken. `None` for a backup that was made from a stopped store, which
+    /// records no time.
     pub fn unix_seconds(&self) -> Option<u64> {
         self.header.as_ref().map(|header| header.unix_seconds).filter(|seconds| *seconds > 0)
     }

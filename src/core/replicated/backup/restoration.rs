@@ -25,7 +25,7 @@ pub struct Restoration<'a, S: Application, D: ?Sized = Image<Cell, Entry<Operati
     cluster: NewCluster,
     source: Source<'a, D>,
     phase: Phase<S>,
-    /// The report that follows a write.
+    /// The progress that the next step reports, after the caller has carried out a `Write`.
     written: Option<Progress>,
 }
 
@@ -185,7 +185,8 @@ impl<'a, S: Application, D: DurableState<Cell, Entry<Operation>> + ?Sized> Resto
     }
 }
 
-/// No source returns its items in another order.
+/// The error for items in an unexpected order. It should be unreachable, because both sources return them in
+/// the order of `Item`.
 const OUT_OF_ORDER: BackupFault = BackupFault::NotABackup;
 
 fn write(record: StoreRecord) -> RestorationStep {
@@ -209,7 +210,8 @@ impl<S: Application> Phase<S> {
 }
 
 impl<D: ?Sized> Source<'_, D> {
-    /// `None` for a survivor without a snapshot.
+    /// A report of the bytes read so far. `None` for a surviving store without a snapshot, where there are
+    /// none.
     fn report_reading(&self) -> Option<RestorationStep> {
         let progress = match self {
             Self::Backup { decoder, total_bytes } => {

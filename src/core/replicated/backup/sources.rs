@@ -1,4 +1,5 @@
-//! The order of the sources of a disaster recovery, for a service and for a group of shards, and the plan that shows it.
+//! Compares the backups and surviving stores from which a service or a group of shards could be recovered, so
+//! that an operator does not pick an older one by mistake.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -96,7 +97,8 @@ impl RecoveryPlan {
     }
 }
 
-/// The plan of a service that is founded from `chosen`. All ages are as of `unix_time`.
+/// Builds the plan for recovering a service from `chosen`, with a verdict on each of the `others`. All ages
+/// are as of `unix_time`.
 pub fn plan_service(
     chosen: RecoverySource,
     others: Vec<RecoverySource>,
@@ -117,7 +119,8 @@ pub fn plan_service(
 }
 
 impl RecoverySource {
-    /// The order of two sources of one Raft group.
+    /// Whether this source has a later last entry than `other`, by term and then by index. Both must be of
+    /// the same Raft group.
     pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {
         self.last > other.last
     }
@@ -131,7 +134,8 @@ impl RecoverySource {
         }
     }
 
-    /// A store is at least as old as a backup that has all its entries.
+    /// Records that `later` has all entries of this source. If this is a store and `later` is a backup, the
+    /// store's last entry is at least as old as that backup, which may improve our lower bound for its age.
     pub(crate) fn precede(&mut self, later: &Self) {
         if later.is_backup && !self.is_backup {
             self.age = self.age.max(later.age);
@@ -152,8 +156,12 @@ impl RecoverySource {
         }
     }
 
-    /// Whether two clusters must have had the same id. Within one, a log of an earlier term is longer only by uncommitted entries.
-    /// A backup has none, and a store has fewer than the microseconds between two restores.
+    /// Whether the positions show that the two sources come from different clusters that happen to have the
+    /// same id.
+    ///
+    /// Within one cluster, a source with an earlier term can have a higher index only through uncommitted
+    /// entries. A backup has none of those. A store has fewer than `UNCOMMITTED_MAX`, whereas the indices of
+    /// two restores differ by the microseconds between them.
     fn contradicts(&self, other: &Self) -> bool {
         const UNCOMMITTED_MAX: u64 = 1 << 20;
         let excess =

@@ -1,4 +1,4 @@
-//! The state on the disk of a stopped node: its snapshot, its whole log, and its archive.
+//! Reads the store of a stopped node for a disaster recovery: its snapshot, its whole log, and its archive.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -13,7 +13,7 @@ use crate::replicated::archive::page_in;
 use crate::replicated::detached::begins_snapshot;
 use crate::replicated::{ARCHIVE, Operation};
 
-/// The most entries that one visit of the store reads, and their bytes.
+/// The most entries, and bytes, that we read ahead from the store in one call.
 const VISIT_ENTRIES: usize = 4096;
 const VISIT_BYTES: usize = 16 << 20;
 
@@ -31,26 +31,28 @@ pub(super) struct Survivor<'a, D: ?Sized> {
     next: u64,
     /// The bytes of the snapshot that were returned.
     pub(super) snapshot_bytes: u64,
-    /// The number of pages to return. The disk may have further ones, which the replay of its log seals again, or whose entries
-    /// its log lacks.
+    /// How many archive pages to return: those that the snapshot covers. We ignore any further ones on the
+    /// disk. Replaying the log produces them again, unless the log lacks their entries.
     pub(super) pages: u64,
 }
 
 #[derive(Clone, Copy)]
 enum Section {
-    /// The log of the chunks, if there is a snapshot.
+    /// Holds the id of the log that stores the snapshot's chunks, if there is a snapshot.
     Snapshot(Option<LogId>),
     Log,
     Archive,
 }
 
 impl<'a, D: DurableState<Cell, Stored> + ?Sized> Survivor<'a, D> {
-    /// Also returns a header, which names no application and no time.
+    /// Opens `store`. Also returns a backup header for it, without an application name or a time, since a
+    /// store records neither.
     pub(super) fn open(store: &'a D) -> Result<(Self, Header), BackupFault> {
         let Some(Cell::Identity { owner, voters }) = store.cell(IDENTITY).map_err(explain)? else {
             return Err(BackupFault::Empty);
         };
-        // Only Raft knows which entries count: a crash may have left obsolete ones behind a received snapshot.
+        // Let Raft's recovery determine where the log ends. A crash while a snapshot was being installed may
+        // have left obsolete entries, which must not be replayed.
         let member = raft::Member { me: owner.node, config: raft::Config::new(owner.cluster, voters).into() };
         let last = Raft::<Operation>::recover(member, store, 0).map_err(explain)?.last().index;
         if last == Index(0) {
@@ -140,7 +142,8 @@ impl<'a, D: DurableState<Cell, Stored> + ?Sized> Survivor<'a, D> {
     }
 }
 
-/// The store has verified its checksums. So a value that cannot be decoded has another type.
+/// Converts an error of the store. The store has verified its checksums, so a value that cannot be decoded
+/// was most likely written by another kind of machine.
 fn explain(error: RecoverError) -> BackupFault {
     if error == RecoverError::Unreadable { BackupFault::NotAService } else { BackupFault::Recover(error) }
 }

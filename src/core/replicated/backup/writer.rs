@@ -21,7 +21,7 @@ pub struct BackupWriter<S: Application> {
     chain: Chain,
     /// The bytes that the next step returns.
     output: Vec<u8>,
-    /// The pages of the state, and those that are in the file.
+    /// The archive pages that the backup must contain, and those that we have written so far.
     sealed: Sealed,
     copied: Sealed,
     phase: Phase<EncoderOf<S>>,
@@ -131,7 +131,8 @@ impl<S: Application> BackupWriter<S> {
             }
             Phase::Pages if self.copied != self.sealed => return Err(self.mismatch()),
             Phase::Pages => {
-                // Only the last block makes the file valid.
+                // The file becomes valid only with this last block. So this is our last chance to fail, if
+                // the replica was found to have diverged while we were writing.
                 refuse_diverged(status)?;
                 self.chain.write_block(&[], &mut self.output);
                 self.phase = Phase::Complete;
@@ -152,7 +153,8 @@ impl<S: Application> BackupWriter<S> {
     }
 }
 
-/// A restore cannot tell a wrong state from a right one, so such a backup must not exist.
+/// Fails if the replica has diverged. A restore cannot tell a wrong state from a right one, so we must not
+/// produce such a backup.
 fn refuse_diverged(status: &Status) -> Result<(), BackupFault> {
     status.diverged.map_or(Ok(()), |since| Err(BackupFault::Diverged(since)))
 }

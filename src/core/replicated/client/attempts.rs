@@ -1,4 +1,4 @@
-//! What the failed attempts of one request mean together.
+//! Decides from the failed attempts of a request whether it may be retried, and which error its caller gets.
 
 use crate::raft::Refusal;
 use crate::replicated::{Cause, Error};
@@ -82,8 +82,9 @@ impl Attempts {
     const fn may_have_run(self, error: Error) -> bool {
         match (error, self.kind) {
             (Error::NotApplied(_), _) => false,
-            // A node checks the size before it sends anything. It reports an unknown outcome only because it does not know the
-            // other attempts of this number.
+            // A node checks the size before it sends anything, so this attempt did not run. The node says
+            // `Unknown` only because it cannot know about other attempts with this number, whereas we have
+            // seen them all.
             (Error::Unknown(Cause::Refused(Refusal::TooLarge { .. })), Kind::Numbered) => false,
             (Error::Unknown(_), _) => true,
         }

@@ -50,12 +50,16 @@ impl CommandNumbers {
         self.unfinished.is_empty()
     }
 
-    /// Whether a few old commands keep the next one from running. A session that is merely full of commands is not blocked: it
-    /// has room again soon, and a new one for each part of a burst would use up the sessions of the cluster.
+    /// Whether a few old, unfinished commands keep the next one from running. A command runs only if its
+    /// number is within a window of `max_responses` from the oldest unfinished one.
+    ///
+    /// If more than half of that window is unfinished, the session is merely busy and will soon have capacity
+    /// again. We don't report that as blocked, because opening new sessions throughout a burst would use up
+    /// the cluster's `max_sessions`.
     pub(super) fn is_blocked(&self, max_responses: u32) -> bool {
         let Some(&oldest) = self.unfinished.first() else { return false };
         let end = oldest.saturating_add(max_responses.into());
-        // Commands beyond the window only wait, so they do not count.
+        // Count only the unfinished commands inside the window. Those beyond it cannot have run yet.
         self.next >= end && self.unfinished.range(..end).nth(max_responses as usize / 2).is_none()
     }
 

@@ -1,4 +1,4 @@
-//! When the attempts of one request begin.
+//! Exponential backoff between the attempts of one request, up to a deadline.
 
 use core::time::Duration;
 

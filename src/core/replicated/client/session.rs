@@ -21,7 +21,7 @@ pub struct SessionClient {
     max_responses: u32,
     /// The session of new writes, and when the last write that succeeded in it began.
     current: Option<(SessionId, Time)>,
-    /// The current session, and earlier ones until they are ended.
+    /// The current session, and earlier ones until `take_ended` returns them.
     sessions: Vec<(SessionId, CommandNumbers)>,
     is_opening: bool,
     /// The number of failures to open a session, and the cause of the last one.
@@ -40,7 +40,8 @@ pub struct SessionWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     New,
-    /// It has waited for a session since the client had so many failures.
+    /// The write waits for a session. Holds the value of `SessionClient::failures` when it began to wait, so
+    /// that it notices if the opening fails.
     Waiting(u64),
     Numbered(SessionId, u64),
 }
@@ -127,7 +128,8 @@ impl SessionClient {
         if let Ok(numbers) = self.numbers(session) {
             numbers.finish(number);
         }
-        // The result says nothing about a newer session.
+        // If the write belongs to a session that has been replaced, its result says nothing about the current
+        // one.
         let Some((_, used)) = self.current.as_mut().filter(|(current, _)| *current == session) else {
             return;
         };
@@ -152,7 +154,8 @@ impl SessionClient {
         Some(numbers.end(session))
     }
 
-    /// All writes that find no session wait for the same new one, and share its failure.
+    /// Lets `write` wait for a new session. Only the first such write is told to open one. If the opening
+    /// fails, every write that waited for it gets the error.
     const fn await_session(&mut self, write: &mut SessionWrite) -> Result<WriteStep, Error> {
         if matches!(write.stage, Stage::Waiting(failures) if failures != self.failures) {
             write.stage = Stage::New;
@@ -167,7 +170,8 @@ impl SessionClient {
         self.sessions.iter().any(|(id, numbers)| *id == session && numbers.is_blocked(self.max_responses))
     }
 
-    /// Fails only for a write of another client.
+    /// The command numbers of `session`. Fails only if the caller passes a write that another `SessionClient`
+    /// has numbered.
     fn numbers(&mut self, session: SessionId) -> Result<&mut CommandNumbers, Error> {
         let found = self.sessions.iter_mut().find(|(id, _)| *id == session);
         found.map(|(_, numbers)| numbers).ok_or(Error::Unknown(Cause::SessionExpired))

@@ -1,11 +1,13 @@
-//! After a start, reads wait until the data are known to belong to the log.
+//! After a restart, holds back reads until we know that the database matches the Raft log. The *stamp* is the
+//! last entry in the database (see `disk.rs`).
 //!
-//! | read | waits until | because the data may be |
-//! |---|---|---|
-//! | local | the stamp is compared with the snapshot | older than the log |
-//! | linearizable | a read index has reached the stamp | ahead of logs that an operator has rolled back |
+//! A local read waits until the stamp has reached the snapshot, because the database may be older than that
+//! and about to be replaced. A linearizable read waits until a read index has reached the stamp. Otherwise
+//! the database could contain entries that the cluster no longer has, because an operator has rolled back the
+//! logs.
 //!
-//! Data that are ahead of this node's own log are normal: it applies an entry once a majority has stored it.
+//! It is normal for the database to be ahead of this node's own log, because we apply an entry as soon as a
+//! majority has stored it.
 
 use alloc::vec::Vec;
 use core::mem::take;
@@ -22,9 +24,10 @@ type RequestOf<S> = Request<<S as Application>::Command, <S as Application>::Que
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Admission {
-    /// Whether the data have reached the snapshot of the start.
+    /// Whether the database has been found to contain all entries of Raft's snapshot.
     has_snapshot: bool,
-    /// The stamp of the start, until a read index has confirmed it.
+    /// The index of the stamp that we found at startup, until a read index has confirmed that it is
+    /// committed.
     unconfirmed: Option<Index>,
     /// The reads that wait. They are pending at the replica, so they time out as usual.
     local: Vec<Key>,
@@ -65,7 +68,8 @@ impl Admission {
             request => return Some(request),
         };
         if let Some(key) = replica.admit(Pending::new(id, task), cx) {
-            // Raft has no request with this key, so nothing else continues it.
+            // Park the read in `Wait::Raft`. Raft has never seen this key, so only `release` or a timeout
+            // will move it on.
             replica.pending.set_wait(key, Wait::Raft);
             held.push(key);
         }
@@ -78,8 +82,9 @@ impl Admission {
         replica: &mut Replica<S>,
         stamp: Option<Stamp>,
     ) -> Result<bool, Halt> {
-        // The entry of a stamp is committed. So every leader has it, and every later read index covers it. Otherwise the logs were
-        // rolled back, and the data would skip new commands.
+        // A stamped entry was committed, so every leader must have it, and every later read index must cover
+        // it. If not, the logs were rolled back. We must halt then, because the database would take new
+        // commands at those indices for ones that it has already applied.
         let raft = replica.raft();
         let lacks = |last: Position| {
             raft.last().index < last.index || raft.term_at(last.index).is_some_and(|term| term != last.term)
@@ -115,7 +120,8 @@ impl Admission {
     }
 }
 
-/// Whether the data have all entries of the snapshot. A log that still has its first entry is replayed, and its snapshot is not read.
+/// Whether the database has all entries of Raft's snapshot. We compare the indices as well as `is_restoring`,
+/// because if the log still has its first entry, Raft replays it and never restores the snapshot.
 fn reaches_snapshot<S: Application>(stamp: Option<Stamp>, replica: &Replica<S>) -> bool {
     let stamped = stamp.map_or(Index(0), |stamp| stamp.last.index);
     let raft = replica.raft();

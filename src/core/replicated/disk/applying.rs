@@ -11,7 +11,8 @@ use crate::replicated::{Halt, Replica};
 const QUEUE_BYTES: u64 = 4 * BATCH_BYTES;
 
 impl<S: Application> OnDisk<S> {
-    /// Begins the next batch. Returns whether the replica has received entries.
+    /// Sends the next batch to the database. If the database has all of its entries already, they go straight
+    /// to the replica, and we return true.
     pub(super) fn continue_applying(
         &mut self,
         replica: &mut Replica<S>,
@@ -29,8 +30,9 @@ impl<S: Application> OnDisk<S> {
         };
         let (plan, batch) = self.planner.plan(&mut self.queue, target)?;
         let Some(batch) = batch else { return self.deliver(replica, plan, &[], None).map(|()| true) };
-        // A committed entry is durable on a majority, so the data may be ahead of this node's log. But they must not be ahead of
-        // the identity in its store, or the next start would take them for those of another cluster.
+        // A committed entry is durable on a majority, so the batch need not wait for our own fsync. The
+        // exception is the first stamp with the cluster's identity: that identity must be durable in our
+        // store first. Otherwise, after a crash, we would take the database for that of another cluster.
         let is_identity_durable = self.stamp.is_some_and(|stamp| stamp.identity == identity);
         let release = if is_identity_durable { Release::Immediate } else { Release::AfterPersist };
         self.begin_work(Job::Apply(batch), Some(plan), release, cx.now());
@@ -66,7 +68,8 @@ impl<S: Application> OnDisk<S> {
         Ok(())
     }
 
-    /// Backpressure: bounds the entries in memory. Returns whether Raft may have delivered further ones.
+    /// Backpressure: pauses Raft's delivery of committed entries while our queue is full, to bound its
+    /// memory. Returns true if delivery has just resumed.
     pub(super) fn pace_delivery(&self, replica: &mut Replica<S>, cx: &mut impl Context<Replica<S>>) -> bool {
         let queued_bytes = self.unapplied_bytes(replica);
         if let Some(external) = &mut replica.applier.external {
@@ -82,7 +85,8 @@ impl<S: Application> OnDisk<S> {
         resumes
     }
 
-    /// The size of the committed entries that the data lack. Those that Raft withholds count as much as those in the queue.
+    /// Estimates the size of the committed entries that the database has not applied. For those that Raft has
+    /// not delivered yet, we assume the average size of the queued ones.
     fn unapplied_bytes(&self, replica: &Replica<S>) -> u64 {
         let in_batch = self.work.as_ref().and_then(|work| work.plan.as_ref()).map_or(0, |plan| plan.bytes);
         let withheld = replica.raft().commit().0.saturating_sub(replica.raft().applying().0);

@@ -1,7 +1,8 @@
-//! The parts of a marker or a copy: those of the sessions, then one [`Content`], and in a copy the parts of its files.
+//! The layout of a snapshot for a state on disk: the sessions, then one [`Content`], and in a copy the
+//! database's files. `disk.rs` defines *marker* and *copy*.
 //!
-//! A replica with its state in memory cannot decode the last two kinds, and a state on disk needs the first of them. So each refuses
-//! the snapshots and backups of the other.
+//! A replica with its state in memory cannot decode `Content` or files, and a state on disk requires
+//! `Content`. So each kind of service rejects the snapshots and backups of the other.
 
 use alloc::vec::Vec;
 
@@ -18,7 +19,8 @@ use crate::wire::Encoding;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::replicated) enum Content {
     Marker,
-    /// The stamp in the files. Writes continue during a checkpoint, so it may be after the snapshot's last entry.
+    /// A copy of the database, with the stamp in its files. Writes continue during a checkpoint, so the stamp
+    /// may be after the snapshot's last entry.
     Copy(Stamp),
 }
 
@@ -26,7 +28,7 @@ pub(in crate::replicated) enum Content {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Contents<T> {
     pub(in crate::replicated) sessions: T,
-    /// Known once the sessions are complete.
+    /// `None` until all sessions have been read.
     pub(in crate::replicated) content: Option<Content>,
     /// The start of a part that continues in the next chunk.
     rest: Vec<u8>,

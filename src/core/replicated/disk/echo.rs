@@ -8,7 +8,8 @@ use crate::machine::Never;
 use crate::raft::Index;
 use crate::replicated::{Cause, Data, Encoded, Error, StateMachine};
 
-/// The encoded response of a database. `None` if it has applied the command before this run, or inside a copy.
+/// The encoded response of the database to a command. `None` if we never saw the response, because the
+/// command was applied before a restart, or by the node whose copy of the database we installed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "its bytes are versioned on disk")]
 pub struct Response(pub Option<Encoded>);
@@ -24,12 +25,14 @@ impl Response {
 
     /// The command for which [`Echo`] returns this response.
     pub(super) fn to_command(&self) -> Encoded {
-        // Bytes always encode, and the empty command would halt the replica.
+        // Encoding bytes cannot fail. If it did, the empty fallback would halt the replica as unreadable, and
+        // not give a wrong answer.
         Encoded::new(self).unwrap_or_else(|| Encoded(Arc::from([])))
     }
 }
 
-/// A state without data, which returns each command as its response. Its queries are barriers.
+/// A state machine without data, which returns each command as its response. A query returns nothing: its
+/// answer only tells the driver that the database is now recent enough to be read.
 ///
 /// It supports every version, so the replica's `max_version` must be no higher than that of the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -8,8 +8,8 @@ use crate::raft::lagging::SnapshotReason;
 use crate::raft::{Index, Notice};
 use crate::replicated::applier::Applier;
 
-/// While an applier has this value, it applies only the entries that [`OnDisk`](super::OnDisk) gives it, and neither saves nor
-/// restores a snapshot.
+/// The applier's view of a state on disk. An applier that has one applies only the entries that
+/// [`OnDisk`](super::OnDisk) gives it, and neither saves nor restores snapshots itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct External<C> {
     /// The notices of Raft about committed entries and snapshots. Empty between steps.
@@ -18,19 +18,22 @@ pub(in crate::replicated) struct External<C> {
     pub(super) file_bytes: u64,
     /// The part of them that the database will reuse, and that a copy omits.
     pub(super) reusable_bytes: u64,
-    /// The sizes at the start of this node's copy, while it makes or stores one.
+    /// The database's sizes when we began our copy of it, for as long as we are making or storing that copy.
     pub(super) before_copy: Option<Sizes>,
-    /// An estimate for the committed entries that the data lack.
+    /// The estimated size of the committed entries that the database has not applied yet.
     pub(in crate::replicated) queued_bytes: u64,
-    /// The last index of the current snapshot, if that is a copy. No other snapshot is sent.
+    /// The last index of the current snapshot, if it includes the database's files. Only such a snapshot may
+    /// be sent to followers.
     pub(in crate::replicated) copy: Option<Index>,
-    /// Whether a full or damaged disk needs a marker.
+    /// Whether we must compact the log soon, by saving a marker (see `disk.rs`), because the disk is full or
+    /// corrupt.
     needs_marker: bool,
     /// Whether a follower waits for a copy that this leader fails to make.
     pub(super) cannot_copy: bool,
     /// The latest digest of the database, with its entry.
     pub(in crate::replicated) digest: Option<(Index, u64)>,
-    /// False once the database has returned no digest. Only a job can ask it.
+    /// False once the database has returned no digest. We cannot ask it outside of a job, so we assume true
+    /// until then.
     pub(in crate::replicated) may_have_digests: bool,
 }
 
@@ -61,7 +64,7 @@ impl<C> External<C> {
         }
     }
 
-    /// The size of a copy. While one exists, later growth is no part of it.
+    /// The size that a copy of the database has. While a copy exists, growth since it began does not count.
     pub(in crate::replicated) fn data_bytes(&self) -> u64 {
         let data_bytes = self.file_bytes.saturating_sub(self.reusable_bytes);
         self.before_copy.map_or(data_bytes, |before| before.data_bytes.min(data_bytes))
@@ -71,7 +74,8 @@ impl<C> External<C> {
         self.before_copy = Some(Sizes { file_bytes: self.file_bytes, data_bytes: self.data_bytes() });
     }
 
-    /// Whether a notice of Raft is about the state.
+    /// Whether a notice of Raft must go to `OnDisk` instead of the applier: it is about committed entries or
+    /// snapshots.
     pub(in crate::replicated) const fn concerns(notice: &Notice<C>) -> bool {
         matches!(
             notice,
@@ -87,7 +91,7 @@ impl<C> External<C> {
         self.notices.push_back(notice);
     }
 
-    /// The database was asked for its digest after the entry at `index`.
+    /// Records what the database returned when it was asked for its digest after the entry at `index`.
     pub(super) fn set_digest(&mut self, index: Index, digest: Option<u64>) {
         self.digest = digest.map(|digest| (index, digest));
         self.may_have_digests = digest.is_some();
@@ -111,7 +115,9 @@ impl<T, C: Payload, E> Applier<T, C, E> {
         before.map_or(0, |before| self.file_bytes().saturating_sub(before.file_bytes))
     }
 
-    /// Notes that a full or damaged disk needs a marker, if one would help. `disk/saving.rs` has all other reasons for a snapshot.
+    /// Asks `OnDisk` for a marker, a snapshot without the database's files, if the disk is full or corrupt
+    /// and one would help. Returns whether it did. Other reasons are ignored here, because `disk/saving.rs`
+    /// checks them itself.
     pub(in crate::replicated) fn request_marker(&mut self, reason: SnapshotReason) -> bool {
         let helps = self.log_bytes > 0 || self.raft.is_repaired_by(self.applied.index);
         let Some(external) = self.external.as_mut().filter(|_| helps && reason == SnapshotReason::Disk)
@@ -134,7 +140,8 @@ impl<T, C: Payload, E> Applier<T, C, E> {
         self.external.as_ref().is_some_and(|external| external.copy.is_some())
     }
 
-    /// Raft has another snapshot. If that is known to be a copy, `copy` is its last index.
+    /// Records that Raft has a new snapshot. `copy` is its last index if it is known to include the
+    /// database's files.
     pub(super) fn on_snapshot_replaced(&mut self, copy: Option<Index>) {
         if let Some(external) = &mut self.external {
             external.copy = copy;

@@ -9,7 +9,7 @@ use super::{Response, Stamp};
 use crate::raft::Index;
 use crate::replicated::Encoded;
 
-/// Work for the database. Each job but the last one has exactly one [`JobResult`].
+/// Work for the database. Each job except `ReportNoRoom` has exactly one [`JobResult`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "a driver must carry out every job")]
 pub enum Job {
@@ -21,7 +21,7 @@ pub enum Job {
     Unpack { is_first: bool, parts: Vec<FilePart> },
     /// Makes that directory durable, makes it the current one in one atomic step, and opens it.
     Install,
-    /// Copies the database beside its writes, and reads the stamp of the copy.
+    /// Copies the database while writes continue, and reads the stamp of the copy.
     Checkpoint,
     /// Reads the next part of that copy.
     ReadCopy,
@@ -39,7 +39,7 @@ impl Job {
     }
 }
 
-/// The result of a [`Job`]. A stamp is as the database has returned it.
+/// The result of a [`Job`]. Stamps are the raw bytes that the database has returned.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_enums, reason = "no part of the interface")]
 pub enum JobResult {
@@ -51,18 +51,19 @@ pub enum JobResult {
     Synced,
     Unpacked,
     Installed(Option<Vec<u8>>),
-    /// One of those four jobs has failed. The node stops.
+    /// An `Apply`, `Sync`, `Unpack` or `Install` has failed. The node stops.
     Failed,
     Copied(Option<Vec<u8>>),
     /// `None` after the last part.
     CopyPart(Option<FilePart>),
-    /// Also after a failure to delete: the next copy or start tries again.
+    /// Reported even if the deletion failed, because the next copy or restart tries again.
     CopyDeleted,
     /// A checkpoint or a read has failed. The node continues.
     CopyFailed,
 }
 
-/// The commands of one transaction. There may be none: every entry raises the stamp.
+/// The commands of one database transaction. There may be none, because entries without a command must
+/// advance the stamp too.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "no part of the interface")]
 pub struct EncodedBatch {

@@ -1,7 +1,8 @@
-//! After a start or a transfer, the node reads the sessions of its snapshot. If its data are older, it installs the files as well.
+//! Loads a snapshot, after a restart or a transfer from the leader. We always read its sessions. If the
+//! database is older than the snapshot, we also install the snapshot's files in its place.
 //!
-//! One chunk is in memory at a time. The files go to a temporary directory, so a crash or a newer snapshot leaves the current data
-//! as they are, and the installation begins again.
+//! One chunk is in memory at a time. The files go to a temporary directory, so a crash or a newer snapshot
+//! leaves the current database untouched, and the installation simply starts over.
 
 use super::contents::{Content, Contents};
 use super::external::READ;
@@ -15,7 +16,7 @@ use crate::replicated::applier::Replicated;
 use crate::replicated::{Halt, Replica};
 use crate::time::Time;
 
-/// The reading of a snapshot with the sessions `T`.
+/// The progress of loading a snapshot, whose sessions have the type `T`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Loading<T> {
     load: Option<Load<T>>,
@@ -37,7 +38,7 @@ enum Stage {
     Sessions,
     /// The files are unpacked, and then installed. They have this stamp.
     Files(Stamp),
-    /// The data have all entries of the snapshot.
+    /// The database has all entries of the snapshot.
     Complete,
 }
 
@@ -48,7 +49,7 @@ impl<T> Default for Loading<T> {
 }
 
 impl<T> Loading<T> {
-    /// Raft has another snapshot.
+    /// Drops the load in progress, because Raft has a newer snapshot.
     pub(super) fn restart(&mut self) {
         self.load = None;
     }
@@ -57,7 +58,8 @@ impl<T> Loading<T> {
         self.load.as_ref().map_or(0, |load| load.chunks)
     }
 
-    /// Raft refuses a chunk of a snapshot that it has replaced, or that its disk cannot read.
+    /// Handles Raft's refusal to read a chunk. That is expected if the snapshot was replaced, in which case
+    /// `restart` has dropped the load. Otherwise the disk cannot read the chunk, and we halt.
     pub(super) fn on_refused(&mut self) -> Result<(), Halt> {
         self.is_reading = false;
         self.load.as_ref().map_or(Ok(()), |load| Err(Halt::UnreadableSnapshot(load.snapshot.last.index)))
@@ -65,7 +67,8 @@ impl<T> Loading<T> {
 }
 
 impl<S: Application> OnDisk<S> {
-    /// Takes the next step, once no job and no read is out. Returns whether Raft has received a request.
+    /// Reads the next chunk, installs the files, or finishes the load, provided that no job or read is in
+    /// flight. Returns whether we have sent a request to Raft.
     pub(super) fn continue_loading(
         &mut self,
         replica: &mut Replica<S>,
@@ -91,7 +94,8 @@ impl<S: Application> OnDisk<S> {
                 replica.applier.request(Request::ReadSnapshot { id: READ, index, chunk: load.chunks }, cx);
             }
             Stage::Files(_) if load.contents.is_whole() => {
-                // After the records of the snapshot, and of the cluster's identity.
+                // Install only once the snapshot and the cluster's identity are durable in our store.
+                // Otherwise a crash could leave a database that the store does not match.
                 self.begin_work(Job::Install, None, Release::AfterPersist, cx.now());
                 return Ok(false);
             }
@@ -107,7 +111,8 @@ impl<S: Application> OnDisk<S> {
         load.chunks = load.chunks.saturating_add(1);
         let parts = load.contents.feed(data).ok_or(Halt::UnreadableSnapshot(last.index))?;
 
-        // The content follows the sessions, and decides whether the rest is needed.
+        // The `Content` part follows the sessions. Once we have it, we can decide whether we need the files
+        // after it.
         let is_first = load.stage == Stage::Sessions;
         if is_first && let Some(content) = load.contents.content {
             load.stage = match (needs_installation(self.stamp, last, content)?, content) {
@@ -125,7 +130,8 @@ impl<S: Application> OnDisk<S> {
         Ok(())
     }
 
-    /// The database has been replaced, even if a newer snapshot has arrived meanwhile.
+    /// Handles the end of `Job::Install`. We record the new stamp even if a newer snapshot has cancelled the
+    /// load meanwhile, because the database has been replaced either way.
     pub(super) fn on_installed(&mut self, stamp: Option<&[u8]>) -> Result<(), Halt> {
         self.end_work()?;
         let stamp = Stamp::decode(stamp.ok_or(Halt::ForeignState)?)?;

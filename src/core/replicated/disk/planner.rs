@@ -1,7 +1,9 @@
-//! Cuts committed entries into batches, and finds the commands that run.
+//! Cuts committed entries into batches for the database, and filters out the commands that must not run, such
+//! as retries.
 //!
-//! The planner has sessions of its own, without responses, which are one batch ahead of the replica's. So a retry in the same batch
-//! runs once. Both decide alike, because a response never decides whether a command runs.
+//! The replica's sessions see an entry only after the database has applied it, which is too late to
+//! deduplicate it. So the planner keeps its own copy of the sessions, without responses, one batch ahead.
+//! Both copies make the same decisions, because whether a command runs never depends on a response.
 
 use alloc::vec::Vec;
 use core::mem::{replace, take};
@@ -20,7 +22,8 @@ use crate::replicated::{Halt, Operation, StateMachine};
 pub(in crate::replicated) const BATCH_ENTRIES: usize = 1024;
 pub(in crate::replicated) const BATCH_BYTES: u64 = 1 << 20;
 
-/// Notes that a command has run.
+/// A stand-in state machine that only records that `apply` was called, so that we learn whether the sessions
+/// let a command run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Witness(bool);
 
@@ -69,13 +72,14 @@ pub(in crate::replicated) struct Target {
 /// The entries of a batch, as the replica will apply them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Plan {
-    /// Each command is replaced by the missing response.
+    /// The entries, with each command replaced by an empty `Response` until `with_responses` fills in the
+    /// real one.
     entries: Vec<Entry<Operation>>,
-    /// The entries whose commands go to the database, as offsets.
+    /// The positions in `entries` of the commands that go to the database.
     runs: Vec<usize>,
     /// The size of the entries in the log.
     pub(super) bytes: u64,
-    /// The stamp after the batch. `None` if the data have all entries already.
+    /// The stamp after the batch. `None` if the database has all of these entries already.
     pub(super) stamp: Option<Stamp>,
     pub(super) wants_digest: bool,
 }
@@ -108,7 +112,8 @@ impl Planner {
         self.sessions.rules.level
     }
 
-    /// Takes the next batch from `queue`. There is no work for the database if its data have all of these entries.
+    /// Takes the next entries from `queue`. Returns their plan, and the batch for the database unless it has
+    /// applied all of them already.
     pub(in crate::replicated) fn plan(
         &mut self,
         queue: &mut Backlog<Operation>,
@@ -122,13 +127,16 @@ impl Planner {
         while !has_ended && let Some((term, mut operation, bytes)) = queue.pop() {
             let index = Index(self.last.index.0.saturating_add(1));
             self.last = Position { term, index };
-            // Only now is the term certain: until its commit, the log may have had an obsolete entry here.
+            // If the committed entry at the database's stamp has a different term, the database belongs to
+            // another history. We can check that only now, because until its commit our log may have had an
+            // obsolete entry at this index.
             if index == target.stamped.index && term != target.stamped.term {
                 return Err(Halt::StateAhead(index));
             }
             let is_new = index > target.stamped.index;
 
-            // Entries that the data have already still pass through the sessions.
+            // Pass every entry through the sessions, even if the database has it already. After a restart,
+            // the sessions are only as recent as the snapshot.
             let command = match &mut operation {
                 Some(Operation::Write { command, .. }) => Some(replace(command, missing.clone())),
                 _ => None,
@@ -143,7 +151,8 @@ impl Planner {
                 .push(Entry { term, payload: operation.map_or(EntryPayload::Noop, EntryPayload::Command) });
             plan.bytes = plan.bytes.saturating_add(bytes);
 
-            // A batch has one version and one level, and a digest is that of its last entry.
+            // End the batch at a change of version or level, because a batch has only one of each. End it at
+            // a `TakeDigest` too, because the database hashes its state after the whole batch.
             plan.wants_digest = matches!(outcome, Some(Outcome::TakeDigest)) && is_new && target.takes_digest;
             has_ended = plan.wants_digest
                 || matches!(outcome, Some(Outcome::VersionSet))

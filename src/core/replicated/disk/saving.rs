@@ -1,24 +1,31 @@
-//! When a node saves a marker or a copy, and how.
+//! Decides when a state on disk saves a snapshot, and saves it. A *marker* has only the sessions, and a
+//! *copy* also has the database's files (see `disk.rs`).
 //!
-//! | case, in this order | snapshot |
-//! |---|---|
-//! | the disk is full or damaged, or a copy has data that may have diverged | a marker, also in place of a copy that is under way |
-//! | the log has grown by its threshold, which follows the size of the database | a marker |
-//! | the quota has refused growth for a while | a marker, whose sync may shrink the files |
-//! | there is a copy, and no follower needs it | a marker, which frees its chunks |
-//! | there is no copy, and a follower that needs one replies | a copy, with growing pauses between attempts |
+//! The first case that applies decides:
 //!
-//! Each also needs the consent of [Raft's one rule](crate::raft::Raft::may_snapshot). So a marker waits while a follower receives the
-//! copy or catches up after it. One snapshot is saved at a time, so it waits during the checkpoint as well.
+//! 1. The disk is full or corrupt, or our copy has data that may have diverged: save a marker, and abort any
+//!    copy in progress.
+//! 2. The log has grown by its threshold, which follows the size of the database: save a marker.
+//! 3. The quota has rejected growth for a while: save a marker, because the fsync before it may shrink the
+//!    database's files.
+//! 4. We have a copy that no follower needs: save a marker, which frees the copy's chunks.
+//! 5. We have no copy, and a follower that needs one is replying: save a copy, with growing pauses between
+//!    attempts.
 //!
-//! A copy that only full followers have left unread is not repeated, until one of them has room, the quorum needs one, or the state has
-//! shrunk.
+//! Each case also needs the consent of [`may_snapshot`](crate::raft::Raft::may_snapshot). So a marker waits
+//! while a follower receives the copy or catches up after it. Only one snapshot is saved at a time, so a
+//! marker also waits during a checkpoint.
 //!
-//! Either kind may replace the other at the same index. A leader must not wait for a new entry: its commit may need the very follower
-//! that waits for the copy. A leader whose copies keep failing hands over, for the same reason.
+//! If a copy went unused because all followers that needed it were full, we make no other until one of them
+//! has room, the quorum needs one of them, or the state has shrunk.
 //!
-//! A leader also hands over once its checkpoint has left no room for writes for a minute, because it may never return. If it does
-//! return, this node's later checkpoints may take any time. Otherwise leaders with slow copies would take turns without an end.
+//! Either kind may replace the other at the same index. A leader must not wait for a new entry before it
+//! makes a copy, because committing that entry may need the very follower that waits for the copy. For the
+//! same reason, a leader whose copies keep failing hands over.
+//!
+//! A leader also hands over if it has had no room for writes for a minute during one checkpoint, because that
+//! checkpoint may hang for ever. If it does finish, this node's later checkpoints may take any time.
+//! Otherwise nodes with slow checkpoints would keep handing over to each other.
 
 use super::contents::Content;
 use super::external::SAVE;
@@ -35,7 +42,8 @@ use crate::wire::Encoding;
 
 /// The longest pause between two copies, in intervals of the clock.
 const MAX_PAUSE_INTERVALS: u8 = 64;
-/// A node without room syncs after this many intervals. A database may free space only then, for example that of its own log.
+/// A full node saves a marker after this many intervals, for the sake of its fsync. A database may free space
+/// only then, for example by truncating its write-ahead log.
 const FULL_INTERVALS: u8 = 16;
 /// A leader hands over after this many intervals without room during one checkpoint.
 const BLOCKED_INTERVALS: u8 = 60;
@@ -44,31 +52,35 @@ const PART_BYTES: u64 = 64;
 /// An upper bound for the other parts and records of a marker.
 const MARKER_BYTES: u64 = 4096;
 
-/// The saving of snapshots with the encoder `E`.
+/// The state of saving snapshots. `E` is their encoder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Saver<E> {
     save: Option<Save<E>>,
     copier: Copier,
-    /// Whether a snapshot has failed in this interval of the clock.
+    /// Whether a snapshot has failed in this `clock_interval`. If so, we begin no other until the next
+    /// interval.
     is_resting: bool,
     /// The intervals until the next copy may begin, and the pause after that one.
     until_copy: u8,
     copy_pause: u8,
     /// The intervals since the last marker in which this node had no room, up to [`FULL_INTERVALS`].
     full_intervals: u8,
-    /// The same during the current job of the copier, up to [`BLOCKED_INTERVALS`], and whether a job has ever returned after those.
+    /// The intervals without room during the copier's current job, up to [`BLOCKED_INTERVALS`].
+    /// `is_copier_slow` is set once a job has finished after reaching that limit, which shows that
+    /// checkpoints are slow here but do not hang.
     blocked_intervals: u8,
     is_copier_slow: bool,
     /// Whether the files of a checkpoint for a backup are on the disk.
     pub(super) is_backing_up: bool,
     /// Whether the latest attempt has produced a copy.
     has_copied: bool,
-    /// The size of the state in the latest copy, and whether a marker has replaced that copy while only full followers waited for it.
+    /// The size of the database in the latest copy. `is_declined` is set if that copy was discarded while all
+    /// followers that waited for it were full.
     copied_bytes: u64,
     is_declined: bool,
     /// What the store and the database may still take of the disk.
     free_bytes: u64,
-    /// Their share of the disk, as of the latest report without the temporary files of a copy.
+    /// The used plus the free bytes, from the latest report that included no temporary files of a copy.
     capacity_bytes: u64,
 }
 
@@ -77,7 +89,7 @@ pub(super) struct Saver<E> {
 enum Copier {
     Idle,
     Busy,
-    /// It has no job, and the files of a copy.
+    /// The worker has no job, but the files of a checkpoint are still on disk.
     Holding,
 }
 
@@ -91,7 +103,8 @@ struct Save<E> {
     encoder: E,
     /// The number of the next chunk.
     chunk: u64,
-    /// Known once the database has synced, or is copied. It follows the sessions.
+    /// The part that follows the sessions. `None` until the database has been fsynced or copied, and again
+    /// once the part is encoded.
     content: Option<Content>,
     /// Whether the copy has further files.
     has_files: bool,
@@ -107,7 +120,7 @@ enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Wait {
     Job,
-    /// The last chunk must be durable, so that one is in memory at a time.
+    /// We wait until the previous chunk is durable, so that only one is in memory at a time.
     Store,
 }
 
@@ -133,7 +146,7 @@ impl<E> Default for Saver<E> {
 }
 
 impl<E> Saver<E> {
-    /// `is_full`: the quota of this node admits no further growth.
+    /// Called once per `clock_interval`. `is_full` says whether our disk quota rejects further growth.
     pub(super) fn on_interval(&mut self, is_full: bool) {
         self.full_intervals = if is_full { FULL_INTERVALS.min(self.full_intervals + 1) } else { 0 };
         if is_full && self.is_copying() && self.copier == Copier::Busy && !self.is_copier_slow {
@@ -158,7 +171,8 @@ impl<E> Saver<E> {
         }
     }
 
-    /// Raft has refused a chunk, for example because it receives a snapshot.
+    /// Drops the snapshot in progress, for example because Raft has refused a chunk while it receives the
+    /// leader's snapshot.
     pub(super) fn give_up(&mut self) {
         self.save = None;
         self.is_resting = true;
@@ -215,7 +229,7 @@ impl<S: Application> OnDisk<S> {
         false
     }
 
-    /// The table in the header of this module.
+    /// Which kind of snapshot to begin now, if any. The module header lists the cases.
     fn due_snapshot(&self, replica: &Replica<S>, now: Time) -> Option<Kind> {
         let raft = replica.raft();
         let applier = &replica.applier;
@@ -236,19 +250,22 @@ impl<S: Application> OnDisk<S> {
         let wants_copy = !applier.has_copy()
             && waiting_followers(replica, now).any(|slot| self.may_accept_copy(replica, slot));
         let is_ready = self.saver.copier == Copier::Idle && self.saver.until_copy == 0;
-        // A state that may be wrong must not replace that of a follower.
+        // If our state has diverged it may be wrong, so it must not replace a follower's state.
         let is_trusted = replica.digests.diverged().is_none();
         (wants_copy && is_ready && is_trusted && is_permitted(SnapshotReason::Follower)).then_some(Kind::Copy)
     }
 
-    /// Whether a new copy has a chance at the follower in `slot`. A follower that the quorum needs uses up its reserve.
+    /// Whether the follower in `slot` might accept a new copy. It will not if it is still full and the
+    /// database has not shrunk since it declined the last one, unless the quorum needs it, in which case it
+    /// uses its reserve.
     fn may_accept_copy(&self, replica: &Replica<S>, slot: usize) -> bool {
         let is_repetition =
             self.saver.is_declined && replica.applier.external_bytes() >= self.saver.copied_bytes;
         !is_repetition || !replica.is_full(slot) || replica.needs_full_members()
     }
 
-    /// A marker may use the reserve of a full disk: nothing else frees the log, or the chunks of a copy.
+    /// Whether the disk has space for a marker. A marker may use the disk's reserve, because nothing else can
+    /// free the log or the chunks of a copy.
     fn fits_marker(&self, replica: &Replica<S>) -> bool {
         if !replica.applier.is_disk_full {
             return true;
@@ -260,11 +277,14 @@ impl<S: Application> OnDisk<S> {
         bytes.saturating_add(MARKER_BYTES) <= self.saver.free_bytes
     }
 
-    /// Notes a report of the store, and returns the used bytes with those of the database.
+    /// Handles a report of the store's disk space. Returns the used bytes to pass on to the quota, which
+    /// include the database's files.
     pub(super) fn on_disk_space(&mut self, replica: &Replica<S>, store_bytes: u64, free_bytes: u64) -> u64 {
         let mut used_bytes = store_bytes.saturating_add(replica.applier.file_bytes());
-        // The quota has reserved the temporary files of a copy. If they lowered the capacity too, a copy would abort itself. They are
-        // gone once it is saved or installed, but a report may be older than that.
+        // The temporary files of a copy lower `free_bytes` without appearing in `used_bytes`, so the disk
+        // would seem to shrink. The quota has already set space aside for them, and counting them twice would
+        // abort the copy. So keep the earlier capacity while they may exist. That includes the time after the
+        // copy is saved or installed, because a report may be older than that.
         let has_checkpoint = self.saver.copier != Copier::Idle || self.saver.is_backing_up;
         if has_checkpoint || replica.applier.has_copy() || replica.raft().is_restoring() {
             used_bytes = used_bytes.max(self.saver.capacity_bytes.saturating_sub(free_bytes));
@@ -282,7 +302,9 @@ impl<S: Application> OnDisk<S> {
         self.log_bytes.saturating_sub(before) > base.saturating_mul(BUDGET_FACTOR)
     }
 
-    /// Notes the sessions at the applied entry, and asks the database for data that have reached it.
+    /// Begins a snapshot at the applied entry. We capture the sessions now, and ask the database for an fsync
+    /// (for a marker) or a checkpoint (for a copy). The first chunk waits for that job, so the snapshot is
+    /// never ahead of the data behind it.
     fn begin_save(&mut self, replica: &mut Replica<S>, kind: Kind, now: Time) {
         if kind == Kind::Marker {
             self.saver.full_intervals = 0;
@@ -296,7 +318,8 @@ impl<S: Application> OnDisk<S> {
             self.saver.copy_pause = self.saver.copy_pause.saturating_mul(2).clamp(1, MAX_PAUSE_INTERVALS);
             self.saver.until_copy = self.saver.copy_pause;
             self.saver.has_copied = false;
-            // The files and their chunks are on the disk together.
+            // We need the space twice, because the checkpoint's files and the chunks made from them are on
+            // the disk at the same time.
             let needed_bytes = replica.applier.external_bytes().saturating_mul(2);
             let free_bytes = self.saver.free_bytes;
             if needed_bytes > free_bytes || replica.applier.is_disk_full {
@@ -309,7 +332,8 @@ impl<S: Application> OnDisk<S> {
             }
             self.ask_copier(Job::Checkpoint);
         }
-        // The first chunk waits for no follower that returns meanwhile.
+        // `due_snapshot` has already asked Raft. Record the permission now, so that Raft does not refuse the
+        // first chunk because a lagging follower has returned in the meantime.
         let index = replica.applied();
         replica.applier.raft.permit_snapshot(index, SnapshotReason::Disk, now);
         self.saver.save = Some(Save {
@@ -340,6 +364,7 @@ impl<S: Application> OnDisk<S> {
             return false;
         }
         let Some((data, is_last)) = is_full.and_then(|_| save.encoder.next_chunk(max_bytes)) else {
+            // The notice is only a diagnostic, so it need not wait for an fsync.
             cx.notify_immediate(Notice::SnapshotFailed);
             self.abandon_save(replica, cx);
             return false;
@@ -349,7 +374,8 @@ impl<S: Application> OnDisk<S> {
         save.waits_for = Some(Wait::Store);
         replica.applier.request(Request::SaveSnapshot { id: SAVE, index, chunk, data, is_last }, cx);
 
-        // The kind changes in the same step as the snapshot, so that no chunk of a marker leaves.
+        // After the last chunk, record the kind of the new snapshot in this same step. Otherwise the applier
+        // could take a marker for the previous copy, and send its chunks to a follower.
         if !is_last {
             cx.send(replica.raft().id(), Message::ChunkSaved);
         } else if replica.applier.has_saved_chunk() {
@@ -361,7 +387,8 @@ impl<S: Application> OnDisk<S> {
             }
             replica.applier.saved = replica.applier.saved.saturating_add(1);
             self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
-            // Before the replica's next step, in which the quota would ask for another marker.
+            // Update the applier's count right away. With the old value, the quota would ask for another
+            // marker in the replica's next step.
             replica.applier.log_bytes = self.log_bytes;
             self.saver.save = None;
         }
@@ -381,7 +408,8 @@ impl<S: Application> OnDisk<S> {
             return;
         }
         self.saver.copier = Copier::Holding;
-        // A copy begins only at an idle worker. So the result for an abandoned one never counts for its successor.
+        // Ignore the result if its copy was abandoned. It cannot be mistaken for the result of a newer copy,
+        // because a copy begins only when the worker is idle.
         let Some(save) = self.saver.save.as_mut().filter(|save| save.kind == Kind::Copy) else { return };
         save.waits_for = None;
         let is_usable = match result {
@@ -425,7 +453,8 @@ fn needs_snapshot<S: Application>(replica: &Replica<S>) -> bool {
     replica.raft().peers().iter().any(|peer| matches!(peer.mode, Mode::Snapshot(_)) && !peer.is_retired)
 }
 
-/// The slots of the followers that need a snapshot, and reply. A transfer also begins to a peer that is down.
+/// The slots of the followers that need a snapshot and have replied recently. The mode alone is not enough,
+/// because Raft also begins a transfer to a peer that is down.
 fn waiting_followers<S: Application>(replica: &Replica<S>, now: Time) -> impl Iterator<Item = usize> {
     let timeout = replica.config.raft.election_timeout.max;
     let peers = replica.raft().peers().iter().enumerate();

@@ -14,7 +14,8 @@ use crate::wire;
 /// Part of the checksum, so that no other stored value passes for a stamp.
 const PLACE: &[u8] = b"stamp";
 
-/// Names the log whose prefix is in the data. Its bytes are stored, with a checksum.
+/// Identifies the last log entry that a database has applied, and the cluster that it came from. The database
+/// stores the encoded stamp, with a checksum, in the same transaction as each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(clippy::exhaustive_structs, reason = "its bytes are versioned on disk")]
 pub struct Stamp {
@@ -31,7 +32,8 @@ impl Stamp {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        // Numbers always encode, and no start would accept a part of a stamp.
+        // Ignore the result: a struct of numbers always encodes, and an incomplete stamp would fail its
+        // checksum at the next start anyway.
         let _ = wire::encode_with_checksum(self, PLACE, usize::MAX, &mut bytes);
         bytes
     }
@@ -42,15 +44,18 @@ impl Stamp {
         wire::decode_with_checksum(bytes, PLACE).map_err(|_| Halt::ForeignState)
     }
 
-    /// Checks that `replica` may use the data.
+    /// Checks that the database with this stamp belongs to the cluster of `replica`, and has a version that
+    /// it supports.
     pub(super) fn check_for<S: Application>(&self, replica: &Replica<S>) -> Result<(), Halt> {
         let raft = replica.raft();
         self.check(raft.config().cluster, raft.cluster_identity(), replica.supported_version())
     }
 
-    /// Checks the data against a store and a release.
+    /// Checks this stamp against the cluster id and identity in a store, and against the highest supported
+    /// version.
     ///
-    /// An identity is durable in the store before it is in a stamp. So a store without it is not the one of these data.
+    /// We make the cluster's identity durable in the store before we put it into a stamp. So if the stamp has
+    /// an identity that the store lacks, the two do not belong together.
     pub(in crate::replicated) fn check(
         &self,
         cluster: ClusterId,
@@ -67,14 +72,11 @@ impl Stamp {
     }
 }
 
-/// Whether a database with `stamp` must be replaced by the snapshot up to `snapshot`.
+/// Whether a database with `stamp` must be replaced by the files of the snapshot that ends at `snapshot`.
 ///
-/// | the stamp is | the node |
-/// |---|---|
-/// | at or after the snapshot, even beyond the log | continues, and reads no files |
-/// | at the index of the snapshot, with another term | halts |
-/// | before a copy | installs it |
-/// | before a marker | halts |
+/// A database at or after the snapshot is kept, even if it is ahead of the log. One before the snapshot is
+/// replaced if the snapshot is a copy. We halt if it is before a marker, because nothing has the missing
+/// entries, or if it has another term at the snapshot's index.
 pub(in crate::replicated) fn needs_installation(
     stamp: Option<Stamp>,
     snapshot: Position,

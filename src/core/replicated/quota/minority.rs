@@ -1,10 +1,14 @@
-//! A minority of full disks does not stop a majority that has room.
+//! Lets a majority with enough disk space continue while a minority is full. `quota.rs` defines *room*,
+//! *full* and *reserve*.
 //!
-//! Only a report proves that a voter runs and has room. So a node that learns about a short disk reports its own room, even if that is
-//! ample. Beside a dead voter, or one of a release without these reports, the smallest disk counts.
+//! We count a voter towards such a majority only if it has recently reported its room, because otherwise it
+//! may be down. So a node that learns of a short disk starts to report its own room, even if that is ample.
+//! If the reports do not add up to a quorum, for example because a voter is down or runs an old release, the
+//! smallest disk limits the cluster.
 //!
-//! The full node protects itself: it *declines* entries and snapshots. To Raft these are lost messages, so safety is not affected.
-//! The node still answers heartbeats, and votes.
+//! The full node protects itself: it *declines* entries and snapshots, which means that it drops these
+//! messages. To Raft they are simply lost, so safety is not affected. The node still answers heartbeats, and
+//! votes.
 
 use super::{AMPLE_BYTES, Disk};
 use crate::Payload;
@@ -15,21 +19,25 @@ use crate::raft::{self, Entry};
 use crate::replicated::application::Application;
 use crate::replicated::{Message, Operation, Replica};
 
-/// A node that has declined a message counts as full for this many intervals of the clock. In the last one, it tries again.
+/// After declining a message, a node counts as full for this many `clock_interval`s. During the last of them,
+/// it accepts messages again if they fit.
 const DECLINE_INTERVALS: u8 = 3;
-/// A node counts as full once it alone has lacked room for this many intervals. A compaction often ends a shorter lack.
+/// A node reports `DiskFull` and hands over only after it has lacked room for this many intervals while a
+/// quorum had some. A compaction often fixes a shorter shortage.
 const SHORT_INTERVALS: u8 = 2;
-/// A store has a reserve for a batch of this size, such as the first entry of a leader.
+/// We accept a batch of up to this size even with no free space, because a store keeps a reserve for it. That
+/// lets a new leader's first entry through.
 const SMALL_BYTES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Minority {
-    /// Counts down from [`DECLINE_INTERVALS`].
+    /// The intervals for which we still count as declining. Counts down from [`DECLINE_INTERVALS`].
     declining: u8,
-    /// Counts up to [`SHORT_INTERVALS`].
+    /// The consecutive intervals in which we lacked room while a quorum had some, up to [`SHORT_INTERVALS`].
     short: u8,
-    /// The size of the copy of a database that this node has declined last. It counts as full until that would fit. Otherwise it would
-    /// report room whenever its leader has no copy, and so cause the next one.
+    /// For a state on disk: the size of the last database copy that we declined. We keep counting as full
+    /// until it would fit. Otherwise we would report room once the leader has discarded its copy, and the
+    /// leader would make another one in vain.
     declined_copy: Option<u64>,
 }
 
@@ -40,8 +48,8 @@ impl Minority {
 }
 
 impl<S: Application> Replica<S> {
-    /// The bytes of commands that this node admits, and the node that limits them. A command must fit here, at the leader, and at a
-    /// quorum.
+    /// The bytes of commands that we may still admit, and the node that sets this limit. A command must fit
+    /// on our disk, on the leader's, and on those of a quorum.
     pub(in crate::replicated) fn admitted_room(&self) -> Option<(NodeId, u64)> {
         let least = self.room()?;
         let me = self.raft().id();
@@ -59,7 +67,7 @@ impl<S: Application> Replica<S> {
         reports.chain([own]).filter(fits).chain([least]).max_by_key(|(_, room)| *room)
     }
 
-    /// Whether the cluster needs more room than this node has, so that clients should use another one.
+    /// Whether our disk is too small to keep up with the cluster, so that clients should use another node.
     pub(in crate::replicated) const fn is_outgrown(&self) -> bool {
         self.quota.minority.is_declining() || self.quota.minority.short >= SHORT_INTERVALS
     }
@@ -71,10 +79,12 @@ impl<S: Application> Replica<S> {
     pub(super) fn on_minority_interval(&mut self, cx: &mut impl Context<Self>) {
         let room = if self.quota.minority.is_declining() { 0 } else { self.own_room().unwrap_or(u64::MAX) };
         if room >= AMPLE_BYTES && self.quota.peers.values().any(|(room, _)| *room < AMPLE_BYTES) {
+            // Like every report of our room, this is only an estimate, so it need not wait for an fsync.
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(AMPLE_BYTES)));
         }
         let room = if self.quota.minority.is_declining() { 0 } else { self.lasting_room().unwrap_or(room) };
-        // With a margin, since equal disks do not run full at the same entry.
+        // We are only short if a quorum of other nodes has twice the room that we lack. Without that margin,
+        // the first of several equal disks to fill up would take itself for the outlier.
         let is_short = self.config.enforce_quota
             && room < self.largest_command()
             && self.is_quorum(self.peers_with_room(self.largest_command().saturating_mul(2)));
@@ -90,7 +100,8 @@ impl<S: Application> Replica<S> {
     pub(in crate::replicated) fn declines(&mut self, message: &raft::Message<Operation>) -> bool {
         let Some(disk) = self.quota.disk.filter(|_| self.config.enforce_quota) else { return false };
         let mut copy_bytes = None;
-        // The bytes that the message carries, and those that must fit for it to be of use.
+        // `carried` is the size of this message, and `needed` is what must fit for the message to be of use.
+        // `is_too_much` says that we would rather decline it, if a quorum can do without us.
         let (carried, needed, is_too_much) = match message {
             _ if self.raft().is_leader() => return false,
             raft::Message::AppendEntries { entries, .. } => {
@@ -99,28 +110,33 @@ impl<S: Application> Replica<S> {
                 (bytes, bytes, !entries.is_empty() && self.is_overdrawn(&disk))
             }
             raft::Message::InstallSnapshot { chunk, .. } => {
-                // A part of a snapshot is useless, so all remaining chunks count. None of them is longer than this one.
+                // A partial snapshot is useless, so all remaining chunks must fit. We estimate them from this
+                // chunk, since no later one is longer.
                 let bytes = chunk.data.as_ref().map_or(0, |data| data.len() as u64);
                 let whole = chunk.snapshot.chunks.saturating_mul(bytes);
                 let rest = whole.saturating_sub(chunk.number.saturating_mul(bytes));
-                // The files of a copy are unpacked beside its chunks. A node that lacks the room for them halts at every start.
+                // For a state on disk, the database files are unpacked next to the chunks, so we need the
+                // space twice. If we accepted the snapshot without it, we would halt at every restart.
                 let rest = if self.applier.external.is_some() { rest.saturating_add(whole) } else { rest };
                 copy_bytes = self.applier.external.as_ref().map(|_| whole);
                 (bytes, rest, bytes > 0 && !self.fits_snapshot(&disk, whole, rest))
             }
             _ => return false,
         };
-        // Probes are dropped too. After each reply, the leader would send its megabytes again.
+        // While declining, drop Raft's empty probes as well. Each reply would make the leader send its
+        // megabytes again.
         if self.quota.minority.declining > 1 {
             return true;
         }
-        // A node that the cluster needs uses up its reserve: the next entry may be a deletion. A backlog arrives faster than the disk
-        // is measured, and the margin is for the overhead of the store.
+        // If the quorum needs us, we accept entries until the reserve is nearly gone, because the next one
+        // may be a deletion. Add `expected_growth`, since a backlog arrives faster than the disk is measured,
+        // and leave a margin for the store's overhead.
         let usable = disk.free.saturating_sub(disk.reserve() / 32).max(SMALL_BYTES);
         let overflows = needed > 0 && needed.saturating_add(disk.expected_growth()) > usable;
         let declines =
             overflows || (is_too_much && self.is_quorum(self.peers_with_room(self.largest_command())));
-        // The probe of a transfer has no data, and so no size.
+        // A snapshot transfer begins with a message without data, which says nothing about the size of the
+        // copy. Keep `declined_copy` as it is then.
         if copy_bytes != Some(0) {
             self.quota.minority.declined_copy = copy_bytes.filter(|_| declines);
         }
@@ -132,14 +148,17 @@ impl<S: Application> Replica<S> {
         declines
     }
 
-    /// Whether the `rest` of a snapshot fits, and later its successor beside the `whole`.
+    /// Whether the remaining `rest` bytes of a snapshot of `whole` bytes fit now, and a second snapshot of
+    /// that size will fit next to it later.
     fn fits_snapshot(&self, disk: &Disk, whole: u64, rest: u64) -> bool {
-        // A snapshot that frees much is a deletion, and may use the reserve.
+        // A snapshot that is less than half of what we store will free space, so it may use up the reserve as
+        // a deletion may.
         let margin = if whole < self.stored_bytes() / 2 { 0 } else { disk.reserve() / 8 };
         whole <= disk.capacity / 2 && rest.saturating_add(margin) <= disk.free
     }
 
-    /// Whether half of the reserve is used. A node on a disk like those of the others never gets so far.
+    /// Whether we have used half of the reserve, or little of it is actually free. The quota stops writes
+    /// before that if all disks are equal, so this means that ours is smaller than the others.
     fn is_overdrawn(&self, disk: &Disk) -> bool {
         let needed = disk.needed(self.stored_bytes()).saturating_add(self.single_bytes());
         needed.saturating_sub(disk.reserve() / 2) > disk.capacity || disk.free <= disk.reserve() / 8

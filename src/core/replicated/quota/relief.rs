@@ -1,7 +1,8 @@
-//! A full follower recovers once data is deleted.
+//! Helps a follower with a full disk to recover once data has been deleted.
 //!
-//! The deletions are at the end of a log that the follower declines. So the leader compacts early, and sends its snapshot instead.
-//! The leader learns the size of its state only by saving it. Therefore it tries after any command, with growing pauses.
+//! The deletions are at the end of the log, which the follower has no space to receive (see `minority.rs`).
+//! So the leader compacts early, and sends its smaller snapshot instead. The leader learns the size of its
+//! state only by saving it, so it tries after any command, with growing pauses.
 
 use alloc::vec::Vec;
 
@@ -11,17 +12,19 @@ use crate::replicated::Replica;
 use crate::replicated::application::Application;
 use crate::time::Time;
 
-/// These snapshots write no more than this for each interval of the clock, however large the state is.
+/// Limits the average write rate of these snapshots, in bytes per `clock_interval`. A larger state gets
+/// longer pauses.
 const BYTES_PER_INTERVAL: u64 = 8 << 20;
 
-/// The early snapshots of a leader for its full followers.
+/// Paces the snapshots that a leader saves early for its full followers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Relief {
-    /// Whether no command has run since the last one began.
+    /// Whether no command has run since the last such snapshot began, so that a new one would be no smaller.
     pub(super) is_current: bool,
-    /// The intervals since then in which a follower has waited.
+    /// The intervals since that snapshot in which a full follower was waiting.
     intervals: u64,
-    /// The least number of them before the next one. It doubles until no member is full.
+    /// How many such intervals must pass before the next snapshot. It doubles each time, until no member is
+    /// full.
     pause: u8,
 }
 
@@ -41,7 +44,7 @@ impl<S: Application> Replica<S> {
         room.is_some_and(|room| room < self.largest_command())
     }
 
-    /// Whether this node and the peers that have room are no quorum.
+    /// Whether a quorum is impossible without the members that are full, or have not reported their room.
     pub(in crate::replicated) fn needs_full_members(&self) -> bool {
         !self.is_quorum(self.peers_with_room(self.largest_command()).chain([self.raft().id()]))
     }
@@ -51,19 +54,22 @@ impl<S: Application> Replica<S> {
         if waiting.is_empty() {
             self.quota.relief = Relief::default();
         }
-        // A copy of a database needs more room than the entries that it replaces.
+        // This does not help a state on disk: receiving a copy of the database takes more space than
+        // receiving the entries would.
         if self.applier.external.is_some() {
             return;
         }
-        // A full node that still stores entries applies the deletions itself.
+        // Help only followers that have stalled. One that still stores entries will apply the deletions
+        // itself.
         let timeout = self.config.raft.election_timeout.max;
         waiting
             .retain(|slot| self.raft().peers().get(*slot).is_some_and(|peer| peer.is_stalled(now, timeout)));
-        // A state that may be wrong must not replace that of a follower.
+        // If our state has diverged it may be wrong, so it must not replace a follower's state.
         if waiting.is_empty() || self.digests.diverged().is_some() {
             return;
         }
-        // A follower that the quorum needs uses up its reserve, which may hold a few entries but no snapshot.
+        // If the quorum needs the follower, it accepts data into its reserve, which may hold a few entries
+        // but no snapshot. In that case, send the snapshot only if it is smaller than the entries.
         let is_needed = self.needs_full_members();
         for slot in waiting {
             self.applier.raft.prefer_snapshot(slot, is_needed);

@@ -1,7 +1,11 @@
-//! Applied entries answer the pending requests. Every replica computes every response, so no response is ever sent.
+//! Answers pending requests as entries are applied.
 //!
-//! A replica finds its own forwarded write by session and number. So a lost message, a new leader and a snapshot have
-//! one remedy: to send the same number again.
+//! Every replica computes every response, so the leader never sends one. A follower recognises its own
+//! forwarded write in the log by its session and number. So a lost message, a change of leader and a snapshot
+//! that skips the entry all have the same remedy: to send the same number again.
+//!
+//! No answer waits for an fsync. Each one depends only on committed entries, which a majority has on disk
+//! already.
 
 use alloc::vec::Vec;
 
@@ -52,6 +56,8 @@ impl<S: Application> Replica<S> {
             Some(Outcome::CompareDigest(peer, index, digest)) => self.compare_digest(peer, index, digest, cx),
             _ => {}
         }
+        // Answer the requests whose entry was appended at this index. If the applied entry has another term,
+        // a later leader has overwritten theirs, so they will never run.
         while let Some((wait, key)) = self.pending.first(FIRST_ENTRY, Wait::Entry(index, Term(u64::MAX))) {
             if wait != Wait::Entry(index, term) {
                 self.fail_as_replaced(key, cx);
@@ -69,7 +75,8 @@ impl<S: Application> Replica<S> {
                 self.check_levels(cx);
             }
             self.continue_catching_up(cx);
-            // Terms never decrease along a log, so no later index can commit an entry of an earlier term.
+            // Terms never decrease along a log. Now that an entry of `term` is committed, our entries from
+            // earlier terms at later indices can never commit, so fail their requests right away.
             let later = self.pending.waiting(FIRST_ENTRY, Wait::Entry(Index(u64::MAX), term));
             let lost: Vec<_> =
                 later.filter(|(wait, _)| matches!(wait, Wait::Entry(_, own) if *own < term)).collect();
@@ -90,7 +97,8 @@ impl<S: Application> Replica<S> {
             let acknowledges_more = |request: &Pending<_>| matches!(request.task, Task::Write { number: Some(own), .. } if own.acknowledged > number.acknowledged);
             match result {
                 Ok(response) => self.answer_write(key, response.clone(), cx),
-                // This is the entry of an earlier attempt.
+                // The session was full for an earlier attempt, but the pending request acknowledges more
+                // responses and may still succeed. Keep waiting for its own entry.
                 Err(Cause::SessionFull) if self.pending.get(key).is_some_and(acknowledges_more) => {}
                 Err(cause) => self.fail(key, *cause, cx),
             }
@@ -100,8 +108,12 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// New sessions are interchangeable, so the oldest request takes this one.
+    /// Handles a session that the log has opened for this node (`None` if too many are open). New sessions
+    /// are interchangeable, so it goes to our own forwarding if that needs one, and otherwise to the oldest
+    /// waiting request.
     fn on_opened(&mut self, session: Option<SessionId>, cx: &mut impl Context<Self>) {
+        // An `Open` at or before the fence may date from before our restart, and its session may have been
+        // used already. Taking it could answer a new command with an old response (see `Fence`).
         if !matches!(self.fence, Fence::At(fence) if self.applier.applied.index > fence) {
             return;
         }
@@ -117,8 +129,11 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A snapshot does not show whose entries it contains. Requests at its indices no longer wait for an entry, and time
-    /// out as unknown. Writes in a session find their responses when they are repeated.
+    /// Called after a snapshot has replaced the state.
+    ///
+    /// A snapshot does not show which entries it contains. So for a request that waited for an entry at one
+    /// of its indices, we cannot tell whether it ran, and we let it time out as `Unknown`. A write in a
+    /// session finds its response when it is retried.
     pub(in crate::replicated) fn on_restored(&mut self, cx: &mut impl Context<Self>) {
         self.applier.state.announce_level();
         self.end_founding(cx);
@@ -146,6 +161,8 @@ impl<S: Application> Replica<S> {
             if let Some(Pending { id, task: Task::Read(query) | Task::ReadCaughtUp(query), .. }) =
                 self.finish(key, cx)
             {
+                // The read index is applied and the state has only committed entries, so the answer need not
+                // wait for an fsync.
                 cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
             }
         }
@@ -158,6 +175,7 @@ impl<S: Application> Replica<S> {
         cx: &mut impl Context<Self>,
     ) {
         if let Some(request) = self.finish(key, cx) {
+            // Answers depend only on committed entries, so they need not wait for an fsync.
             cx.notify_immediate(notice(request.id));
         }
     }
@@ -165,6 +183,7 @@ impl<S: Application> Replica<S> {
     pub(in crate::replicated) fn fail(&mut self, key: Key, cause: Cause, cx: &mut impl Context<Self>) {
         self.applier.raft.abandon_change(key);
         if let Some(request) = self.finish(key, cx) {
+            // A failure promises nothing about our disk, so it need not wait for an fsync.
             cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });
         }
     }
@@ -175,6 +194,7 @@ impl<S: Application> Replica<S> {
         if self.needs_retry_timer() {
             self.window.on_success(write.load());
         }
+        // The entry is committed, so a majority has it on disk. The answer need not wait for our own fsync.
         cx.notify_immediate(Notice::Applied { id: write.id, response });
     }
 
@@ -188,7 +208,8 @@ impl<S: Application> Replica<S> {
             self.is_unblocked |= self.blocks_own_session(session, number);
         }
         if !self.needs_retry_timer() {
-            // Without the timer, the window's history would not age.
+            // The window ages its history on the retry timer. We are about to cancel that timer, so reset the
+            // window instead of letting it go stale.
             self.window = Window::default();
             cx.cancel_timer(Timer::Retry);
         }

@@ -1,7 +1,9 @@
-//! Local reads, and the catching up of a node after its start.
+//! Local reads, and catching up after a restart.
 //!
-//! The state is in memory only, and the commit index is not stored. So a node that has restarted cannot tell by itself how much
-//! of its log it had applied. The read index of one linearizable read, the [fence](Fence), is at least that much.
+//! The state is in memory only, and the commit index is not stored. So a node that has restarted cannot tell
+//! by itself how much of its log it had applied, and a local read could go back in time. To catch up, it
+//! makes one linearizable read. The index of that read, the [fence](Fence), is at least as high as anything
+//! that the node had applied before.
 
 use super::dispatch::Fence;
 use super::pending::{FENCE, Key, Pending, Task, Wait};
@@ -18,15 +20,17 @@ impl<S: Application> Replica<S> {
         query: S::Query,
         cx: &mut impl Context<Self>,
     ) {
-        // A panic may have left the state half changed.
+        // Don't query a state that is being copied for a snapshot: the read waits instead. After a panic the
+        // state may be half changed, so `admit` fails the read.
         if !self.state().is_copying_snapshot() && !matches!(self.halt, Some(Halt::Panicked(_))) {
+            // The state has only committed entries, so the answer need not wait for an fsync.
             cx.notify_immediate(Notice::Answered { id, answer: self.state().query(query) });
         } else if let Some(key) = self.admit(Pending::new(id, Task::Read(query)), cx) {
             self.pending.set_wait(key, Wait::Applied(Index(0)));
         }
     }
 
-    /// Whether the state has every entry that was committed before this run began.
+    /// Whether we have applied every entry that was committed before this node last started.
     pub(in crate::replicated) fn is_past_fence(&self) -> bool {
         matches!(self.fence, Fence::At(fence) if fence <= self.applier.applied.index)
     }
@@ -43,7 +47,7 @@ impl<S: Application> Replica<S> {
         self.continue_catching_up(cx);
     }
 
-    /// Repeats a read that Raft has refused.
+    /// Retries the read that determines the fence, if Raft has refused the previous one.
     pub(in crate::replicated) fn continue_catching_up(&mut self, cx: &mut impl Context<Self>) {
         if self.is_catching_up && self.halt.is_none() && self.raft().leader().is_some() {
             self.read_fence(cx);

@@ -1,4 +1,5 @@
-//! Requests are admitted, proposed or forwarded to the leader, and repeated until they are answered or time out.
+//! Admits requests, proposes them or forwards them to the leader, and retries them until they are answered or
+//! time out.
 
 use super::pending::{FENCE, Key, Pending, Task, Wait};
 use crate::id::RequestId;
@@ -11,15 +12,18 @@ use crate::replicated::{
 };
 use crate::time::Delay;
 
-/// The sessions beyond `max_sessions` that nodes may open, so that clients cannot block forwarding.
+/// How many sessions beyond `max_sessions` nodes may open for forwarding, so that clients cannot block it by
+/// using up all sessions.
 const SPARE_SESSIONS: u32 = 1024;
 
-/// Separates new sessions from those of this node's earlier runs.
+/// A log index that separates the sessions opened since this node started from those of its earlier
+/// incarnations.
 ///
-/// After a restart, a node applies its old `Open` entries again. If it took such a session, a new command would receive the
-/// response to an old one. So the node first makes a linearizable read. An entry after the read index was not committed
-/// before this run began, so no earlier run has used its session. The same index shows when the node has
-/// [caught up](Request::ReadCaughtUp).
+/// After a restart, a node applies its old `Open` entries again. If it took such a session for a new one, it
+/// would reuse command numbers, and a new command would receive the response to an old one. So the node first
+/// makes a linearizable read, whose index is the fence. An entry after the fence was not committed before the
+/// restart, so no earlier incarnation has used its session. The same index shows when the node has [caught
+/// up](Request::ReadCaughtUp).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) enum Fence {
     Unknown,
@@ -27,7 +31,8 @@ pub(in crate::replicated) enum Fence {
     At(Index),
 }
 
-/// The session in which this node forwards writes that have no number.
+/// The session in which this node forwards writes that their client has not numbered. Forwarded messages may
+/// be duplicated or retried, so they need a number in order to run only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) enum OwnSession {
     None,
@@ -73,6 +78,7 @@ impl<S: Application> Replica<S> {
             Request::ReadCaughtUp { id, query } => (id, Task::ReadCaughtUp(query)),
             Request::CatchUp => return self.catch_up(cx),
             Request::Status { id } => {
+                // The status is only a diagnostic, so it need not wait for an fsync.
                 return cx.notify_immediate(Notice::Status { id, status: self.status() });
             }
         };
@@ -99,6 +105,8 @@ impl<S: Application> Replica<S> {
                 }
             }
             Err(cause) => {
+                // Nothing was sent, so the failure need not wait for an fsync. But a numbered write may have
+                // run through another attempt, so its outcome is unknown.
                 let error = if number.is_some() { Error::Unknown } else { Error::NotApplied };
                 cx.notify_immediate(Notice::Failed { id, error: error(cause) });
             }
@@ -139,16 +147,18 @@ impl<S: Application> Replica<S> {
             }
             return Some(self.pending.insert(request));
         };
+        // A rejection promises nothing about our disk, so it need not wait for an fsync.
         cx.notify_immediate(Notice::Failed { id: request.id, error: request.error(cause) });
         None
     }
 
-    /// Makes the next attempt of a request, if one is possible and safe. Under overload, a write first waits for the window.
+    /// Makes the next attempt of a request, if one is possible and safe. Under overload, a write is queued
+    /// until the congestion window has capacity (see `window.rs`).
     pub(super) fn attempt(&mut self, key: Key, cx: &mut impl Context<Self>) {
         self.attempt_or_queue(key, self.window.is_limiting(), cx);
     }
 
-    /// The window has room for this write.
+    /// Sends a queued write, now that the congestion window has capacity for it.
     pub(in crate::replicated) fn attempt_queued(&mut self, key: Key, cx: &mut impl Context<Self>) {
         self.pending.set_wait(key, Wait::Attempt);
         let must_queue = false;
@@ -204,8 +214,8 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// The number of a write in this node's own session: that of its last attempt, or a new one. `None` while the session
-    /// is being opened, or full.
+    /// The number for forwarding a write in our own session: that of its previous attempt, or else a new one.
+    /// Returns `None` while the session is being opened or is full.
     fn own_number(&mut self, wait: Wait, cx: &mut impl Context<Self>) -> Option<CommandNumber> {
         match (wait, self.own_session) {
             (Wait::Number(session, number), _) => Some(self.with_acknowledgement(session, number)),
@@ -224,7 +234,8 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A session that may soon expire gets no new writes, since their outcomes would be unknown.
+    /// Whether `session` has at least half of its timeout left. We send no new writes in a session that may
+    /// expire soon, because their outcomes would then be unknown.
     fn is_fresh(&self, session: SessionId) -> bool {
         self.applier.state.open.get(&session).is_some_and(|open| open.is_fresh())
     }
@@ -241,8 +252,9 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Writes are late, and a state with a deadline may need a renewal. A follower that opened its session only then would wait
-    /// for the backlog of the log twice.
+    /// Opens a follower's own session in advance, if the state has a deadline such as a lease. This is called
+    /// when writes are slow. A renewal that had to open the session first would wait for the log's backlog
+    /// twice, and might come too late.
     pub(super) fn prepare_for_keep_alive(&mut self, cx: &mut impl Context<Self>) {
         let has_deadline = !self.state().is_copying_snapshot() && self.state().next_deadline().is_some();
         if has_deadline && !self.raft().is_leader() {
@@ -250,7 +262,8 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Acknowledges all numbers below the oldest pending one.
+    /// Builds the `CommandNumber` for `number`, acknowledging everything below our oldest pending write in
+    /// `session`.
     fn with_acknowledgement(&self, session: SessionId, number: u64) -> CommandNumber {
         let acknowledged = match self.pending.first(Wait::Number(session, 0), Wait::Number(session, number)) {
             Some((Wait::Number(_, oldest), _)) => oldest,
@@ -259,7 +272,8 @@ impl<S: Application> Replica<S> {
         CommandNumber { session, number, acknowledged }
     }
 
-    /// Lets the replicas forget the responses that this node has delivered, if no later write has done so.
+    /// Lets the replicas forget the responses that we have already passed to our callers. Usually the next
+    /// write acknowledges them, so this matters once we go idle.
     pub(in crate::replicated) fn acknowledge_own_session(&mut self, cx: &mut impl Context<Self>) {
         let OwnSession::Open { session, next } = self.own_session else { return };
         let CommandNumber { acknowledged, .. } = self.with_acknowledgement(session, next);
@@ -271,21 +285,24 @@ impl<S: Application> Replica<S> {
             .is_some_and(|open| open.bytes > 0 && open.acknowledged < acknowledged)
             && let Some(command) = Encoded::new(&())
         {
-            // A write that acknowledges its own number is never decoded or run, at any level.
+            // This write carries only the acknowledgement. Its number, 0, is itself acknowledged, so no
+            // release will decode or run its command.
             let number = Some(CommandNumber { session, number: 0, acknowledged });
             self.send_to_leader(Operation::Write { command, number }, cx);
         }
     }
 
-    /// Whether `session` is this node's own, and has no room for a further write while `number` is pending.
+    /// Whether `session` is our own, and the pending write `number` is so old that the next number would be
+    /// `max_responses` or more ahead of it.
     pub(in crate::replicated) fn blocks_own_session(&self, session: SessionId, number: u64) -> bool {
         let OwnSession::Open { session: own, next } = self.own_session else { return false };
         let open = self.applier.state.open.get(&own).filter(|_| own == session);
         open.is_some_and(|open| next.saturating_sub(number) >= u64::from(open.limits.max_responses))
     }
 
-    /// Asks the leader for a session. Returns false until the fence is applied: a node that is far behind would repeat
-    /// the request many times before it sees the first session.
+    /// Asks the leader for a session. Until we have applied the fence, it sends nothing and returns false. A
+    /// node that is far behind would otherwise retry many times, opening a session each time, before it sees
+    /// the first one in its log.
     fn request_session(&mut self, spare: u32, cx: &mut impl Context<Self>) -> bool {
         self.read_fence(cx);
         if !self.is_past_fence() {
@@ -306,6 +323,7 @@ impl<S: Application> Replica<S> {
         if self.raft().is_leader() {
             self.propose_repeatable(operation, cx);
         } else if let Some(leader) = self.raft().leader() {
+            // Forwarding promises nothing about our disk, so it need not wait for an fsync.
             cx.send_immediate(leader, Message::Forward(operation));
         }
     }
@@ -319,7 +337,8 @@ impl<S: Application> Replica<S> {
         self.applier.request(raft::Request::Propose { id, commands: Commands::from_buf([operation]) }, cx);
     }
 
-    /// Raft has refused a request, so it is in no log.
+    /// Handles a request that Raft has refused. Membership changes and transfers fail, and other requests
+    /// wait for their next attempt.
     pub(in crate::replicated) fn on_refused(
         &mut self,
         key: Key,
@@ -327,7 +346,8 @@ impl<S: Application> Replica<S> {
         cx: &mut impl Context<Self>,
     ) {
         let is_admin = self.pending.get(key).is_some_and(|request| matches!(request.task, Task::Admin));
-        // The target of a transfer that timed out may still be elected.
+        // A refused request has had no effect, which `Wait::Attempt` records. The exception is a transfer
+        // that timed out: its target may still be elected, so it must fail as `Unknown`.
         if !is_admin || reason != Refusal::TimedOut {
             self.pending.set_wait(key, Wait::Attempt);
         }
@@ -336,13 +356,16 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A batch of reads has no answer yet. A follower repeats it: over a long link, the answer to a new batch would be late as well.
+    /// Handles the timeout of a batch of linearizable reads. A follower retransmits the same batch instead of
+    /// letting Raft refuse it. On a high-latency link a new batch would time out as well, whereas this way a
+    /// late answer still counts.
     pub(in crate::replicated) fn on_read_timeout(&mut self, cx: &mut impl Context<Self>) {
         let is_awaited = |key| key == FENCE || self.pending.get(key).is_some();
         let Some((leader, copy, timeout)) = self.applier.raft.repeat_reads(is_awaited) else {
             return self.applier.step(Input::Timer(raft::Timer::Read), cx);
         };
-        // Immediate, like the first copy: the id of the batch is durable.
+        // Like the original message, the copy need not wait for an fsync, because the incarnation in its
+        // batch id is already durable.
         cx.send_immediate(leader, Message::Raft(copy));
         cx.set_timer(Timer::Raft(raft::Timer::Read), timeout);
     }
@@ -357,16 +380,18 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Repeats what the last leader may have lost.
+    /// Retries the requests that the previous leader may have lost.
     pub(in crate::replicated) fn on_leader_changed(&mut self, cx: &mut impl Context<Self>) {
         self.give_up_opening();
-        // Refusals of Raft may follow in this step.
+        // Raft may refuse the reads and proposals of the old term later in this step. Setting this flag
+        // retries those too, once the refusals are processed.
         self.is_unblocked = true;
         if self.window.has_abandoned() {
             self.send_probe(cx);
         }
         for key in self.pending.keys() {
-            // A follower that finds its leader again has no sign that a write was lost.
+            // Don't resend a write from the current term. We have merely found the same leader again, so
+            // nothing suggests that the write was lost.
             let is_with_leader = self.pending.get(key).is_some_and(|request| {
                 request.is_under_way() && request.departure.term == self.raft().term()
             });
@@ -385,12 +410,14 @@ impl<S: Application> Replica<S> {
         let mut needs_probe = false;
         for key in self.pending.keys() {
             let Some(request) = self.pending.get_mut(key) else { continue };
-            // The first expiry may come right after the request.
+            // Use the age before this expiry, because the timer is shared and may have fired right after the
+            // request arrived.
             let waited = self.config.retry_interval.saturating_mul(request.age);
             request.age = request.age.saturating_add(1);
             if waited >= self.config.request_timeout {
                 let cause = match request.task {
-                    // The version and the level of an old state say nothing about the cluster.
+                    // If we are not caught up, our version and level may be outdated, so don't blame them for
+                    // the timeout.
                     _ if !is_current => Cause::TimedOut,
                     Task::Write { version, .. } if version > active => Cause::NeedsVersion(version),
                     Task::Write { .. } if needs_level => Cause::NeedsLevel(1),
@@ -401,13 +428,13 @@ impl<S: Application> Replica<S> {
                 continue;
             }
             match request.wait() {
-                // The place of a write in the queue depends on its age.
+                // Requeue a waiting write as well, because its rank in the window's queue depends on its age.
                 Wait::Attempt | Wait::Window(_) => {
                     self.pending.set_wait(key, Wait::Attempt);
                     self.attempt(key, cx);
                 }
                 Wait::Number(..) => needs_probe |= request.age > 1,
-                // Exponential backoff: each repetition may open a further session.
+                // Back off exponentially, because each retry may open another session.
                 Wait::Session if request.age > 1 && request.age.is_power_of_two() => self.attempt(key, cx),
                 _ => {}
             }
@@ -422,12 +449,14 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// Requests and the window measure their time by this timer.
+    /// Whether `Timer::Retry` must run. Pending requests and the congestion window both measure time by its
+    /// expiries.
     pub(super) fn needs_retry_timer(&self) -> bool {
         self.pending.len() > 0 || self.window.is_limiting()
     }
 
-    /// Whether the state has all that this node knows to be committed, including an entry of its leader.
+    /// Whether we have a leader, and have applied all entries that we know to be committed, including one of
+    /// the current term.
     fn is_caught_up(&self) -> bool {
         let (raft, applied) = (self.raft(), self.applier.applied);
         raft.leader().is_some()
@@ -436,7 +465,8 @@ impl<S: Application> Replica<S> {
             && raft.received_chunks().is_none()
     }
 
-    /// Lets the next write ask for a session again.
+    /// Stops waiting for our own session to open, since the request may have been lost. The next write asks
+    /// again.
     fn give_up_opening(&mut self) {
         if self.own_session == OwnSession::Opening {
             self.own_session = OwnSession::None;

@@ -27,14 +27,16 @@ pub(in crate::replicated) struct Pending<Q> {
     wait: Wait,
     /// The number of times that the retry timer has expired.
     pub(in crate::replicated) age: u32,
-    /// How many of these expiries a write has spent waiting for the cluster, as the [window](super::window) counts them.
+    /// How many of these expiries count as delay for the congestion [window](super::window). Time without a
+    /// leader, or spent waiting for an upgrade, does not count.
     pub(super) delay: u32,
     pub(super) departure: Departure,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) enum Task<Q> {
-    /// `number` is that of the client; `version` is the least one for the command; `term` is its only leadership.
+    /// `number` is the client's command number. `version` is the lowest version of the state machine that can
+    /// apply the command. If `term` is set, the command may be appended only while we lead in that term.
     Write {
         command: Encoded,
         number: Option<CommandNumber>,
@@ -47,32 +49,34 @@ pub(in crate::replicated) enum Task<Q> {
     ReadCaughtUp(Q),
     Open,
     Page,
-    /// A change of the members or of the leader. It is never repeated.
+    /// A membership change or a leadership transfer. It is never retried.
     Admin,
 }
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::replicated) enum Wait {
-    /// Its next attempt. It is in no log and in no message.
+    /// The request waits for its next attempt. It has not been proposed or sent, or Raft has refused it.
     Attempt,
-    /// The answer of Raft.
+    /// The request waits for Raft to accept or refuse it. Requests that only a timeout or another module can
+    /// end are parked here too.
     Raft,
-    /// The entry at this index. The request's only entry is there, with this term.
+    /// The request was appended at this index and term, and waits until that index is applied.
     Entry(Index, Term),
-    /// Any entry with this session and number.
+    /// The write waits until any entry with this session and number is applied.
     Number(SessionId, u64),
-    /// Any new session for this node.
+    /// The request waits until the log opens a session for this node.
     Session,
-    /// The application of all entries up to this read index.
+    /// The read waits until all entries up to this read index are applied.
     Applied(Index),
-    /// This page of the archive, from the disk.
+    /// The request waits until this page of the archive is loaded from disk.
     Page(u64),
-    /// Room in the [window](super::window). Lower ranks go first. The write is in no log and in no message.
+    /// The write has not been sent, and waits for capacity in the congestion [window](super::window). Lower
+    /// ranks go first.
     Window(u32),
 }
 
-/// An amount of writes.
+/// A number of writes, and their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Load {
     pub(super) writes: usize,
@@ -133,10 +137,12 @@ impl<Q> Pending<Q> {
         matches!(self.task, Task::Write { .. }) && !self.wait.is_unsent()
     }
 
-    /// The error if this request ends now.
+    /// The error to report if this request fails now: `NotApplied` only if it certainly cannot change the
+    /// state.
     pub(in crate::replicated) const fn error(&self, cause: Cause) -> Error {
         match (&self.task, self.wait) {
-            // The client may have made other attempts.
+            // Even if we never sent this attempt, the client may have sent the same number through another
+            // node.
             (Task::Write { number: Some(_), .. }, _) => Error::Unknown(cause),
             (Task::Read(_) | Task::ReadCaughtUp(_) | Task::Open | Task::Page, _)
             | (_, Wait::Attempt | Wait::Window(_)) => Error::NotApplied(cause),
@@ -149,7 +155,7 @@ impl<Q> Pending<Q> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Table<Q> {
     requests: BTreeMap<Key, Pending<Q>>,
-    /// The requests that wait for the log, or for the window.
+    /// An index of `requests` by what they wait for. It omits `Wait::Attempt` and `Wait::Raft`.
     waits: BTreeSet<(Wait, Key)>,
     last_key: Key,
     bytes: usize,
@@ -218,7 +224,7 @@ impl<Q> Table<Q> {
         self.change_wait(key, wait);
     }
 
-    /// Records an attempt of a write.
+    /// Like `set_wait`, and records when the write was sent, for loss detection (see `probe.rs`).
     pub(super) fn set_sent(&mut self, key: Key, wait: Wait, departure: Departure) {
         if let Some(write) = self.change_wait(key, wait) {
             write.departure = departure;

@@ -1,14 +1,16 @@
-//! Loss detection: a write is repeated only when the log shows that it was lost, or in a new term.
+//! Loss detection: a write is retransmitted only when the log shows that it was lost, or in a new term.
 //!
-//! A timeout cannot tell a lost write from a slow one. Copies of slow writes make the log slower still, until it carries little else.
-//! So a node that waits for a write repeats a *probe* instead: a numbered entry of a few bytes, which takes the same way to the
-//! leader. Suppose that a node sends a write, and then probe 7. If it applies probe 7 and still waits, the write was lost or refused.
+//! A timeout cannot tell a lost write from a slow one, and duplicates of slow writes make the log slower
+//! still, until it carries little else. So a node that waits for a write periodically sends a *probe*
+//! instead: a numbered entry of a few bytes, which takes the same path to the leader. Suppose that we send a
+//! write, and then probe 7. If we apply probe 7 while the write is still pending, the write was lost or
+//! refused.
 //!
-//! Safety does not depend on this rule, because a session runs each number once. A probe that overtakes a write, or one from an
-//! earlier run of the node, only causes a needless copy.
+//! Safety does not depend on this rule, because a session runs each number once. A probe that overtakes a
+//! write, or one from before a restart, only causes a needless duplicate.
 //!
-//! A probe is an empty write in session 0. No session has that id, so every release appends it, and none decodes or runs it. Only its
-//! sender interprets it.
+//! A probe is an empty write in session 0, with the sender's node id in `acknowledged`. No session has that
+//! id, so every release appends it, and none decodes or runs it. Only its sender interprets it.
 
 use alloc::vec::Vec;
 
@@ -20,11 +22,11 @@ use crate::replicated::{CommandNumber, Encoded, Operation, Replica, SessionId};
 
 const NO_SESSION: SessionId = SessionId(0);
 
-/// Counts the probes of one run of a node. The first one has the number 1.
+/// The sequence number of a probe. It starts at 1 after each restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::replicated) struct ProbeNumber(u64);
 
-/// When the latest attempt of a write was made.
+/// When a write was last sent, relative to terms and probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Departure {
     pub(super) term: Term,
@@ -39,7 +41,8 @@ impl<S: Application> Replica<S> {
     }
 
     pub(super) fn send_probe(&mut self, cx: &mut impl Context<Self>) {
-        // Behind a hung database, probes would lengthen the log without end.
+        // Don't probe while applying is far behind. If the database hangs, probes would lengthen the log
+        // without end.
         if self.raft().leader().is_none() || self.is_overloaded() {
             return;
         }
@@ -51,13 +54,13 @@ impl<S: Application> Replica<S> {
         self.prepare_for_keep_alive(cx);
     }
 
-    /// The probe in the entry with this number, if this node may have sent it in this run.
+    /// If `number` marks a probe that we may have sent since we started, returns its sequence number.
     pub(super) fn own_probe(&self, number: CommandNumber) -> Option<ProbeNumber> {
         let is_own = number.session == NO_SESSION && number.acknowledged == self.raft().id().0;
         Some(ProbeNumber(number.number)).filter(|probe| is_own && *probe <= self.last_probe)
     }
 
-    /// Repeats the writes that `probe` has overtaken, oldest first.
+    /// Retransmits the writes that were sent before `probe` but are still pending, oldest first.
     pub(super) fn on_probe_applied(&mut self, probe: ProbeNumber, cx: &mut impl Context<Self>) {
         self.window.on_probe_applied(probe);
         let lost: Vec<_> = self

@@ -1,4 +1,5 @@
-//! The result that a waiting caller gets: from a notice, or without one if its node refuses the request or stops.
+//! Maps the outcome of a request to its caller's result, including the cases in which the replica never
+//! answers because the request did not reach it or the node stopped.
 
 use crate::replicated::{Cause, Error, Notice};
 
@@ -35,7 +36,7 @@ impl Asked {
     #[must_use]
     pub const fn refused(self, cause: Cause) -> Error {
         match self {
-            // Another attempt may have run.
+            // This attempt did not run, but another one with the same number may have.
             Self::Attempt => Error::Unknown(cause),
             _ => Error::NotApplied(cause),
         }
@@ -63,7 +64,8 @@ impl Asked {
             | (Self::Members | Self::Transfer, Notice::Done { .. })
             | (Self::Status, Notice::Status { .. }) => Ok(()),
             (_, Notice::Failed { error, .. }) => Err(*error),
-            // Only a faulty peer causes this: it sent another entry with the index and term of the request.
+            // The notice is of the wrong kind. That happens only if a faulty peer has sent a different entry
+            // with the same index and term as ours.
             _ => Err(Error::Unknown(Cause::Replaced)),
         }
     }

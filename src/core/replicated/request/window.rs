@@ -1,21 +1,28 @@
-//! Congestion control and load shedding: once writes are slow, a node has no more under way than it has just finished.
+//! Congestion control and load shedding: once writes are slow, a node limits its writes in flight to the
+//! number that have recently succeeded.
 //!
-//! A write that has entered the log costs its full work, even after its caller has given up. Without a limit, an overloaded cluster
-//! soon works only on such writes. A node cannot see the bottleneck, which may be any link, disk or state machine. But it sees its own
-//! successes. If 100 writes have succeeded in the last 2 s, then 100 writes under way take about 2 s (Little's law). That is its *window*.
-//! Further writes wait in a queue at the node, where they cost nothing.
+//! A write that has entered the log costs its full work, even after its caller has given up. Without a limit,
+//! an overloaded cluster soon works only on such writes. A node cannot see the bottleneck, which may be any
+//! link, disk or state machine, but it sees its own successes. If 100 writes have succeeded in the last 2 s,
+//! then 100 writes in flight take about 2 s (Little's law). That limit is the node's *window*. Further writes
+//! wait in a queue at the node, where they cost nothing.
 //!
-//! | rule | share of `request_timeout` | reason |
-//! |---|---|---|
-//! | the window applies while a write has taken | a third | an idle node has finished nothing, so a window would slow down each healthy batch |
-//! | after a timeout, it applies for | the whole | callers repeat the writes that have timed out |
-//! | it has the successes of the last | two fifths | a disk may take twice that time, since a write first waits for the batch before it |
-//! | the queue retains the order for | a fifth | in strict order, each write would begin just before its deadline |
+//! The thresholds are fractions of `request_timeout`:
 //!
-//! The window also applies while writes that have timed out may still be in the log. Otherwise each batch after a pause would enter
-//! whole, and the backlog would grow. An idle node remembers those writes without a timer.
+//! - The window applies only while some write has waited for a third of it. An idle node has no recent
+//!   successes, so a permanent window would throttle every healthy burst.
+//! - After a write has timed out, the window applies for a whole further timeout, because callers will retry.
+//! - The window counts the successes of the last two fifths. A write may take twice that time at a disk,
+//!   since it first waits for the batch before it.
+//! - The queue is first in, first out only for writes younger than a fifth. Older ones go last, because in
+//!   strict order every write would be sent just before its deadline.
 //!
-//! All times are counted in expiries of [`Timer::Retry`](crate::replicated::Timer::Retry), so a clock that jumps changes nothing.
+//! A write that has timed out but may still be in the log is *abandoned*. The window also applies while there
+//! are abandoned writes. Otherwise each burst after a pause would be admitted whole, and the backlog would
+//! grow. An idle node remembers them without running a timer.
+//!
+//! All times are counted in expiries of [`Timer::Retry`](crate::replicated::Timer::Retry), so a clock that
+//! jumps changes nothing.
 
 use alloc::collections::VecDeque;
 use core::mem::take;
@@ -26,12 +33,13 @@ use super::probe::ProbeNumber;
 use crate::replicated::application::Application;
 use crate::replicated::{Cause, Config, Replica};
 
-/// A window exceeds the successes by this much, so that an empty one can grow, and the shares of the nodes become equal.
+/// Added to the recent successes to get the window. It lets an empty window grow, and over time evens out the
+/// shares of the nodes.
 const HEADROOM: Load = Load { writes: 16, bytes: 16 << 10 };
-/// Bounds the memory of a window whose timeout is very many retry intervals.
+/// Caps the length of `history`, in case `request_timeout` is a very large multiple of `retry_interval`.
 const MAX_HISTORY_INTERVALS: u32 = 4096;
 
-/// The limit on the writes that one node has under way.
+/// The limit on the writes that one node has in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replicated) struct Window {
     /// For how many further retry intervals the limit applies.
@@ -40,9 +48,11 @@ pub(in crate::replicated) struct Window {
     latest: Load,
     /// The successes of each interval before it, oldest first.
     history: VecDeque<Load>,
-    /// The greatest sum of `history` since a write was last slow. A pause of the callers says nothing about the capacity.
+    /// The throughput that the cluster has shown: the greatest sum of `history` since a write was last slow.
+    /// We keep the maximum, because fewer successes while callers pause do not mean less capacity.
     proven: Load,
-    /// The writes that have timed out, but may still be under way, and the last probe before the latest one.
+    /// The writes that have timed out but may still be in flight, and the last probe that was sent before the
+    /// latest of them.
     abandoned: Option<(Load, ProbeNumber)>,
 }
 
@@ -51,17 +61,20 @@ impl Window {
         self.intervals_left > 0
     }
 
-    /// Whether writes that have timed out may still be under way. Only a probe shows when the log has passed them.
+    /// Whether writes that have timed out may still be in flight. Only a later probe (see `probe.rs`) shows
+    /// when the log has passed them.
     pub(super) const fn has_abandoned(&self) -> bool {
         self.abandoned.is_some()
     }
 
-    /// The retry timer stops, so the successes can no longer be dated.
+    /// Called when the retry timer stops. Without it we cannot tell how old the successes are, so we forget
+    /// everything but the abandoned writes.
     pub(super) fn suspend(&mut self) {
         *self = Self { abandoned: self.abandoned, ..Self::default() };
     }
 
-    /// A request starts the retry timer.
+    /// Called when a request restarts the retry timer. If abandoned writes remain, the limit applies from the
+    /// start.
     pub(super) fn resume(&mut self) {
         self.intervals_left = self.has_abandoned().into();
     }
@@ -70,7 +83,8 @@ impl Window {
         self.latest = self.latest.plus(write);
     }
 
-    /// A timeout ends the wait of the caller, but not the work. So the write retains its place.
+    /// Called when `request` times out. Its caller stops waiting, but the cluster still has to do the work,
+    /// so a write that was sent keeps counting against the window.
     pub(super) fn on_timeout<Q>(&mut self, request: &Pending<Q>, config: &Config) {
         let is_queued = matches!(request.wait(), Wait::Window(_));
         if !self.is_limiting() || !(is_queued || request.is_under_way()) {
@@ -84,13 +98,15 @@ impl Window {
         }
     }
 
-    /// The log has passed all writes before `probe`.
+    /// Forgets the abandoned writes if they were all sent before `probe`, because they have then been applied
+    /// or lost.
     pub(super) fn on_probe_applied(&mut self, probe: ProbeNumber) {
         self.abandoned.take_if(|(_, after)| *after < probe);
     }
 
     fn has_room(&self, under_way: Load, config: &Config) -> bool {
-        // A headroom as large as the table of requests would limit nothing.
+        // Cap the headroom at half of `max_pending_requests`. Otherwise, with a small limit, every pending
+        // write would fit into it.
         let writes = HEADROOM.writes.min(config.max_pending_requests.div_ceil(2));
         let limit = Load { writes, ..HEADROOM }.plus(self.proven).plus(self.latest);
         let used = self.abandoned.map_or(under_way, |(load, _)| under_way.plus(load));
@@ -117,12 +133,13 @@ impl Window {
 }
 
 impl<S: Application> Replica<S> {
-    /// The place in the queue for a write of this age. The young writes go first, in their order. The others follow, the oldest last.
+    /// The queue rank for a write of this age. Young writes all have rank 0, and go first in order of
+    /// arrival. Among the others, the oldest goes last.
     pub(super) fn place_in_queue(&self, age: u32) -> Wait {
         Wait::Window(age.saturating_sub(intervals(self.config.request_timeout / 5, &self.config)))
     }
 
-    /// The write of the queue that may begin now.
+    /// The next queued write, if the window has capacity for it.
     pub(in crate::replicated) fn next_in_window(&self) -> Option<Key> {
         let has_room =
             self.window.is_limiting() && self.window.has_room(self.pending.under_way(), &self.config);
@@ -133,7 +150,8 @@ impl<S: Application> Replica<S> {
         self.pending.first(Wait::Window(0), Wait::Window(u32::MAX)).map(|(_, key)| key)
     }
 
-    /// The result of an unsent write, if this node's copy of its session has one. Such a write would waste a place in the window.
+    /// The result of an unsent write, if our copy of its session already determines it: the write has run
+    /// before, or the session is full. Sending it would waste a slot in the window.
     pub(super) fn result_in_session(&self, key: Key) -> Option<Result<S::Response, Cause>> {
         let write = self.pending.get(key).filter(|write| write.wait().is_unsent())?;
         let Task::Write { number: Some(attempt), .. } = write.task else { return None };
@@ -147,7 +165,8 @@ impl<S: Application> Replica<S> {
         }
     }
 
-    /// A retry interval has ended. Waiting for an election or an upgrade is no sign of overload, so that time does not count.
+    /// Updates the window at the end of a retry interval. Waiting for an election or an upgrade is no sign of
+    /// overload, so that time does not count as delay.
     pub(super) fn advance_window(&mut self) {
         let has_requests = self.pending.len() > 0;
         if self.raft().leader().is_none() && has_requests {
@@ -157,7 +176,8 @@ impl<S: Application> Replica<S> {
         for key in self.pending.keys() {
             let is_sendable = self.pending.get(key).is_some_and(|request| self.is_sendable(request));
             if is_sendable && let Some(write) = self.pending.get_mut(key) {
-                // The first expiry may come right after the request.
+                // Use the delay before this expiry, because the timer may have fired right after the write
+                // arrived.
                 longest = longest.max(write.delay);
                 write.delay = write.delay.saturating_add(1);
             }
