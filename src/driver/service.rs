@@ -199,13 +199,15 @@ impl<S: Served> Service<S> {
         self.node().close_session(session);
     }
 
-    /// As [`write`](Self::write), also during a clean stop: for work that has a ticket of its own.
+    /// Like [`write`](Self::write), but is not rejected during a clean stop. For work that was accepted
+    /// earlier, and holds its own `Ticket` to delay the stop.
     #[cfg(feature = "events")]
     pub(super) fn write_accepted(&self, command: S::Command) -> Reply<S::Response> {
         self.node().write_accepted(<S as Application>::prepare(command)).typed()
     }
 
-    /// As [`read_local`](Self::read_local), also during a clean stop: for work that has a ticket of its own.
+    /// Like [`read_local`](Self::read_local), but is not rejected during a clean stop. For work that was
+    /// accepted earlier, and holds its own `Ticket` to delay the stop.
     #[cfg(feature = "events")]
     pub(super) fn read_accepted(&self, query: S::Query) -> Reply<S::Answer> {
         self.exchange(query, Node::read_accepted)

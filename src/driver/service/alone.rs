@@ -13,7 +13,8 @@ use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 
 const ME: NodeId = NodeId(1);
-/// The upper half of each cluster id that this file has drawn. It starts no other store, since that node may have peers.
+/// The upper 32 bits of every cluster id that `open` generates. `open` starts only stores with this mark,
+/// because any other store was created by a `Setup`, and its node may have peers.
 const DRAWN: u64 = 0x6576;
 
 impl Setup {
@@ -24,7 +25,7 @@ impl Setup {
     #[must_use]
     pub fn single(cluster: ClusterId) -> Self {
         let mut setup = Self::new(cluster, ME, [(ME, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))]);
-        // These options have no address to listen on.
+        // Replace the options by ones without our placeholder address, so that the node binds no socket.
         setup.options = Options::new(setup.options.identity);
         setup
     }
@@ -51,8 +52,11 @@ fn open<S: Served>(directory: &Path) -> Result<Service<S>, StartError> {
         Err(refusal @ StartError::Store(StoreError::Exists { .. })) => refusal,
         Err(error) => return Err(error),
     };
+    // The directory is not empty. We don't know the cluster id of its store, so we try to start it with our
+    // new id, and read the real one from the `Foreign` error.
     let found = match new.start(directory) {
-        // The directory has only other files, and the refusal names one.
+        // The directory has no store, but other files. Return the error of `create`, because it names one of
+        // them.
         Err(StartError::Store(StoreError::Missing { .. })) => return Err(refusal),
         Err(StartError::Store(StoreError::Foreign { found })) => found,
         other => return other,
@@ -69,7 +73,7 @@ fn open<S: Served>(directory: &Path) -> Result<Service<S>, StartError> {
     Ok(service)
 }
 
-/// Prepares `directory` for [`open`].
+/// Restores `backup` into `directory`, with a cluster id that [`open`] accepts.
 #[cfg(any(feature = "coordination", feature = "events"))]
 pub(in crate::driver) fn restore<S: Served>(
     backup: &Path,

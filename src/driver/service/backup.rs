@@ -1,4 +1,5 @@
-//! Backups in files. The [core](crate::replicated::backup) decides their bytes; this module waits for the node, and moves them.
+//! Writes and verifies backup files. The [core](crate::replicated::backup) produces their bytes, and this
+//! module does the I/O and the waiting.
 
 mod error;
 mod plan;
@@ -28,15 +29,15 @@ use crate::time::Time;
 pub use error::BackupError;
 pub use restore::Salvaged;
 
-/// The bytes of one read of a backup.
+/// The size of the buffer for reading a backup.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
-/// The reads of pages that a backup has pending.
+/// How many archive pages a backup reads ahead.
 const WINDOW: u64 = 16;
-/// A busy node refuses reads, so a backup repeats them.
+/// The retries of a page read, which a busy node may reject.
 const PAGE_RETRIES: RetryTiming =
     RetryTiming::new(Duration::from_secs(5)).with_pauses(Duration::from_millis(2), Duration::from_millis(10));
 
-/// The state of a replica at one entry.
+/// A backup writer that holds the state of a replica as of one entry, or the reason why there is none.
 pub(super) type Capture = Result<BackupWriter<Erased>, BackupFault>;
 pub(super) type Reporter<'a> = &'a mut dyn FnMut(Stage, Progress);
 
@@ -119,7 +120,8 @@ impl Node {
         if let Some(workers) = self.state.workers.get() {
             return self.back_up_database(workers, output, progress);
         }
-        // A linearizable read comes first, so a node that lags or is cut off writes no old state.
+        // A read without a query asks the event loop to capture the state. The read is linearizable, so a
+        // node that lags or is partitioned cannot back up an old state.
         let capture = self.submit(Asked::Read, None, |id| Request::Read { id, query: None });
         let mut writer = capture.typed::<Capture>().wait().map_err(BackupError::Request)??;
         let mut window = VecDeque::new();
@@ -143,7 +145,7 @@ impl Node {
         }
     }
 
-    /// Waits for the read that was `begun`, and repeats it while the node is busy.
+    /// Waits for the read of `page` that has already `begun`, or starts one. Retries while the node is busy.
     fn wait_for_page(&self, page: u64, begun: Option<Reply<Run<u8>>>) -> Result<Run<u8>, BackupError> {
         let began = Moment::now();
         let mut result = begun.unwrap_or_else(|| self.read_page(page)).wait();
@@ -182,12 +184,12 @@ impl BackupInfo {
     }
 }
 
-/// No bytes at the end of the input.
+/// Reads the next bytes of `input` into `buffer`. Returns an empty slice at the end of the input.
 pub(super) fn read_some<'a>(input: &mut dyn Read, buffer: &'a mut [u8]) -> Result<&'a [u8], BackupError> {
     loop {
         match input.read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // A decompressor reports a cut in this way.
+            // If `input` is a decompressor, this is how it reports a truncated file.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(BackupError::Truncated),
             read => return Ok(&buffer[..read?]),
         }

@@ -34,7 +34,8 @@ use crate::time::{Delay, Time};
 
 /// The most events that wait for the application.
 const EVENTS_MAX: usize = 1024;
-/// The most changes of the members that wait for a reply. The replica refuses all but one of them.
+/// The most membership changes and leadership transfers that may wait for a reply. A few are enough, because
+/// the replica carries out only one at a time.
 const CHANGES_MAX: usize = 16;
 
 /// One node's view of its cluster, for operators: members, health and events. Clones refer to the same node.
@@ -168,7 +169,7 @@ impl State {
     }
 }
 
-/// The side of a [`Cluster`] inside the event loop. Drop it when the node stops.
+/// The event loop's side of a [`Cluster`], which publishes health and events. Drop it when the node stops.
 pub(in crate::driver) struct ClusterMonitor(Arc<State>);
 
 impl ClusterMonitor {
@@ -222,7 +223,8 @@ impl ClusterMonitor {
             Notice::LongMessagesLost { peer } => raft::Notice::LongMessagesLost { peer },
             Notice::SnapshotFailed => return self.report(Event::SnapshotFailed),
             Notice::RecoveryFailed(ref cause) => {
-                // If damage is the cause, the error of the store is more useful: it names the file.
+                // If corruption has caused the failure, report the store's error instead, because it names
+                // the file.
                 let disk = &node.disk;
                 let damage = disk.error_in(None, &raft::CHUNKS).or_else(|| disk.error_in(None, &[raft::LOG]));
                 let halted = || NodeError::Halted(Arc::new(cause.clone()));
@@ -289,9 +291,9 @@ impl Unattached {
     }
 }
 
-/// A machine around a replica.
+/// A machine that contains an `OnRaft` replica, which `Watched` can then observe.
 pub(in crate::driver) trait Clustered: Driven {
-    /// The machine on the group.
+    /// The machine that Raft replicates.
     type Inner: Replicated;
 
     fn replica(&self) -> &OnRaft<Self::Inner>;
@@ -399,7 +401,8 @@ impl<N: Clustered> Machine for Watched<N> {
             Input::Request(request) => Input::Request(request),
             Input::Loaded { log, from, entries } => Input::Loaded { log, from, entries },
         };
-        // Requests are the most frequent input, and messages or timers follow them soon.
+        // Don't publish the health after a request. Requests are the most frequent input, and a message or
+        // timer that does publish it follows soon.
         let is_request = matches!(input, Input::Request(_));
         let inner = InnerContext::new(cx, |effect: EffectOf<N>, cx| cx.emit(Self::lift(effect)));
         self.machine.step(input, &mut inner.with_encoding(identity));

@@ -147,7 +147,12 @@ impl<D: DiskStateMachine> DiskService<D> {
         PreparedCommand::new(command, D::ENCODING, D::version_of(command), D::may_grow(command))
     }
 
-    /// The replica returns a query that it does not know. So the reply finds the workers, and the database that is current by then.
+    /// Submits a read that only waits until the database is recent enough, and turns its reply into a
+    /// `ReadGuard`.
+    ///
+    /// The replica hands back unchanged a query whose type it does not know, so we pass the `Workers` as the
+    /// query. The guard is made from them only when the caller takes the reply, so it refers to the database
+    /// that is current by then.
     fn guard_after(&self, read: fn(&Node, AnyValue) -> Untyped) -> Reply<ReadGuard<D::Reader>> {
         read(self.service.node(), Box::new(Arc::clone(&self.workers))).converted(|value: Value| {
             let current = value.downcast::<Arc<Workers>>()?.current();

@@ -1,6 +1,7 @@
 //! Type erasure: the node runs every state machine as an [`Erased`], so it is compiled once, in this library.
 //!
-//! A program compiles only the two `impl`s for its own types below: the calls of its state machine, and its serde code.
+//! A user's program compiles only the two generic `impl`s below for its own types: the calls of its state
+//! machine, and its serde code.
 
 use core::any::Any;
 use core::time::Duration;
@@ -19,7 +20,8 @@ use crate::wire::{EncodeError, Encoding};
 pub(super) type AnyValue = Box<dyn Any + Send>;
 type Parts = Box<dyn PartSource + Send>;
 
-/// A read. Its answer takes the place of its query, so it needs one allocation.
+/// Carries a query to the event loop, and its answer back. Both use the same box, so a read needs only one
+/// allocation.
 pub(super) struct Exchange<S: Served> {
     pub(super) query: Option<S::Query>,
     pub(super) answer: Option<S::Answer>,
@@ -64,7 +66,8 @@ impl<S: Served> AnyState for S {
     }
 }
 
-/// A response of any type. It stays a value: its caller receives it even if it cannot be encoded.
+/// A response of any type. We box it instead of encoding it, so that its caller receives it even if it cannot
+/// be encoded.
 pub(super) struct Response(Box<dyn AnyResponse>);
 
 trait AnyResponse: Retainable + Any + Send {
@@ -108,18 +111,20 @@ pub(super) enum Answer {
     /// The [`Exchange`].
     Given(AnyValue),
     Panicked,
-    /// The read had no query: it precedes a backup.
+    /// The read had no query. It only makes sure that the state is current before a backup.
     Barrier,
 }
 
-/// The application's state machine. A query that panics has no answer, and another thread copies snapshots.
+/// Wraps the application's state machine. It catches panics in queries, and takes snapshots on another thread
+/// so that the event loop keeps running.
 pub(super) struct Erased {
     /// Shared only with the thread that copies a snapshot.
     state: Arc<Mutex<Box<dyn AnyState>>>,
-    /// A copy, because that thread holds the lock.
+    /// Cached here, because the snapshot thread may hold the lock of `state` when we need them.
     constants: Constants,
     runtime: Runtime,
-    /// The entry inside `apply` or `advance`. It stays after a panic.
+    /// The index of the entry for which `apply` or `advance` is running. After a panic it stays set, which
+    /// tells `Hosted` the entry to blame.
     pub(super) applying: Option<Index>,
 }
 
@@ -164,7 +169,8 @@ impl Application for Erased {
             let locked = lock(&state);
             progress.change(|copying| copying.has_lock = true);
             let parts = catch_unwind(AssertUnwindSafe(|| locked.snapshot()));
-            // The state is released first: nothing of the application may outlive the wait for the parts.
+            // Release the state before we publish the parts. The node may finish stopping as soon as it has
+            // them, and this thread must hold nothing of the application by then.
             drop(locked);
             drop(state);
             progress.change(|copying| copying.parts = Some(parts));
@@ -172,7 +178,8 @@ impl Application for Erased {
         if spawned.is_err() {
             return Copied { copying: None, parts: Some(lock(&self.state).snapshot()) };
         }
-        // Once the thread holds the lock, no later command can enter the snapshot.
+        // Wait until the thread holds the lock. Otherwise a later command could be applied first, and end up
+        // in the snapshot.
         block_on(copying.until(|copying| copying.has_lock.then_some(())));
         Copied { copying: Some(copying), parts: None }
     }
@@ -244,12 +251,12 @@ pub(super) struct Copied {
 #[derive(Default)]
 struct Copying {
     has_lock: bool,
-    /// The error is a panic.
+    /// The result of `snapshot`, or the payload of its panic.
     parts: Option<Result<Parts, AnyValue>>,
 }
 
 impl Copied {
-    /// Waits for the thread, once.
+    /// Waits for the thread, and returns its result. Later calls return `None`.
     fn join(&mut self) -> Option<Result<Parts, AnyValue>> {
         self.copying.take().map(|copying| block_on(copying.until(|copying| copying.parts.take())))
     }
@@ -264,7 +271,7 @@ impl PartSource for Copied {
     }
 }
 
-/// No code of the application runs after its node has stopped.
+/// Waits for the snapshot thread, so that no application code runs after its node has stopped.
 impl Drop for Copied {
     fn drop(&mut self) {
         drop(self.join());

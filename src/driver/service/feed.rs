@@ -101,11 +101,12 @@ impl fmt::Debug for Leadership {
     }
 }
 
-/// Each step publishes the values. The router wakes the waiters once in a burst.
+/// The applied index and the leadership of a node, and the tasks that wait for them to change. Each step
+/// publishes the values, but waiters are woken only once after each burst of inputs.
 #[derive(Default)]
 pub(super) struct Feed {
     applied: AtomicU64,
-    /// The term of the leadership, or 0.
+    /// The term in which this node leads, or 0 if it does not.
     term: AtomicU64,
     /// Whether a value has changed since the waiters were checked.
     is_changed: AtomicBool,
@@ -117,7 +118,7 @@ struct Waiting {
     applied: BTreeMap<Index, Vec<Promise>>,
     begun: Vec<Promise>,
     ended: Vec<(Term, Promise)>,
-    /// The new waiters until the next search for dropped replies.
+    /// How many more waiters may be added before `sweep` looks for dropped replies again.
     until_sweep: usize,
     is_closed: bool,
 }
@@ -150,7 +151,10 @@ impl Feed {
         (term.0 > 0).then(|| Value::new(Leadership { term, feed: Arc::clone(self) }))
     }
 
-    /// `check` runs under the lock. So it sees a change, or the next [`collect`](Self::collect) sees the waiter.
+    /// Returns a ready reply if `check` yields a value, and otherwise registers a waiter with `enlist`.
+    ///
+    /// `check` runs under the lock, so no wake-up is lost: either it sees a change, or the next
+    /// [`collect`](Self::collect) sees the waiter.
     fn wait(
         &self,
         check: impl FnOnce() -> Option<Value>,
@@ -194,7 +198,7 @@ impl Feed {
         }
     }
 
-    /// The node has stopped. The next [`collect`](Self::collect) ends all replies.
+    /// Marks the node as stopped. The next [`collect`](Self::collect) completes all waiting replies.
     pub(super) fn close(&self) {
         self.term.store(0, SeqCst);
         lock(&self.waiting).is_closed = true;
@@ -203,7 +207,8 @@ impl Feed {
 }
 
 impl Waiting {
-    /// Removes the waiters that have given up, so that an idle node needs bounded memory. The amortised cost is constant.
+    /// Removes waiters whose replies were dropped. On an idle node nothing else would, and memory would grow
+    /// without bound. Sweeps get rarer as the number of waiters grows, so the amortised cost is constant.
     fn sweep(&mut self) {
         if let Some(left) = self.until_sweep.checked_sub(1) {
             return self.until_sweep = left;

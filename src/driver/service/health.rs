@@ -104,12 +104,13 @@ impl Health {
         }
     }
 
-    /// Adds what only the disk thread knows.
+    /// Adds what only the disk thread knows: whether the disk hangs, and the corrupt entries of `group`.
     pub(in crate::driver) fn with_disk(self, disk: &DiskState, group: Option<GroupId>) -> Self {
         let condition = with_disk(self.condition, disk.busy_for(), self.disk_timeout);
         let mut damage = disk.damage();
         damage.retain(|damage| damage.group == group);
-        // A replica that has diverged saves no snapshot for a repair.
+        // A replica that has diverged does not repair its store from memory, because its state may be wrong.
+        // So any corruption needs an operator.
         damage.iter_mut().for_each(|damage| damage.needs_operator |= self.status.diverged.is_some());
         Self { condition, group, damage, ..self }
     }
@@ -128,7 +129,8 @@ impl Health {
     }
 }
 
-/// The connections of a replica. An open one proves little: the kernel accepts it for a hung process, and a proxy for a dead one.
+/// The connections of a replica, counting as connected only those on which the peer has answered. An open
+/// socket proves little: the kernel accepts connections for a hung process, and a proxy for a dead one.
 pub(super) fn answered_connections(directory: &dyn Directory) -> Vec<PeerHealth> {
     let mut peers = directory.health();
     for peer in &mut peers {

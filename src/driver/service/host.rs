@@ -1,4 +1,5 @@
-//! Many Raft groups in one process (multi-Raft): the handle, its start, and the life of a group.
+//! `Host` runs many Raft groups in one process (multi-Raft). This file starts and stops the host, and
+//! creates, starts and removes its groups.
 
 // | file | job |
 // |---|---|
@@ -69,7 +70,8 @@ pub(in crate::driver) use send_queue::{Admitted, Guard};
 #[cfg(feature = "sharding")]
 pub(in crate::driver) use sharded::BackupBytes;
 
-/// The steps of the timers' grid in one heartbeat interval, and the longest step.
+/// Timers are rounded up to a grid, so that the heartbeats of many groups go out together. The grid's spacing
+/// is the heartbeat interval divided by `GRID_STEPS`, but at most `MAX_GRID`.
 const GRID_STEPS: u32 = 5;
 const MAX_GRID: Duration = Duration::from_millis(10);
 
@@ -184,7 +186,7 @@ impl Setup {
         self.start_host_after(directory, BudgetRules::default(), || Ok(())).map(|(host, ())| host)
     }
 
-    /// Calls `prepare` once the store is locked, and before any task runs.
+    /// Starts a host, and calls `prepare` once the store is locked but before any task runs.
     pub(in crate::driver) fn start_host_after<T>(
         self,
         directory: &Path,
@@ -197,7 +199,8 @@ impl Setup {
         Ok((Host::launch(self, store, rules)?, prepared))
     }
 
-    /// A cluster may have more hosts than a group has voters.
+    /// Validates the setup without its list of voters. For a host, that list names all hosts of the cluster,
+    /// which may be more than one group may have voters.
     fn validate_host(&self) -> Result<(), ConfigError> {
         let mut config = self.config.clone();
         config.raft.voters.clear();
@@ -244,7 +247,8 @@ impl Host {
         if let Err(error) =
             connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run()))
         {
-            // Do not wait for the tasks as well: on tokio they may need this very thread.
+            // Wait until the store is closed, so that the caller can open it again. Don't wait for the other
+            // tasks, because on tokio they may need this very thread to finish.
             block_on(core.is_store_closed.until(|is_closed| is_closed.then_some(())));
             return Err(error.into());
         }
@@ -332,7 +336,8 @@ impl Host {
         check_limits(&config.raft, &core.limits)?;
         core.groups.wait_if_stopping(group);
         let started = self.ask(|mut caller| {
-            // On the disk thread: the store then has every record of an earlier run.
+            // Recover on the disk thread, behind all queued writes. If the group has run before, the store
+            // then has all of its records.
             Order::Start(Box::new(move |store| {
                 let started = catch_unwind(AssertUnwindSafe(|| core.run(store, group, config, prototype)));
                 caller.answer(Ok(started));
@@ -423,7 +428,8 @@ impl Host {
         self.0.core.outcome.until(|outcome| outcome.clone()).await
     }
 
-    /// Puts all messages under `guard`. Call it once, before any group starts.
+    /// Makes `guard` check all incoming messages, and returns the handle for notes, which are messages
+    /// between hosts outside of any group. Call this once, before any group starts.
     #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only sharding sends notes"))]
     pub(in crate::driver) fn notes(&self, guard: Arc<dyn Guard>) -> Notes {
         self.0.core.groups.guarded.0.get_or_init(|| guard);
@@ -487,7 +493,8 @@ impl Core {
         Ok((Handle { shared }, state))
     }
 
-    /// The stored state of a group that does not run. Sets its cluster and its founders in `config`.
+    /// Returns the stored state of `group`, which must not be running. Also sets `config.cluster` and
+    /// `config.voters` to the values with which the group was created.
     fn stored<'a>(
         &self,
         store: &'a GroupStore,

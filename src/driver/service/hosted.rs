@@ -1,4 +1,5 @@
-//! Protects a node from its application, with what a pure machine lacks: a clock, a thread, and a way to catch panics.
+//! Wraps the pure `Replica` with what it needs from the driver. It limits the time that one step spends in
+//! the state machine, turns a panic in `apply` into a halt, captures backups, and publishes the health.
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -28,18 +29,20 @@ use crate::time::Delay;
 type ReplicaInput = InputOf<Replica<Erased>>;
 pub(super) type ErasedRequest = Request<PreparedCommand, Option<AnyValue>>;
 
-/// A replica that makes one call of the state machine in each step, and is stepped for a [`TIME_SLICE`].
+/// A replica as the event loop runs it. The replica calls the state machine at most once per step, and we
+/// keep stepping it for up to a [`TIME_SLICE`]. So the limit is real time, and not a number of calls.
 pub(super) struct Hosted {
     replica: Replica<Erased>,
     state: Arc<State>,
     space: Reading,
-    /// `None` on a plain node.
+    /// Our share of the host's resources. `None` on a plain node.
     share: Option<Arc<Share>>,
     /// How long the last chunk of a snapshot took to encode.
     chunk_time: Duration,
     watch: Watch,
     stopping: Option<Stopping>,
-    /// The backups whose reads have ended. They wait while another snapshot is copied.
+    /// The backup requests whose linearizable reads have finished. They wait here while the state is being
+    /// copied for another snapshot.
     backups: Vec<RequestId>,
     /// Set if the state is on disk.
     disk: Option<Box<Attachment>>,
@@ -48,13 +51,14 @@ pub(super) struct Hosted {
 /// What a host grants to one of its groups.
 #[derive(Default)]
 pub(super) struct Share {
-    /// The number of groups that divide the limits of the cache.
+    /// The number by which the group divides its configured cache limits.
     pub(super) sharers: AtomicUsize,
-    /// Whether the group has only one batch of proposals under way.
+    /// Whether the group must wait for one batch of proposals to commit before it appends the next.
     pub(super) is_paced: AtomicBool,
-    /// The room for commands, the bytes of trailing entries and the percentage of the log, until the replica takes them.
+    /// A new share of the disk, until the replica takes it: the room for commands, the bytes of trailing
+    /// entries, and the log's percentage of the stored bytes.
     pub(super) allowance: Mutex<Option<(u64, u64, u64)>>,
-    /// Those of the whole host.
+    /// The schedule by which all groups of the host take turns at saving snapshots.
     pub(super) turns: Arc<Mutex<SnapshotTurns>>,
 }
 
@@ -101,12 +105,15 @@ impl Hosted {
         Ok(())
     }
 
-    /// Whether the replies to heartbeats may wait for the next step. For an idle group on a host, that saves two visits of three.
+    /// Whether we are an idle leader on a host, so that heartbeat replies need not wake the event loop. They
+    /// are processed with the next heartbeat timer instead, which saves two of three visits in a group of
+    /// three.
     pub(super) fn is_dozing(&self) -> bool {
         self.share.is_some() && self.stopping.is_none() && is_quiet_leader(self.replica.raft())
     }
 
-    /// Whether `input` is an urgent message or a timer of Raft, on a host. The event loop serves those of all groups in one go.
+    /// Whether we are on a host, and `input` is an urgent message or a Raft timer. The event loop serves
+    /// those for all groups back to back, so we must keep such steps short.
     fn is_shared_heartbeat(&self, input: &ReplicaInput) -> bool {
         self.share.is_some()
             && match input {
@@ -115,7 +122,8 @@ impl Hosted {
             }
     }
 
-    /// The input for the replica. On a host, the message that continues a snapshot first waits for its turn.
+    /// Converts `input` for the replica. On a host, `ChunkSaved` is not passed on but starts a timer, so that
+    /// the next chunk of a snapshot waits for this group's turn.
     fn lower(&self, input: InputOf<Self>, cx: &mut impl Context<Self>) -> Option<ReplicaInput> {
         let me = self.replica.raft().id();
         if let (Input::Message { from, message: Message::ChunkSaved }, Some(share)) = (&input, &self.share)
@@ -146,7 +154,8 @@ impl Hosted {
     }
 
     fn step_replica(&mut self, input: ReplicaInput, start: Stopwatch, cx: &mut impl Context<Self>) {
-        // On a host, long work waits for the turn of its group: `Timer::Work` begins it.
+        // On a host, long work must wait for this group's turn, and only `Timer::Work` does that. So we drop
+        // `Message::Continue` there, and don't start a time slice on a heartbeat.
         let is_on_host = self.share.is_some();
         let is_hurried = self.is_shared_heartbeat(&input);
         let Self { replica, backups, watch, disk, .. } = self;
@@ -190,19 +199,20 @@ impl Hosted {
         }
     }
 
-    /// Hands the state to a backup, which encodes it on its own thread.
+    /// Captures the state for one waiting backup. The backup's own thread then encodes it.
     fn capture(&mut self, cx: &mut impl Context<Self>) {
         if self.replica.halt().is_none()
             && !self.replica.state().is_copying_snapshot()
             && let Some(id) = self.backups.pop()
         {
             let capture = BackupWriter::new(&self.replica, self.state.runtime.wall_time());
+            // The state has only committed entries, so the capture need not wait for an fsync.
             cx.notify_immediate(Report::Captured(id, Box::new(capture)));
         }
     }
 
     fn continue_stop(&mut self, start: Stopwatch, cx: &mut impl Context<Self>) {
-        // Otherwise the next leader could return the leadership.
+        // Stop advertising our priority. Otherwise the next leader could hand the leadership back to us.
         hide_priority(&mut self.replica);
         let mut stopping = self.stopping.unwrap_or_else(|| Stopping::new(self.replica.config(), cx.now()));
         if let Some(to) = stopping.next_transfer(self.replica.raft(), cx.now()) {
@@ -210,6 +220,7 @@ impl Hosted {
             self.step_replica(Input::Request(request), start, cx);
         }
         if let Some(report) = stopping.report(self.replica.raft(), cx.now()) {
+            // The report is about leadership and not about our disk, so it need not wait for an fsync.
             cx.notify_immediate(Report::Stop(report));
         }
         self.stopping = Some(stopping);
@@ -284,7 +295,8 @@ impl Machine for Hosted {
             disk.workers.watch_checkpoint(&self.state);
         }
         let is_start = matches!(input, Input::Start);
-        // Most steps of a host are heartbeats, and their cost is that of the memory that they touch.
+        // Skip this bookkeeping for requests and heartbeats. Most steps of a host are heartbeats, whose cost
+        // is dominated by the memory that they touch.
         if !(is_request || is_start || self.is_shared_heartbeat(&input)) {
             self.adopt_share();
             self.report_space(start, cx);
@@ -307,7 +319,8 @@ impl Machine for Hosted {
             cx.emit(Effect::Notify { notice: Report::Job(job), release });
         }
         self.state.feed.publish(self.replica.applied(), self.replica.leadership());
-        // Requests are the most frequent input, and messages or timers follow them soon.
+        // Don't publish the health after a request. Requests are the most frequent input, and a message or
+        // timer that does publish it follows soon.
         if !is_request {
             let mut health = lock(&self.state.health);
             self.watch.publish(&self.replica, cx.now(), &mut health);

@@ -25,7 +25,8 @@ use crate::machine::Machine;
 use crate::raft::{Cell, Entry, Role};
 use crate::replicated::{Config, Member, Operation, Replica};
 
-/// [`Setup::erased_state`] for one type.
+/// Creates the empty state machine for a setup. It is an instance of [`Setup::erased_state`], passed as a
+/// pointer so that its callers need no type parameter.
 pub(super) type EmptyState = fn(&Setup) -> Result<Box<dyn AnyState>, ConfigError>;
 
 impl Setup {
@@ -48,7 +49,7 @@ impl Setup {
         self.launch_prepared(store, empty, &mut |_| Ok(()))
     }
 
-    /// `prepare` receives the recovered replica before its first step.
+    /// Recovers the replica and starts it. `prepare` is called on it before its first step.
     pub(super) fn launch_prepared(
         self,
         store: ReplicaStore,
@@ -65,7 +66,8 @@ impl Setup {
         prepare(&mut hosted)?;
         let state = Arc::clone(&router.state);
         let handle = launch_gauged(options, hosted, store, router, Some(gauge))?;
-        // The groups of a host share their peers, so only a plain node has this rule.
+        // Stop dialling removed members that no longer answer. Only a plain node does this, because on a host
+        // other groups may still need the peer.
         let weak = Arc::downgrade(&state);
         handle.shared.peers.set_dial_rule(Arc::new(move |peer, unanswered_for| {
             weak.upgrade().is_none_or(|state| lock(&state.health).dials(peer, unanswered_for))
@@ -74,7 +76,7 @@ impl Setup {
     }
 }
 
-/// What a replica knows about its node or host.
+/// The settings that a replica takes from the node or host on which it runs.
 pub(super) struct Site {
     pub(super) me: NodeId,
     nodes: BTreeMap<NodeId, Location>,
@@ -107,11 +109,13 @@ impl Site {
         stored: &dyn DurableState<Cell, Entry<Operation>>,
         space: Reading,
     ) -> Result<(Hosted, Router), RecoverError> {
-        // `Hosted` reads the clock after each call.
+        // Allow one call of the state machine per step, so that `Hosted` can check the elapsed time after
+        // each.
         config.max_calls_per_step = 1;
         fit_window(&mut config.raft, self.messages_out);
         let mut member = Member { me: self.me, config: Arc::new(config) };
-        // The limits were checked, so this lowers none. The leader learns how long a list of members may be.
+        // Tell Raft the maximum message size, so that as leader it rejects a membership that would not fit.
+        // This lowers none of the configured limits, because we have already validated them.
         Replica::<Erased>::fit_to_messages(&mut member, self.message_bytes).map_err(RecoverError::config)?;
         let replica = Replica::recover_with(member, stored, &Erased::new(prototype, self.runtime.clone()))?;
         let book = AddressBook::new(

@@ -149,7 +149,7 @@ impl Place for Location {
 /// One node's view of the members.
 pub(super) struct View {
     pub(super) book: AddressBook<Location>,
-    /// Known once the node runs.
+    /// The transport's table of peers. `None` until the first call of `follow`.
     peers: Option<Arc<dyn Directory>>,
 }
 

@@ -1,4 +1,5 @@
-//! The node behind a [`Service`](super::Service). Nothing here has a type parameter of the application.
+//! The node behind a [`Service`](super::Service). Nothing here is generic over the state machine, so it is
+//! compiled once, in this library.
 
 use core::borrow::Borrow;
 use core::time::Duration;
@@ -24,14 +25,14 @@ use crate::raft::{MemberChange, Term};
 use crate::replicated::client::SessionEnd;
 use crate::replicated::{Cause, CommandNumber, Request, Status};
 
-/// Behind `dyn`, so that no program compiles the destructor of a node.
+/// A shared `Node`. It is behind `dyn` so that users' crates do not each compile the node's large destructor.
 pub(super) type SharedNode = Arc<dyn Borrow<Node> + Send + Sync>;
 
-/// Stops its replica when it is dropped.
+/// Submits requests to a running replica. Dropping it begins a clean stop.
 pub(super) struct Node {
     pub(super) handle: Handle<Hosted>,
     pub(super) state: Arc<State>,
-    /// The host of a group runs as long as the group has a handle.
+    /// For a group on a host: keeps the host running for as long as the group has a handle.
     #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only a node of shards has relays"))]
     host: Option<Host>,
 }
@@ -126,7 +127,8 @@ impl Node {
         health.with_disk(&self.handle.shared.disk, self.state.group.get().copied())
     }
 
-    /// For how long the first hop on the way to `peer` has not answered. `None` if it never has.
+    /// For how long `peer`, or the host that relays our messages to it, has not answered. `None` if it never
+    /// has.
     fn unanswered_for(&self, peer: NodeId) -> Option<Duration> {
         #[cfg(feature = "sharding")]
         let peer = self.host.as_ref().and_then(|host| host.relay_to(peer)).unwrap_or(peer);
@@ -140,7 +142,8 @@ impl Node {
     pub(super) fn shutdown_gracefully(&self) {
         self.handle.drain().refuse();
         self.state.is_stopping.store(true, Ordering::Relaxed);
-        // Any step notices the flag. If the queue is full, one follows anyway.
+        // Send a dummy request to wake the event loop, since any step notices the flag. If the queue is full,
+        // a step will happen anyway.
         let _ = self.handle.request(Request::Status { id: UNANSWERED });
     }
 
@@ -152,7 +155,8 @@ impl Node {
         (**shared).borrow()
     }
 
-    /// Sends a request that a clean stop waits for, unless that stop has begun.
+    /// Sends a request to the replica, and makes a clean stop wait for it. Rejects the request if such a stop
+    /// has already begun.
     pub(super) fn submit(
         &self,
         asked: Asked,

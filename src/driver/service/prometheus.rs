@@ -121,7 +121,8 @@ impl Health {
         page.family("member_last_contact_seconds", "gauge", "The time since its last message.", silence);
     }
 
-    /// An adapter's own samples, with the same labels: the name, help and value of each. A counter's name ends with `_total`.
+    /// Formats an adapter's own metrics with this node's labels. Each tuple is a name, a help text and a
+    /// value. A name that ends in `_total` is a counter, and any other a gauge.
     #[allow(dead_code, reason = "each adapter is a feature")]
     pub(in crate::driver) fn samples(&self, samples: &[(&str, &str, Option<u64>)]) -> String {
         let mut page = Page::of_node(self.cluster, self.node);
@@ -132,7 +133,8 @@ impl Health {
         page.into_text()
     }
 
-    /// One further metric, whose samples have labels with texts of the application.
+    /// Formats one metric whose samples have additional labels. Their values come from the application, so we
+    /// escape them.
     #[cfg(feature = "saga")]
     pub(in crate::driver) fn labelled_samples<'a, const N: usize>(
         &self,

@@ -23,10 +23,10 @@ pub struct Reply<T> {
     convert: Convert<T>,
 }
 
-/// Gives a result its type, on the thread of the caller. `None` if it has another one.
+/// Downcasts a result to its real type, on the caller's thread. Returns `None` if it has a different type.
 type Convert<T> = fn(Value) -> Option<Result<T, Error>>;
 
-/// A reply without the type of its result. Its methods are compiled here, and not for each type.
+/// A reply without the type of its result, so that its methods are compiled once and not for each type.
 pub(super) struct Untyped(reply::Reply<Value, Error>);
 
 /// The sending end of a [`Reply`].
@@ -34,7 +34,7 @@ pub(super) type Promise = reply::Promise<Value, Error>;
 
 /// The result of any request.
 pub(super) enum Value {
-    /// That of a wake-up, which needs no allocation.
+    /// The result of `applied_after`. It has its own variant to avoid an allocation.
     Index(Index),
     Boxed(AnyValue),
 }
@@ -53,7 +53,9 @@ impl Value {
 }
 
 impl Untyped {
-    /// With a ticket, a clean stop waits for the request. It reports an unfinished one that `is_change`.
+    /// Creates a promise and its reply. With a `ticket`, a clean stop waits for the request. If `is_change`
+    /// is also set, `join` reports the request if the stop leaves it unfinished and the caller has dropped
+    /// the reply.
     pub(super) fn new(ticket: Option<Ticket>, is_change: bool) -> (Promise, Self) {
         let is_unfinished = |error: &Error| error.is_transient() || matches!(error, Error::Unknown(_));
         let (promise, reply) = match ticket {
@@ -90,7 +92,9 @@ impl Untyped {
     }
 }
 
-/// Only a [`Service`](super::Service) of the same state machine reaches a node, and the router checks the kind of each notice.
+/// Converts a result to its real type. That cannot fail, because only a [`Service`](super::Service) of the
+/// same state machine can reach a node, and the router checks that each notice is of the kind that its
+/// request expects.
 fn expect_type<T>(result: Result<Value, Error>, convert: Convert<T>) -> Result<T, Error> {
     result.and_then(|value| convert(value).expect("a result has the type that its request names"))
 }

@@ -1,5 +1,5 @@
-//! Routes the notices of a replica to their requests. This runs inside the event loop, so no task lies between the replica and a
-//! client.
+//! Routes the notices of a replica to the callers that wait for them. This runs inside the event loop, so an
+//! answer reaches its caller without passing through another task.
 
 use core::task::Waker;
 use std::collections::BTreeMap;
@@ -105,7 +105,8 @@ impl Event {
 
 /// The state that the router shares with the handles.
 pub(super) struct State {
-    /// The limits of the driver's queue and of the replica bound their number.
+    /// The callers of unanswered requests. The table has no limit of its own, because the inbox and the
+    /// replica limit the number of requests.
     pub(super) waiters: Mutex<Callers<Waiter>>,
     pub(super) view: Mutex<View>,
     pub(super) events: Channel<Event>,
@@ -118,7 +119,8 @@ pub(super) struct State {
     pub(super) feed: Arc<Feed>,
     /// Whether a graceful stop has begun.
     pub(super) is_stopping: AtomicBool,
-    /// Locked during a backup. Each one may hold a copy of the state.
+    /// Locked during a backup, so that only one runs at a time. Each one may hold a copy of the whole state
+    /// in memory.
     pub(super) backup: Mutex<()>,
     /// Set on a host.
     pub(super) group: OnceLock<GroupId>,
@@ -142,9 +144,11 @@ impl State {
 
 pub(super) struct Router {
     pub(super) state: Arc<State>,
-    /// The clients with new results. They are woken after the burst, so that each finds all of its results at once.
+    /// The callers with new results. We wake them only after a burst of inputs, so that each is woken once
+    /// and finds all of its results.
     wakers: Vec<Waker>,
-    /// Whether the node stops once all requests are answered.
+    /// Whether a graceful stop no longer needs this node as the leader, so that it can stop once all requests
+    /// are answered.
     is_handed_over: bool,
 }
 
@@ -157,7 +161,8 @@ impl Router {
                 view: Mutex::new(view),
                 events: Channel::new(),
                 health: Mutex::new(health),
-                // A monitor misses the first increase of a counter that it has never seen at zero.
+                // Start the common counters at zero. A monitor misses the first increase of a counter that it
+                // has never seen at zero.
                 failures: Mutex::new([Cause::TimedOut, Cause::Full].map(|cause| (cause.name(), 0)).into()),
                 #[cfg(feature = "driver-tls")]
                 tls: site.tls.clone(),
@@ -183,7 +188,8 @@ impl Router {
         }
     }
 
-    /// If damage has caused `halt`, the error of the store is more useful: it names the file. So is that of a database.
+    /// Converts `halt` into the error for `join`. If a failed database or a corrupt store has caused it, we
+    /// return their error instead, because it has the details, such as the file name.
     fn explain(&self, halt: Halt, node: &Shared<Hosted>) -> NodeError {
         if let Some(failure) = self.state.workers.get().and_then(|workers| workers.failure()) {
             return NodeError::Halted(Arc::new(failure));
@@ -256,7 +262,8 @@ impl Application<Hosted> for Router {
     }
 }
 
-/// The node refuses requests before it drops its router. So no request is left without an answer.
+/// Fails all pending requests. The inbox already rejects new ones when the router is dropped, so none is left
+/// without an answer.
 impl Drop for Router {
     fn drop(&mut self) {
         lock(&self.state.health).is_stopped = true;
@@ -277,7 +284,7 @@ impl Drop for Router {
 pub(super) struct Waiter {
     pub(super) asked: Asked,
     pub(super) promise: Promise,
-    /// For a request that opens a session.
+    /// For a request that opens a session: the function that closes the session when it is dropped.
     pub(super) closer: Option<Closer>,
 }
 

@@ -38,7 +38,8 @@ pub struct CommandGuard {
 /// Ends a session through the node that opened it.
 pub(super) type Closer = Box<dyn FnOnce(SessionEnd) + Send>;
 
-/// What a session and its guards share. The last of them ends the session.
+/// The state that a session and its guards share. When the last of them is dropped, the session is closed or
+/// released.
 struct Numbers {
     session: SessionId,
     commands: CommandNumbers,

@@ -49,7 +49,8 @@ pub struct Setup {
     /// The runtime and the limits of the driver. Without a listener, the node binds its own address.
     pub options: Options,
     nodes: BTreeMap<NodeId, Location>,
-    /// The listed address is the one in `options` at the start.
+    /// Where this node listens. `listen` takes the listed address from `options` only at startup, because the
+    /// caller may still change it there.
     pub(in crate::driver) own: OwnAddress,
     pub(super) prototype: Option<Mutex<Box<dyn Any + Send>>>,
 }
@@ -113,7 +114,8 @@ impl Setup {
         })
     }
 
-    /// Binds the node's address, unless there is a listener or a link.
+    /// Binds our listening socket, unless the options have a listener or a custom link. Returns the parts of
+    /// the setup.
     pub(super) fn listen(self) -> Result<(Config, Options, BTreeMap<NodeId, Location>), StartError> {
         let Self { config, mut options, nodes, mut own, .. } = self;
         own.listed = Ok(options.own_endpoint());

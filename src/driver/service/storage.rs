@@ -68,7 +68,8 @@ impl Setup {
         Ok(ReplicaStore { store: Box::new(log), is_log: true })
     }
 
-    /// Migrates a database to the log. Returns the database if the node has to run on it.
+    /// Migrates an old redb store to a `WalStore`, if there is one. If the migration fails, returns the redb
+    /// store so that the node can run on that.
     #[cfg(feature = "redb")]
     fn migrate(
         &self,
@@ -78,14 +79,15 @@ impl Setup {
         use crate::raft::Raft;
 
         let identity = self.options.identity;
-        // Only a store that this node can recover from is superseded.
+        // Replace the old store only if this node can recover from it.
         let migrated = Stored::migrate(directory, identity, |old| {
             let recovered = Raft::<Operation>::recover(self.config.raft_member(identity.node), old, 0);
             recovered.map(drop).map_err(|error| StoreError::Migration { reason: error.to_string() })
         });
         match migrated {
             Ok(()) => Ok(None),
-            // If the cause is not the copy, this start reports it.
+            // Fall back to the old store, for example if the disk has no space for the copy. If the old store
+            // itself is the problem, opening it reports that.
             Err(error @ (StoreError::Migration { .. } | StoreError::Io { .. })) => {
                 event!(warn, "the store was not migrated: {error}");
                 crate::driver::store::redb_store::RedbStore::open(directory, identity).map(Some)
@@ -95,7 +97,8 @@ impl Setup {
     }
 }
 
-/// Replaces the error for an unreadable log by that of a check of the whole store, which names the damaged file.
+/// Improves `RecoverError::Unreadable`, which says nothing about the cause. We open the store again with a
+/// full check, whose error names the corrupt file.
 pub(super) fn name_damage(error: StartError, directory: &Path, identity: Identity) -> StartError {
     match error {
         StartError::Recover(RecoverError::Unreadable) => {
@@ -105,7 +108,8 @@ pub(super) fn name_damage(error: StartError, directory: &Path, identity: Identit
     }
 }
 
-/// The store of a replica of any kind. It has no type parameter, so the stores are compiled here and not in each program.
+/// Any store of a replica, boxed. Without a type parameter, the code that uses it is compiled once, in this
+/// library.
 pub(super) struct ReplicaStore {
     store: Box<dyn Store<Cell, Entry<Operation>>>,
     is_log: bool,

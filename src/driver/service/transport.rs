@@ -1,4 +1,5 @@
-//! Prepares the transport of a node that runs Raft: its addresses and its limit of messages.
+//! Prepares the transport of a node that runs Raft: parses its addresses, and checks that Raft's messages
+//! fit.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -11,7 +12,8 @@ use crate::id::NodeId;
 use crate::internal::require;
 use crate::raft;
 
-/// The valid addresses, and the error of the first invalid one.
+/// Parses the list of nodes. Returns the valid addresses, and the error for the first invalid or conflicting
+/// one.
 pub(in crate::driver) fn parse_nodes(
     nodes: impl IntoIterator<Item = (NodeId, impl TryInto<Location, Error: fmt::Display>)>,
 ) -> (BTreeMap<NodeId, Location>, Option<ConfigError>) {
@@ -35,7 +37,8 @@ pub(in crate::driver) fn parse_nodes(
     (locations, invalid)
 }
 
-/// Raft would repeat a message for ever that the driver drops as too long.
+/// Checks that Raft's largest message fits into the transport's limit. Otherwise the driver would drop it as
+/// too long, and Raft would retransmit it for ever.
 pub(in crate::driver) fn check_message_limit(
     raft: &raft::Config,
     options: &Options,
@@ -43,8 +46,9 @@ pub(in crate::driver) fn check_message_limit(
     check_limits(raft, &options.limits)
 }
 
-/// Tells Raft the longest message, so that a leader refuses a list of members that would not fit. Call [`check_message_limit`] first:
-/// this then lowers no size. It also [fits the window](fit_window).
+/// Tells Raft the transport's maximum message size, so that a leader rejects a membership that would not fit,
+/// and calls [`fit_window`]. Call [`check_message_limit`] first, or this may silently lower Raft's size
+/// limits.
 #[cfg(any(feature = "commit", feature = "saga"))]
 pub(in crate::driver) fn fit_to_transport(
     member: &mut raft::Member,
@@ -57,7 +61,8 @@ pub(in crate::driver) fn fit_to_transport(
     raft::Raft::<u64>::fit_to_messages(member, options.limits.message_bytes as usize)
 }
 
-/// Lets Raft's appends take at most half of the queue to a peer. A full queue drops its oldest message, and so wastes each append behind it.
+/// Limits Raft's appends in flight to half of the send queue for a peer. A full queue drops its oldest
+/// message, after which the follower would reject every append behind it.
 pub(in crate::driver) fn fit_window(raft: &mut raft::Config, messages_out: usize) {
     raft.max_inflight_messages = raft.max_inflight_messages.min(messages_out.div_ceil(2));
 }

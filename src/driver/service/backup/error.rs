@@ -81,7 +81,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Names the file in an error of the operating system.
+    /// Adds `path` to the message of an I/O error.
     pub(in crate::driver) fn at(self, path: &Path) -> Self {
         match self {
             Self::Io(error) => io::Error::new(error.kind(), format!("{}: {error}", path.display())).into(),
@@ -101,7 +101,8 @@ impl fmt::Display for BackupError {
                 return f.write_str("this node is writing another backup: wait, or use another node");
             }
             Self::Exists { path } => return write!(f, "{} exists: choose a new name", path.display()),
-            // There is no cluster left in which a node could be replaced.
+            // Override the store's usual advice, which is to replace the node. During a disaster recovery
+            // there is no cluster left to join.
             Self::Store(error) => {
                 f.write_str("store: ")?;
                 return error.describe(
@@ -133,7 +134,8 @@ impl From<BackupFault> for BackupError {
     #[warn(clippy::wildcard_enum_match_arm)]
     fn from(fault: BackupFault) -> Self {
         match fault {
-            // The read before a backup fails at such a node.
+            // These should not occur, because the linearizable read before a backup fails at such a node.
+            // Report them as that failure.
             BackupFault::NothingApplied | BackupFault::Halted(_) => {
                 Self::Request(Error::NotApplied(Cause::Stopped))
             }

@@ -1,4 +1,5 @@
-//! Reads the sources of a recovery, which the core then [orders](RecoveryPlan).
+//! Reads the backups and stores from which a cluster could be recovered, so that the core can
+//! [compare](RecoveryPlan) them.
 
 use core::time::Duration;
 use std::path::Path;
@@ -53,7 +54,8 @@ impl Setup {
 
 struct Reader<'a> {
     setup: &'a Setup,
-    /// `None` for a state on disk.
+    /// Creates the empty state into which we replay a store. `None` for a state on disk, whose log we only
+    /// inspect.
     empty: Option<EmptyState>,
     application: &'a str,
     unix_time: Duration,

@@ -1,4 +1,5 @@
-//! New clusters from a file or a directory. The core's [`Restoration`] decides their records.
+//! Creates the store of a new cluster from a backup file, or from the directory of a surviving node. The
+//! core's [`Restoration`] produces the records, and this file does the I/O.
 
 use core::fmt;
 use std::io::{Read, Seek};
@@ -54,7 +55,7 @@ impl fmt::Display for Salvaged {
     }
 }
 
-/// What a recovery does about damage that loses entries.
+/// Whether a recovery fails or continues if corruption makes it lose entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnLoss {
     Refuse,
@@ -156,7 +157,8 @@ impl Setup {
     ) -> Result<Restored, BackupError> {
         let restored = files::open(path).map_err(BackupError::from).and_then(|mut file| {
             let (cluster, empty) = self.new_cluster(&Image::default(), empty)?;
-            // A pipe or a device can be read only once.
+            // Verify the whole file before we create anything. A pipe or a device has no length and can be
+            // read only once, so it is verified only while it is restored.
             let length = file.length()?;
             if length.is_some() {
                 BackupInfo::verify_all(&mut file)?;
@@ -185,7 +187,8 @@ impl Setup {
         )
     }
 
-    /// Without a `directory`, this is a dry run.
+    /// Recovers the store in `survivor` into `directory`. Without a `directory`, this is a dry run that
+    /// writes nothing.
     pub(super) fn recover_from(
         &self,
         survivor: &Path,
@@ -214,17 +217,20 @@ impl Setup {
         }
         match self.found(&remains.view(), survivor, directory, empty, progress) {
             Ok(restored) => Ok(Salvaged { restored, lost_entries, lost_batches }),
-            // Only the snapshot shows whether the log seals that page again.
+            // A damaged archive page is fatal only if the snapshot covers it, since replaying the log
+            // rebuilds later pages. That shows as this mismatch, so report the damaged page as its cause.
             Err(error @ BackupError::Incompatible(Halt::ArchiveMismatch(_))) => {
                 Err(damaged_page.map_or(error, BackupError::Store))
             }
-            // Nothing precedes the damage.
+            // The log is damaged from its first entry on. Report that damage, which is more useful than
+            // "empty".
             Err(BackupError::Empty) => Err(BackupError::Store(damage)),
             Err(error) => Err(error),
         }
     }
 
-    /// Founds the new cluster from `store`, which has the values of the directory `survivor`.
+    /// Creates the new cluster's store in `directory` from `store`, which was opened from the directory
+    /// `survivor`.
     fn found(
         &self,
         store: &dyn DurableState<Cell, Stored>,
@@ -250,7 +256,8 @@ impl Setup {
     ) -> Result<(NewCluster, Erased), BackupError> {
         self.validate().map_err(BackupError::Setup)?;
         let founder = Member { me: self.options.identity.node, config: self.config.clone().into() };
-        // The limits stay as they are: a start of the driver refuses those that exceed its messages.
+        // Pass no limit, so that the configured chunk sizes are not lowered. The driver checks them against
+        // its message size when the node starts.
         let max_message_bytes = usize::MAX;
         let unix_time = self.options.runtime.wall_time();
         let cluster = NewCluster::new(founder, store, StoreId(random()), unix_time, max_message_bytes)?;
@@ -258,7 +265,7 @@ impl Setup {
         Ok((cluster, Erased::new(state, self.options.runtime.clone())))
     }
 
-    /// Writes to a store in `directory`. The first records create it.
+    /// Returns a function that writes records to a store in `directory`. Its first call creates the store.
     fn new_store(
         &self,
         directory: &Path,

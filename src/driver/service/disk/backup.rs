@@ -1,4 +1,5 @@
-//! Backups, restores and recoveries of a state on disk. The core decides their bytes and their steps.
+//! Backups, restores and recoveries of a state on disk. The core's `backup/disk.rs` decides the format and
+//! the order of steps, and this file does the I/O.
 
 use std::io::{Read, Seek, Write};
 use std::path::Path;
@@ -35,14 +36,16 @@ impl Node {
         output: &mut dyn Write,
         progress: Reporter<'_>,
     ) -> Result<BackupInfo, BackupError> {
-        // A restore cannot tell a wrong state from a right one, so such a backup must not exist.
+        // Fail if this replica has diverged, because a restore cannot tell a wrong state from a right one. We
+        // check again at the end, since a divergence may be found while we write.
         let refuse_diverged = || {
             lock(&self.state.health)
                 .status
                 .diverged
                 .map_or(Ok(()), |since| Err(BackupError::Diverged { since }))
         };
-        // A linearizable read comes first, so a node that lags or is cut off writes no old state.
+        // Make a linearizable read first, so that a node that lags or is partitioned cannot back up an old
+        // state.
         self.read(Box::new(())).typed::<()>().wait().map_err(BackupError::Request)?;
         refuse_diverged()?;
         let began = self.state.runtime.wall_time();
@@ -122,14 +125,15 @@ impl Setup {
         let mut config = self.config.clone();
         config.max_version = config.max_version.min(version);
         let founder = Member { me: self.options.identity.node, config: config.into() };
-        // The limits stay as they are: a start of the driver refuses those that exceed its messages.
+        // Pass no limit, so that the configured chunk sizes are not lowered. The driver checks them against
+        // its message size when the node starts.
         let max_message_bytes = usize::MAX;
         let unix_time = self.options.runtime.wall_time();
         Ok(NewCluster::new(founder, &Image::default(), StoreId(random()), unix_time, max_message_bytes)?)
     }
 }
 
-/// The owner of the stopped node in `directory`, and the last entry of its log.
+/// The identity of the stopped node in `directory`, and the position of its last log entry.
 pub(in crate::driver::service) fn read_survivor(
     directory: &Path,
 ) -> Result<(Identity, Position), BackupError> {
@@ -141,21 +145,22 @@ fn open_survivor(directory: &Path) -> Result<StoreReader<Cell, Stored>, BackupEr
     if !tree::exists(&directory.join(HOME)) {
         return Err(BackupError::Setup(lacks_database(directory)));
     }
-    // The store closes before the last batch has returned. Files that still change would give a torn copy.
+    // A stopping node closes its Raft store before the database has finished its last batch, so check the
+    // database's lock as well. Copying files that still change would give a torn copy.
     if Home::is_locked(directory) {
         return Err(BackupError::Store(StoreError::Locked { path: directory.join(HOME) }));
     }
     Ok(store)
 }
 
-/// The directory of a new cluster's first node.
+/// The directory of a new cluster's first node, into which a restore or a recovery writes.
 struct Target<'a> {
     identity: Identity,
     directory: &'a Path,
     permissions: Option<Permissions>,
     kind: Arc<dyn Kind>,
     survivor: Option<&'a Path>,
-    /// Both are `None` until the first records.
+    /// The Raft store and the database. Both are `None` until the first call of `write` creates them.
     store: Option<WalStore<Cell, Stored>>,
     state: Option<OpenState>,
     progress: Reporter<'a>,
@@ -181,7 +186,8 @@ impl<'a> Target<'a> {
 
     fn restore(mut self, cluster: NewCluster, backup: &Path) -> Result<Restored, BackupError> {
         let mut file = files::open(backup)?;
-        // A pipe or a device can be read only once.
+        // Verify the whole file before we create anything. A pipe or a device has no length and can be read
+        // only once, so it is verified only while it is restored.
         if file.length()?.is_some() {
             BackupInfo::verify(&mut file as &mut dyn Read)?;
             file.rewind()?;
@@ -202,14 +208,16 @@ impl<'a> Target<'a> {
         self.close(restored)
     }
 
-    /// Closes the database, whose files then get the owner of the store. After a failure, it deletes both.
+    /// Closes the database. On success, gives its files the same owner as the store. On failure, deletes
+    /// both, so that the call can be retried.
     fn close(mut self, result: Result<Restored, BackupError>) -> Result<Restored, BackupError> {
         self.state = None;
         let home = self.directory.join(HOME);
         if result.is_ok() {
             tree::adopt_owner(&home, &self.directory.join(HEAD))?;
         } else if self.store.take().is_some_and(|store| store.delete().is_ok()) {
-            // A store is created only in an empty directory, so these files are of this call. The first error is the one to report.
+            // We create a store only in an empty directory, so everything here is ours to delete. Ignore a
+            // failure to do so, because the original error is the one to report.
             let _ = tree::remove(&home);
         }
         result
@@ -245,7 +253,8 @@ impl Database for Target<'_> {
 
     fn adopt_survivor(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let Some(current) = self.survivor.map(current_in).transpose()?.flatten() else { return Ok(None) };
-        // `open` may write, so it gets a copy.
+        // Opening a database may write to it, and the survivor must stay untouched. So we copy its files, and
+        // open the copy.
         let mut packer = Packer::new(&current)?;
         self.unpack(true, Vec::new())?;
         while let Some(part) = packer.next_part()? {

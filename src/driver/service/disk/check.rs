@@ -1,7 +1,9 @@
-//! The conformance check for a [`DiskStateMachine`]: batches, copies and crashes are compared with a reference.
+//! The conformance check for a [`DiskStateMachine`]. It batches, copies and kills the database, and compares
+//! the result with a reference.
 //!
-//! The reference is another database of the same type, which is never interrupted. The index in a stamp counts the commands that
-//! the data must have. The commands repeat without end, so a copy or a kill always meets a running batch.
+//! The reference is another database of the same type, which is never interrupted. The user's commands are
+//! applied in an endless cycle, so that a copy or a kill always overlaps with a running batch. The index in a
+//! database's stamp then tells us how many commands its data must reflect.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -28,21 +30,25 @@ use crate::wire;
 /// The lengths of batches that are compared with batches of one command. The last is the longest that a node makes.
 const LENGTHS: [u64; 3] = [2, 3, LONGEST];
 const LONGEST: u64 = 1024;
-/// In each round, the database is copied beside one sync, and then beside batches.
+/// The rounds of the check of copies. In each one, we make checkpoints while another thread calls `sync` once
+/// and then applies batches.
 const COPY_ROUNDS: usize = 16;
-/// Only some rounds meet the moment at which a sync moves data. So cheaper ones follow, which examine only the stamps.
+/// A `sync` may move data between files, and only some rounds catch that moment. So we run this many cheaper
+/// rounds as well, which check only the stamp of each copy.
 const STAMP_ROUNDS: usize = 64;
-/// The batches between two rounds. They give the sync data to move.
+/// The batches that we apply between two rounds, so that the next `sync` has data to move.
 const UNSYNCED_BATCHES: u64 = 32;
-/// The most copies beside one sync, which may wait for a gap between them, and how many of the last ones are examined.
+/// The most checkpoints that we make during one `sync`, which may be waiting for a gap between them. Only the
+/// last `EXAMINED_COPIES` are kept and examined.
 const COPIES_BESIDE_SYNC: usize = 256;
 const EXAMINED_COPIES: usize = 6;
-/// The length of the batches beside those copies.
+/// The length of the batches that are applied concurrently with those checkpoints.
 const WRITER_LENGTH: u64 = 2;
 const KILLS: usize = 32;
-/// A child is killed within the time of this many batches.
+/// A child process is killed at a random moment within the time that this many batches take.
 const BATCHES_UNTIL_KILL: u32 = 4;
-/// The file with the commands, and the database, of the children.
+/// The names of the file that passes the commands to the child processes, and of the database that they work
+/// on.
 const COMMANDS: &str = "commands";
 const KILLED: &str = "killed";
 const ONE_TRANSACTION: &str = "`checkpoint` must read stamp and data in one transaction. In a copy";
@@ -214,7 +220,7 @@ impl Check<'_> {
     fn stamps(&self) -> Fallible {
         let mut instance = self.create("reopened")?;
         instance.apply(1)?;
-        // Entries without a command raise the stamp too.
+        // Apply a batch without commands, which must still advance the stamp.
         instance.skip(1)?;
         instance.sync()?;
         drop(instance);
@@ -225,7 +231,8 @@ impl Check<'_> {
     }
 
     fn kills(&self) -> Fallible {
-        // The test may have chosen its commands at random.
+        // Pass our commands to the children in a file. Each child reruns the test, which might generate
+        // different ones at random.
         let mut commands = Vec::new();
         wire::encode_with_checksum(&*self.subject.commands, COMMANDS.as_bytes(), usize::MAX, &mut commands)?;
         write_file(&self.path(COMMANDS), &commands)?;
@@ -269,7 +276,8 @@ impl Check<'_> {
         lock(&original).apply(1)?;
         for _ in 0..COPY_ROUNDS {
             let copies = self.copy_beside_writer(&original, Instance::apply)?;
-            // These batches also change a copy that shares its files with the original.
+            // Keep writing to the original. If a copy shares files with it, for example through hard links,
+            // that changes the copy, and `examine` notices.
             for _ in 0..UNSYNCED_BATCHES {
                 lock(&original).apply(WRITER_LENGTH)?;
             }
@@ -302,7 +310,8 @@ impl Check<'_> {
         Ok(self.subject.open(directory).map_err(|error| format!("{ONE_TRANSACTION}, {error}"))?)
     }
 
-    /// A node opens a checkpoint once, and then sends its files to another directory.
+    /// Treats a checkpoint as a real node would: opens it once, reads its files, and moves them to another
+    /// directory.
     fn transfer(&self, directory: &Path) -> Fallible<PathBuf> {
         drop(self.open_copy(directory)?);
         let mut packer = Packer::new(directory)?;
@@ -367,7 +376,8 @@ impl Check<'_> {
         writer.failure.change(Option::take).map_or(copies, Err)
     }
 
-    /// Copies without a pause, so that one copy meets the moment at which the sync moves data between files.
+    /// Makes checkpoints back to back until the writer's `sync` has returned, so that one of them overlaps
+    /// with the moment at which it moves data between files.
     fn copy_until_synced(&self, reader: &AnyReader, writer: &Writer) -> Fallible<VecDeque<Copied>> {
         let mut copies = VecDeque::new();
         for number in 0..COPIES_BESIDE_SYNC {
@@ -376,7 +386,8 @@ impl Check<'_> {
             let directory = self.path(&format!("copy-{returned}-{number}"));
             tree::create_directory(&directory)?;
             call(|| "`checkpoint`".into(), || self.subject.kind.checkpoint(reader, &directory))?;
-            // One further batch may have committed, and not yet returned.
+            // The copy may be one batch ahead of `applied`, if that batch has committed but its call has not
+            // returned yet.
             let possible = returned..=writer.applied.load(Ordering::SeqCst) + WRITER_LENGTH;
             copies.push_back(Copied { directory, possible });
             if copies.len() > EXAMINED_COPIES
@@ -418,20 +429,21 @@ impl Check<'_> {
 /// The result of a checkpoint.
 struct Copied {
     directory: PathBuf,
-    /// The numbers of commands that it may have.
+    /// How many commands the copy may validly contain.
     possible: RangeInclusive<u64>,
 }
 
-/// The databases that copies are compared with. There are two, because neither can go back for the next copy.
+/// The reference databases that copies are compared with. We need two, because each copy is compared before
+/// and after further commands, and a database cannot be rolled back for the next copy.
 struct References {
     at_copy: Instance,
-    /// It has also applied the commands with which the copy continues.
+    /// Runs ahead of `at_copy` by the commands that we apply to each copy.
     ahead: Instance,
     /// All responses of `ahead`.
     responses: Vec<Response>,
 }
 
-/// The thread that syncs once, and then applies batches, beside the checkpoints.
+/// The state of the thread that calls `sync` once and then applies batches, while we make checkpoints.
 #[derive(Default)]
 struct Writer {
     applied: AtomicU64,
@@ -452,7 +464,8 @@ impl Writer {
     }
 }
 
-/// The child kills itself. A parent on a busy machine would come late, and always at the end of a time slice.
+/// The child process: applies batches until it kills itself at a random moment. If the parent did the
+/// killing, on a busy machine the signal would come late, and always at the end of the child's time slice.
 fn apply_until_killed(mut subject: Subject, directory: &Path) -> Fallible {
     let commands: Vec<Encoded> =
         wire::decode_with_checksum(&read_file(&directory.join(COMMANDS))?, COMMANDS.as_bytes())?;
@@ -461,7 +474,8 @@ fn apply_until_killed(mut subject: Subject, directory: &Path) -> Fallible {
     instance.apply(1)?;
     instance.sync()?;
 
-    // The fastest of some batches, because a stall of the machine may lengthen any one.
+    // Estimate the time of a batch as the fastest of three, because a stall of the machine may lengthen any
+    // one of them.
     let mut batch_time = Duration::MAX;
     for _ in 0..3 {
         let stopwatch = Stopwatch::start();

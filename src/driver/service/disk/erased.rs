@@ -1,5 +1,5 @@
-//! Type erasure: the node calls every database through these traits, so it is compiled once. Each call catches panics, and names
-//! itself in its error.
+//! Type erasure: the node calls every database through these traits, so it is compiled only once. `call`
+//! catches the panics of a database, and says in the error which method has failed.
 
 use core::any::Any;
 use core::fmt;
@@ -44,7 +44,8 @@ impl core::error::Error for StateError {
     }
 }
 
-/// Runs code of the application. A panic is an error like any other.
+/// Runs application code, and turns its error or panic into a `StateError`. `doing` describes the call for
+/// that error.
 pub(super) fn call<T>(
     doing: impl FnOnce() -> String,
     work: impl FnOnce() -> Fallible<T>,
@@ -132,7 +133,7 @@ impl<D: DiskStateMachine> AnyDatabase for D {
     }
 }
 
-/// The result of a write, on the thread of its caller.
+/// Decodes the response to a write. This runs on the caller's thread, not in the event loop.
 pub(super) fn decode_response<R: Data>(value: Value) -> Option<Result<R, Error>> {
     Some(value.downcast::<Response>()?.decode())
 }

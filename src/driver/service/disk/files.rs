@@ -1,4 +1,5 @@
-//! A directory becomes the parts of a copy, and these become a directory again. One part is in memory at a time.
+//! Packs a database's directory into a stream of `FilePart`s, and unpacks such a stream into a directory. One
+//! part is in memory at a time.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -7,13 +8,14 @@ use crate::driver::runtime::files::File;
 use crate::driver::runtime::tree;
 use crate::internal::replicated::disk::FilePart;
 
-/// A file is synced after this many bytes. One sync of gigabytes would stall the log on the same disk.
+/// We fsync a file after this many bytes. A single fsync of gigabytes would stall the Raft log on the same
+/// disk.
 const SYNC_BYTES: usize = 16 << 20;
 
 /// Reads the files of a database that is not open.
 pub(super) struct Packer {
     root: PathBuf,
-    /// The paths that are still to be read, the next one last, and whether each is a directory.
+    /// A stack of the paths that are still to be read, each with whether it is a directory.
     waiting: Vec<(String, bool)>,
     /// A file that may have further bytes.
     open: Option<(String, File)>,
@@ -26,7 +28,7 @@ impl Packer {
         Ok(packer)
     }
 
-    /// `None` after the last part. Each file has at least one.
+    /// Returns the next part, or `None` after the last one. Even an empty file has one part.
     pub(super) fn next_part(&mut self) -> io::Result<Option<FilePart>> {
         let part = match self.open.take() {
             Some((path, file)) => self.read(path, file)?,
@@ -83,7 +85,7 @@ impl Unpacker {
         Ok(Self { directories: vec![root.clone()], root, open: None, unsynced_bytes: 0 })
     }
 
-    /// The core has checked that the path stays inside the directory.
+    /// Writes one part. The core has already checked that its path stays inside the directory.
     pub(super) fn add(&mut self, part: FilePart) -> io::Result<()> {
         match part {
             FilePart::Directory(path) => {

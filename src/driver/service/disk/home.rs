@@ -1,15 +1,16 @@
-//! The directories of a database, inside that of its node.
+//! Manages `quorate.state`, the directory inside a node's directory that holds its database.
 //!
-//! | in `quorate.state` | is |
+//! | in `quorate.state` | content |
 //! |---|---|
 //! | the highest number | the current database |
-//! | a lower number | one that a copy has replaced. It is deleted with its last reader |
-//! | `incoming` | a copy that is being unpacked. One rename gives it the next number |
+//! | a lower number | a database that was replaced by a copy from the leader. It is deleted when its last reader is dropped |
+//! | `incoming` | a copy that is being unpacked. A single rename gives it the next number |
 //! | `outgoing`, `backup` | a checkpoint for a follower, and one for a backup |
 //! | `lock` | locked until the last call of the database has returned, which may be after the store is closed |
 //!
-//! A start deletes the temporary directories. It deletes lower numbers only with its first batch, which the core sends once the
-//! data fit the log. So a stray directory with a high number stops the node, and costs no data.
+//! At startup we delete the temporary directories. We delete lower numbers only with the first batch, which
+//! the core sends once it has checked that the database matches the log. So if someone leaves a foreign
+//! directory with a high number here, the node stops, but loses no data.
 
 use core::fmt;
 use core::ops::Deref;
@@ -24,7 +25,7 @@ use crate::driver::runtime::lock;
 use crate::driver::runtime::tree::{self, Lock};
 use crate::internal::replicated::disk::{EncodedBatch, FilePart, JobResult};
 
-/// Its presence marks a service on disk.
+/// The name of the database's directory. If it exists, the node's state is on disk.
 pub(super) const HOME: &str = "quorate.state";
 const LOCK: &str = "lock";
 const INCOMING: &str = "incoming";
@@ -40,9 +41,10 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// Opens it in the `directory` of a node, or creates it. `None` if it is locked.
+    /// Opens or creates `quorate.state` in the `directory` of a node, and locks it. Returns `None` if it is
+    /// already locked.
     pub(super) fn lock(directory: &Path) -> io::Result<Option<Self>> {
-        // The process may change its working directory.
+        // Use an absolute path, because the process may change its working directory later.
         let path = std::path::absolute(directory.join(HOME))?;
         if !tree::exists(&path) {
             tree::create_directory(&path)?;
@@ -64,18 +66,20 @@ impl Home {
         lock(&self.retired).iter().map(|number| self.numbered(*number)).collect()
     }
 
-    /// Deletes the temporary directories of earlier runs. Returns the number of the current database, and the older directories.
+    /// Deletes temporary directories that were left behind before this start. Returns the number of the
+    /// current database, and the directories of older ones.
     fn tidy(&self) -> io::Result<(u64, Vec<PathBuf>)> {
         let numbers = numbers_in(&self.path)?;
         let current = numbers.iter().max().copied().unwrap_or(1);
         if numbers.is_empty() {
             tree::create_directory(&self.numbered(current))?;
         }
-        // A process may have ended between a rename and its sync. That name must be durable before the older data go.
+        // The previous process may have crashed between renaming a new database into place and the fsync.
+        // Make that rename durable before we delete the older databases.
         tree::sync_directory(&self.path)?;
         let older =
             numbers.into_iter().filter(|number| *number < current).map(|number| self.numbered(number));
-        // Whatever remains of one is deleted before its next use.
+        // If one of these is still in use and cannot be removed now, it is removed before we next use it.
         for name in [INCOMING, OUTGOING, BACKUP] {
             tree::remove_unless_in_use(&self.join(name))?;
         }
@@ -100,7 +104,8 @@ fn numbers_in(home: &Path) -> io::Result<Vec<u64>> {
         .collect())
 }
 
-/// One numbered directory, for as long as anybody may read it.
+/// A reference to one numbered database directory. If a copy has replaced that database, dropping the last
+/// reference deletes it.
 pub(super) struct Directory {
     number: u64,
     home: Arc<Home>,
@@ -110,13 +115,14 @@ impl Drop for Directory {
     fn drop(&mut self) {
         let is_retired = lock(&self.home.retired).remove(&self.number);
         if is_retired {
-            // After a failure, the next start deletes it.
+            // Ignore errors: the next start deletes the directory.
             let _ = tree::remove(&self.home.numbered(self.number));
         }
     }
 }
 
-/// The reader of a database. It is dropped before the directory.
+/// The reader of the current database. `reader` is declared first, so that it is closed before `directory`
+/// may be deleted.
 #[derive(Clone)]
 pub(super) struct Current {
     pub(super) reader: AnyReader,
@@ -158,18 +164,20 @@ impl<R> fmt::Debug for ReadGuard<R> {
     }
 }
 
-/// The open database, and the copy that is to replace it. The database is dropped before its directory.
+/// The open database, and the copy that is being unpacked to replace it. `database` is declared first, so
+/// that it is closed before its directory may be deleted.
 pub(super) struct OpenState {
     database: Box<dyn AnyDatabase>,
     unpacker: Option<Unpacker>,
-    /// The older databases of earlier runs, until the first batch.
+    /// Older databases that we found at startup. They are deleted with the first batch (see the module
+    /// header).
     leftovers: Vec<PathBuf>,
     pub(super) current: Current,
     pub(super) kind: Arc<dyn Kind>,
 }
 
 impl OpenState {
-    /// Also returns the stamp.
+    /// Opens the current database in `home`, and returns it with its stamp.
     pub(super) fn open(kind: Arc<dyn Kind>, home: Home) -> Result<(Self, Option<Vec<u8>>), StateError> {
         let (number, leftovers) = home.tidy().map_err(|error| StateError::new("opening the state", error))?;
         let (state, stamp) = Self::open_numbered(kind, Arc::new(home), number)?;
@@ -184,7 +192,8 @@ impl OpenState {
         let path = home.numbered(number);
         let Opened { database, reader, stamp } =
             call(|| format!("`open` of {}", path.display()), || kind.open(&path))?;
-        // A database that has just created its files may not have synced their names.
+        // If the database has just created its files, it may not have fsynced the directory. Do that, or a
+        // crash could lose them.
         tree::sync_directory(&path).map_err(|error| StateError::new("opening the state", error))?;
         let directory = Arc::new(Directory { number, home });
         let current = Current { reader, directory };
@@ -193,7 +202,7 @@ impl OpenState {
 
     pub(super) fn apply(&mut self, batch: &EncodedBatch) -> Result<JobResult, StateError> {
         for path in self.leftovers.drain(..) {
-            // After a failure, the next start finds it again.
+            // Ignore errors: the next start finds the directory again.
             let _ = tree::remove(&path);
         }
         let last = batch.stamp.last.index;
@@ -220,13 +229,13 @@ impl OpenState {
         Ok(())
     }
 
-    /// Replaces the database by the unpacked copy, and returns the stamp of that.
+    /// Replaces the database by the unpacked copy, and returns the copy's stamp.
     pub(super) fn install(&mut self) -> Result<Option<Vec<u8>>, StateError> {
         let failed = |error| StateError::new("installing a copy", error);
         let unpacker = self.unpacker.take().ok_or_else(|| failed(io::Error::other("nothing is unpacked")))?;
         let home = Arc::clone(self.current.home());
         let number = self.current.directory.number.saturating_add(1);
-        // The rename is the commit: a start takes the highest number.
+        // This rename is the commit point, because a restart opens the directory with the highest number.
         let renamed = unpacker.finish().and_then(|unpacked| tree::rename(&unpacked, &home.numbered(number)));
         renamed.and_then(|()| tree::sync_directory(&home.path)).map_err(failed)?;
         let (installed, stamp) = Self::open_numbered(Arc::clone(&self.kind), home, number)?;

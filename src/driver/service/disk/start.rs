@@ -67,7 +67,8 @@ impl Setup {
             hosted.attach(&workers, stamp.as_deref()).map_err(|halt| StartError::State(Arc::new(halt)))
         });
         if launched.is_err() {
-            // The caller may start again at once.
+            // Wait until the database is closed and unlocked, because the caller may try to start again
+            // immediately.
             workers.close();
             block_on(workers.ended());
         }
@@ -75,7 +76,7 @@ impl Setup {
     }
 }
 
-/// The files of a database are real, and would outlive a simulated power cut.
+/// Fails inside a simulation. A database writes real files, which a simulated power cut would not affect.
 pub(super) fn refuse_simulation() -> Result<(), ConfigError> {
     require!(
         tree::admits_databases(),
@@ -85,7 +86,8 @@ pub(super) fn refuse_simulation() -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Without its database, the log of a state on disk would give a state in memory that lacks the older data.
+/// Fails if `directory` belongs to a state on disk. Replaying its log into a state in memory would silently
+/// lose the older data, which only the database has.
 pub(in crate::driver::service) fn refuse_database(directory: &Path) -> Result<(), ConfigError> {
     let shown = directory.display();
     require!(

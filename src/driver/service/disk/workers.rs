@@ -29,21 +29,22 @@ use crate::replicated::{Replica, Request};
 /// While batches are applied, the size of the database is measured this often.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_MEASURE_INTERVAL: Duration = Duration::from_secs(2);
-/// A measurement visits each file. So the next one also waits for this multiple of its time.
+/// Measuring the size visits each file, which can be slow. So the pause before the next measurement is at
+/// least this multiple of the time that the last one took.
 const MEASURE_PAUSE_FACTOR: u32 = 20;
 /// A call of `checkpoint` for a follower is reported once it has lasted this long.
 const SLOW_CHECKPOINT: Duration = Duration::from_secs(60);
 /// The key of the event that reports a failed copy.
 const COPY_KEY: &str = "copy";
 
-/// What the event loop has of a state on disk.
+/// The event loop's side of a state on disk: the core's decisions, and the threads that carry them out.
 pub(in crate::driver::service) struct Attachment {
     pub(in crate::driver::service) core: OnDisk<Erased>,
     pub(in crate::driver::service) workers: Arc<Workers>,
 }
 
 impl Attachment {
-    /// Steps the replica, after the results of the jobs that have ended.
+    /// Passes the results of finished jobs to the core, and then steps the replica with `input`.
     pub(in crate::driver::service) fn step(
         &mut self,
         replica: &mut Replica<Erased>,
@@ -80,14 +81,14 @@ struct Copying {
 /// What the threads share with the event loop and the handles.
 pub(in crate::driver::service) struct Workers {
     pub(super) kind: Arc<dyn Kind>,
-    /// Each has at most one job.
+    /// The job queues of the two threads. Each holds at most one job.
     changes: Channel<Order>,
     copies: Channel<Order>,
     results: Mutex<Vec<JobResult>>,
     /// `None` once the node has stopped.
     current: Mutex<Option<Current>>,
     size: Mutex<Size>,
-    /// The index of the last stamp that `current` has.
+    /// The index of the last entry that the database in `current` has applied.
     stamped: AtomicU64,
     /// The names of the checkpoints on the disk.
     checkpoints: Monitor<BTreeSet<&'static str>>,
@@ -150,12 +151,12 @@ impl Workers {
         queue.push(Order { job, inbox: Arc::clone(inbox), state: Arc::clone(state) }, usize::MAX);
     }
 
-    /// No further job begins.
+    /// Tells both threads to exit. A running job finishes, but no other begins.
     pub(in crate::driver::service) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
         self.changes.close();
         self.copies.close();
-        // A backup may wait for the copier.
+        // Wake a backup that waits in `checkpoint_for_backup`, so that it sees `is_closed`.
         self.checkpoints.change(|_| ());
     }
 
@@ -177,9 +178,10 @@ impl Workers {
         lock(&self.size).file_bytes
     }
 
-    /// The directories that a copy has replaced, and that a reader retains.
+    /// The directories of replaced databases that are still on disk because a reader holds them.
     pub(in crate::driver::service) fn retained_directories(&self) -> Vec<PathBuf> {
-        // A clone of the reader could become the last one, and the caller would then delete a directory.
+        // Borrow `current` under the lock instead of cloning it. A clone could end up as the last reference,
+        // and our caller, a health check, would then delete a directory.
         lock(&self.current).as_ref().map(|current| current.home().retired_directories()).unwrap_or_default()
     }
 
@@ -188,7 +190,8 @@ impl Workers {
         lock(&self.copying).as_ref().map(|copying| copying.since.elapsed())
     }
 
-    /// Reports a slow checkpoint, once. Only an operator can tell it from one that hangs, and another leader would begin anew.
+    /// Reports to the operator, once, that a checkpoint is taking long. We don't act on it: only an operator
+    /// can tell slow from hung, and another leader would have to start from scratch.
     pub(in crate::driver::service) fn watch_checkpoint(&self, state: &State) {
         let is_news = lock(&self.copying).as_mut().is_some_and(|copying| {
             copying.since.elapsed() >= SLOW_CHECKPOINT && !replace(&mut copying.is_reported, true)
@@ -205,7 +208,8 @@ impl Workers {
         let mut pause = MEASURE_INTERVAL;
         while let Some(Order { job, inbox, .. }) = self.next_change(&state, pause) {
             let is_batch = matches!(job, Job::Apply(_));
-            // The destructor of a replaced database is code of the application too.
+            // Installing a copy drops the old database, and its destructor is application code that `call`
+            // does not guard. So catch panics here too.
             let Ok(result) = catch_unwind(AssertUnwindSafe(|| self.carry_out(&mut state, job))) else {
                 inbox.stop(Stop::Failed(NodeError::Panicked("apply")));
                 continue;
@@ -223,7 +227,8 @@ impl Workers {
         self.publish(None);
     }
 
-    /// Measures the database while it is idle. Its files may shrink long after a deletion, and the quota may refuse all batches until then.
+    /// Waits for the next job, and keeps measuring the database meanwhile. Its files may shrink long after a
+    /// deletion, and the disk quota may reject all writes until we notice.
     fn next_change(&self, state: &OpenState, mut interval: Duration) -> Option<Order> {
         loop {
             if let Some(order) = block_for(interval, self.next_order(&self.changes)) {
@@ -252,7 +257,8 @@ impl Workers {
             Job::Unpack { is_first, parts } => state.unpack(is_first, parts).map(|()| JobResult::Unpacked),
             Job::Install => {
                 let stamp = state.install()?;
-                // Before the result: a read that the replica answers afterwards must find the new data.
+                // Publish the new reader before we report the result. Otherwise the replica could answer a
+                // read whose caller then gets the old database.
                 self.publish(Some(state.current.clone()));
                 self.stamped.store(index_of(stamp.as_deref()), Ordering::SeqCst);
                 Ok(JobResult::Installed(stamp))
@@ -263,7 +269,8 @@ impl Workers {
         }
     }
 
-    /// Dropping the old reader may delete its directory, so that happens outside of the lock.
+    /// Replaces the current reader. Dropping the old one may delete its directory, so we do that outside of
+    /// the lock.
     fn publish(&self, current: Option<Current>) {
         let old = replace(&mut *lock(&self.current), current);
         drop(old);
@@ -294,9 +301,11 @@ impl Workers {
         }
     }
 
-    /// Copies the database for a backup, once no copy for a follower is being made. The caller makes one backup at a time.
+    /// Copies the database for a backup, after waiting until no checkpoint for a follower is on the disk. The
+    /// caller must make only one backup at a time.
     ///
-    /// A follower never waits for a backup, whose reader may stall. The core checks the room for its copy.
+    /// The reverse does not hold: a follower never waits for a backup, because the reader of the backup
+    /// may stall. The core checks that the disk has space for the follower's copy.
     pub(super) fn checkpoint_for_backup(self: &Arc<Self>) -> Result<Checkpoint, StateError> {
         block_on(self.checkpoints.until(|on_disk| {
             (self.is_closed.load(Ordering::Relaxed) || !on_disk.contains(OUTGOING)).then_some(())
@@ -306,7 +315,8 @@ impl Workers {
 
     /// Copies the database into the directory `name`. The copy has every batch that had returned before this call.
     fn checkpoint(self: &Arc<Self>, name: &'static str) -> Result<Checkpoint, StateError> {
-        // In this order, because an installation publishes its reader first.
+        // Read `stamped` before `current`, because an installation updates them in the opposite order.
+        // Otherwise we could demand the new database's stamp from a copy of the old one.
         let least = self.stamped.load(Ordering::SeqCst);
         let current = self.current().filter(|_| !self.is_closed.load(Ordering::Relaxed));
         let current = current.ok_or_else(|| StateError::new("a copy", "the node has stopped"))?;
@@ -318,7 +328,8 @@ impl Workers {
         tree::remove(&path).and_then(|()| tree::create_directory(&path)).map_err(failed)?;
         call(|| "`checkpoint`".into(), || self.kind.checkpoint(&current.reader, &path))?;
 
-        // The database of the copy is closed again before its files are listed.
+        // Open the copy only to read its stamp. It is closed again before `Packer` lists its files, so they
+        // no longer change.
         let stamp = call(|| "`open` of a checkpoint".into(), || Ok(self.kind.open(&path)?.stamp))?;
         if stamp.is_none() || index_of(stamp.as_deref()) < least {
             let problem =
@@ -339,7 +350,8 @@ impl Workers {
 
     fn finish(&self, result: JobResult, inbox: &Inbox<Hosted>) {
         lock(&self.results).push(result);
-        // Any step takes the result. If the queue is full, one follows anyway.
+        // Send a dummy request to wake the event loop, since any step collects the results. If the queue is
+        // full, a step will happen anyway.
         let _ = inbox.request(Request::Status { id: UNANSWERED });
     }
 }
@@ -366,13 +378,13 @@ struct CheckpointDirectory {
 
 impl Drop for CheckpointDirectory {
     fn drop(&mut self) {
-        // After a failure, the next checkpoint or start deletes it.
+        // Ignore errors: the next checkpoint or start deletes the directory.
         let _ = tree::remove(&self.home.join(self.name));
         self.workers.checkpoints.change(|on_disk| on_disk.remove(self.name));
     }
 }
 
-/// 0 for anything but a stamp.
+/// The index in an encoded stamp, or 0 if the stamp is missing or invalid.
 fn index_of(stamp: Option<&[u8]>) -> u64 {
     stamp.and_then(|bytes| Stamp::decode(bytes).ok()).map_or(0, |stamp| stamp.last.index.0)
 }

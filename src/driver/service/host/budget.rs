@@ -8,12 +8,12 @@ use crate::driver::store::wal_store::GroupStore;
 use crate::id::GroupId;
 use crate::internal::replicated::HostSpace;
 
-/// What the adapter of a host adds to the limit of the volume.
+/// Adjustments to the disk budget, set by an adapter that builds on a host, such as sharding.
 #[derive(Clone, Copy, Default)]
 pub(in crate::driver) struct BudgetRules {
-    /// The most bytes of the store.
+    /// A limit for the size of the store, in addition to the size of the volume.
     pub(in crate::driver) max_bytes: Option<u64>,
-    /// A small group that must go on while the others are full.
+    /// A small group that is exempt from the budget, because it must keep working while the others are full.
     pub(in crate::driver) exempt: Option<GroupId>,
 }
 
@@ -29,7 +29,7 @@ impl Budget {
         Self { rules, max_command_bytes: max_command_bytes as u64, latest: Mutex::default() }
     }
 
-    /// `free` is the space of the volume.
+    /// Recomputes the budget. `free` is the free space of the volume, if it is known.
     pub(super) fn measure(&self, store: &mut GroupStore, free: Option<u64>) {
         let used = store.used_bytes();
         let allowed = self.rules.max_bytes.map(|max| max.saturating_sub(used));
@@ -40,7 +40,7 @@ impl Budget {
         *lock(&self.latest) = space.map(|space| (space, store.groups().count()));
     }
 
-    /// Passes `group` its share. So many `writers` divide the room.
+    /// Passes `group` its share of the budget, assuming that `writers` groups write concurrently.
     pub(super) fn grant(&self, group: GroupId, running: &Running, writers: usize) {
         let Some((space, groups)) = *lock(&self.latest) else { return };
         let is_exempt = self.rules.exempt == Some(group);

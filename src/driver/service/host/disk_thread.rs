@@ -1,6 +1,8 @@
-//! The disk thread of a host: writes the batches of all groups as one frame with one sync (group commit), and reads for them.
+//! The disk thread of a host. It writes the batches of all groups as one *frame* with one fsync (group
+//! commit), and reads log entries for them.
 //!
-//! A group has at most one batch here, and orders run in the order of their arrival. So no group can crowd out the others.
+//! Work arrives as `Order`s, which run in the order of their arrival. Each group has at most one batch in
+//! flight, so no group can crowd out the others.
 
 mod scrubbing;
 
@@ -26,7 +28,7 @@ use crate::internal::replicated::WriterCount;
 use crate::raft::{Cell, Entry};
 use crate::replicated::Operation;
 
-/// No further order joins a frame once this many bytes were gathered or read.
+/// We stop adding orders to a frame once this many bytes have been gathered or read.
 const FRAME_BYTES: usize = 4 << 20;
 
 type Records = Vec<Record<Cell, Entry<Operation>>>;
@@ -36,15 +38,16 @@ pub(super) enum Order {
     /// Create or remove a group.
     Change(GroupBatch, Caller<()>),
     Start(Box<dyn FnOnce(&GroupStore) + Send>),
-    /// A paused clock stands still until the orders before this one are done.
+    /// Keeps a paused test clock from advancing until the orders before this one are done.
     Hold(ClockHold),
-    /// The lane of this group was dropped.
+    /// The event loop has dropped this group's replica, so the group will send no further orders.
     Close(GroupId),
-    /// The event loop and all its lanes were dropped.
+    /// The event loop has ended, and all replicas have been dropped.
     End,
 }
 
-/// Waits for the result of an order. If the order is dropped, the host has stopped.
+/// The reply channel of an order. If the order is dropped unanswered, because the host has stopped, the
+/// caller gets `GroupError::Stopped`.
 pub(super) struct Caller<T>(pub(super) Option<Promise<T, GroupError>>);
 
 impl<T> Caller<T> {
@@ -63,7 +66,7 @@ impl<T> Drop for Caller<T> {
 
 /// Who waits for a batch.
 enum Waiter {
-    /// With the buffer of its records.
+    /// A running group, with the buffer of its records, which we return to it for reuse.
     Group(Running, Records),
     Caller(Caller<()>),
 }
@@ -114,7 +117,7 @@ impl DiskThread {
         }
         drop(self);
         core.is_store_closed.change(|is_closed| *is_closed = true);
-        // After a failure, orders are dropped until the lanes have ended.
+        // After a failure, the event loop may still send orders. Discard them until it has ended.
         while !queue.drain(..).any(|order| matches!(order, Order::End)) {
             core.send_queue.receive(Duration::MAX, &mut queue);
         }
@@ -127,7 +130,8 @@ impl DiskThread {
             core.groups.get(group).inspect(|running| running.port.inbox.stop(stop.clone()));
             core.groups.finish(group);
         }
-        // The process may exit as soon as `join` returns.
+        // Flush the log before we publish the outcome, because the process may exit as soon as `join`
+        // returns.
         crate::driver::runtime::log::LogQueue::flush_all();
         core.outcome.change(|outcome| {
             *outcome = Some(if let Stop::Failed(error) = stop { Err(error) } else { Ok(()) });
@@ -159,7 +163,9 @@ impl DiskThread {
         }
     }
 
-    /// Returns the hold of the orders, which also covers the scrubber's part in them.
+    /// Takes orders from `queue` until the frame is full, and writes the frame. Returns the last
+    /// `Order::Hold` among them, so that a paused clock also stays still while the scrubber then handles its
+    /// part of these orders.
     fn next_frame(&mut self, queue: &mut VecDeque<Order>) -> Result<Option<ClockHold>, StoreError> {
         let mut bytes = 0;
         let mut last_hold = None;
@@ -168,7 +174,8 @@ impl DiskThread {
         {
             match order {
                 Order::Job(group, Job::Write(records)) => bytes += self.gather(group, records),
-                // A ledger releases a load only while none of its batches is being written. So this overtakes no write of its group.
+                // We read immediately, ahead of the frame that we are gathering. That is safe, because a
+                // group's ledger releases a load only while none of its batches is being written.
                 Order::Job(group, Job::Load { log, from, upto }) => {
                     bytes += self.load(group, log, from, upto);
                 }
@@ -181,7 +188,8 @@ impl DiskThread {
                 Order::Start(start) => {
                     self.write()?;
                     start(&self.store);
-                    // Ends the round. Hundreds of starts in one would look like a disk that hangs.
+                    // Start at most one group per round. Hundreds of starts in one round would take so long
+                    // that the disk would be reported as hung.
                     break;
                 }
                 Order::Close(group) => {
@@ -198,7 +206,8 @@ impl DiskThread {
         Ok(last_hold)
     }
 
-    /// Completes the stop of a group. A clean one reports a loss that it leaves.
+    /// Completes the stop of a group. After a clean stop, the group's outcome becomes an error if a file that
+    /// it needs is still missing.
     fn close(&mut self, group: GroupId) {
         let store = HostStore { store: &mut self.store, groups: &self.core.groups };
         if let Some(running) = self.core.groups.get(group).filter(|it| it.port.drain.is_stopping())
@@ -223,7 +232,8 @@ impl DiskThread {
         bytes
     }
 
-    /// Reads entries for a group, and returns the most bytes that they take.
+    /// Reads entries for a group. Returns a fixed cost in bytes, which counts towards `FRAME_BYTES` so that
+    /// many reads cannot delay a frame for long.
     fn load(&mut self, group: GroupId, log: LogId, from: u64, upto: u64) -> usize {
         let running = self.core.groups.get(group).filter(|_| self.store.state(group) == GroupState::Live);
         let Some(running) = running else { return 0 };
@@ -263,13 +273,15 @@ impl DiskThread {
                 (Waiter::Group(running, mut records), None) => {
                     network.counters.records.add(records.len());
                     records.clear();
-                    // First, so that the group knows the space before it writes more.
+                    // Update the disk space before we report the write as done, so that the group knows it
+                    // before it writes more.
                     running.measure(&self.store, group, self.free);
                     budget.grant(group, &running, self.writer_count.writers());
                     running.port.inbox.push_written(records, &mut calls);
                 }
                 (Waiter::Group(running, _), Some(Refusal::Invalid(error))) => fail(&running, error),
-                // Its removal has stopped the group.
+                // The store refused the batch because the group was removed. The removal has already stopped
+                // the group, so nobody waits for an answer.
                 (Waiter::Group(..), Some(_)) => {}
                 (Waiter::Caller(mut caller), refusal) => {
                     if matches!(self.store.state(group), GroupState::Live) {
@@ -286,7 +298,8 @@ impl DiskThread {
         Ok(())
     }
 
-    /// Divides the cache among the groups again, paces them, and notifies them of a change of the free space.
+    /// Periodically updates each group's share of the disk and of the log cache, and whether its proposals
+    /// are paced. See the core's `replicated/sharing.rs`.
     fn survey(&mut self) {
         let running = self.core.groups.running();
         self.surveyed = Stopwatch::start();

@@ -1,4 +1,7 @@
-//! The groups that run on a host, and the delivery of parcels to them.
+//! The groups that run on a host, and the delivery of incoming messages to them.
+//!
+//! Messages arrive in *parcels*. A parcel holds either *letters*, each of which is a message for one group,
+//! or a *note*, which is for the host itself.
 
 use core::pin::Pin;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,7 +23,8 @@ use crate::driver::store::wal_store::GroupStore;
 use crate::id::{GroupId, NodeId};
 use crate::internal::replicated::{Content, Letter, Parcel, bytes_of};
 
-/// The most bytes of notes that wait for the application, and what each counts beyond its length.
+/// The most bytes of notes that may wait for the application. Each note counts `NOTE_OVERHEAD_BYTES` more
+/// than its length, so that empty ones are limited too.
 const NOTES_BYTES_MAX: usize = 64 << 20;
 const NOTE_OVERHEAD_BYTES: usize = 64;
 
@@ -50,7 +54,7 @@ impl Running {
 }
 
 pub(super) struct Groups {
-    /// Only the disk thread changes these two.
+    /// The running groups, and all groups in the store. Only the disk thread changes either.
     running: RwLock<BTreeMap<GroupId, Running>>,
     pub(super) stored: Mutex<BTreeSet<GroupId>>,
     pub(super) guarded: Guarded,
@@ -121,7 +125,8 @@ impl Groups {
         });
     }
 
-    /// Never waits for a group: the messages of all others would wait as well.
+    /// Delivers parcels from one peer. If a group's inbox is full we drop its messages, because waiting would
+    /// hold up the messages of all other groups on this connection.
     fn receive(&self, (from, shown): Remote, parcels: &mut VecDeque<Parcel>) {
         let admitted = self.guarded.admit(from, shown);
         if admitted == Admitted::Nothing {
@@ -182,7 +187,8 @@ impl Notes {
         self.0.peers.send(to, [parcel], self.0.guarded.origin(), is_urgent);
     }
 
-    /// Passes the letters of `from` on to `to`. They are dropped unless the link is open, and `to` can read them.
+    /// Forwards a parcel from `from` to `to`, which cannot reach each other directly. It is dropped unless
+    /// our connection to `to` is open, and `to` supports relayed messages.
     #[cfg(feature = "sharding")]
     pub(in crate::driver) fn relay(&self, from: NodeId, to: NodeId, parcel: Parcel, message_bytes: u32) {
         use crate::internal::sharding::Note;
@@ -197,7 +203,8 @@ impl Notes {
         }
     }
 
-    /// Delivers letters that a member of the cluster has relayed. Each group still checks the origin of its own.
+    /// Delivers letters from `from` that another host has relayed. They bypass the host's `Guard`, but each
+    /// group still checks the origin of its own letters.
     pub(in crate::driver) fn deliver_relayed(&self, from: NodeId, parcel: Parcel) {
         let letters = Some(parcel).filter(|parcel| matches!(parcel.1, Content::Letters(_)));
         self.0.distribute((from, None), Admitted::All, letters.into_iter());

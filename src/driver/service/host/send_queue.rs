@@ -1,5 +1,5 @@
-//! What the groups of a host send to peers and to the disk. It is gathered during a round of the event loop, so that each writer
-//! and the disk thread wake once.
+//! Buffers the messages and disk jobs of a host's groups during a round of the event loop. They are passed on
+//! together at the end of the round, so that each connection's writer and the disk thread wake only once.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -22,10 +22,10 @@ use crate::machine::{Capabilities, Origin};
 use crate::raft::{Cell, Entry};
 use crate::replicated::{Message, Operation};
 
-/// The limit of messages that a host needs for its own.
+/// The smallest `limits.message_bytes` that a host accepts, so that its parcels and notes fit.
 pub(super) const MIN_MESSAGE_BYTES: usize = 64 << 10;
 
-/// The notes that this host can read, beyond the basic ones.
+/// The capabilities for the optional kinds of notes (messages between hosts) that this build can read.
 #[cfg(feature = "sharding")]
 const NOTES: Capabilities = crate::internal::versions::OPERATIONS
     .union(crate::internal::versions::SELF_REPAIR)
@@ -38,19 +38,20 @@ const NOTES: Capabilities = Capabilities::NONE;
 pub(super) const DIALECT: Dialect<Parcel> =
     Dialect { capabilities: CAPABILITIES.union(HOST).union(NOTES), for_peer: Parcel::for_peer };
 
-/// Separates the hosts of one cluster from those of another with the same ids.
+/// Filters incoming messages by their sender, to keep out the hosts of another cluster that uses the same
+/// ids.
 pub(in crate::driver) trait Guard: Send + Sync {
-    /// What this host shows with all its parcels.
+    /// The identity that this host attaches to everything it sends.
     fn origin(&self) -> Origin;
     fn admit(&self, from: NodeId, origin: Option<Origin>) -> Admitted;
 }
 
-/// The messages of a sender that a host delivers.
+/// Which of a sender's messages the host delivers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(not(feature = "sharding"), allow(dead_code, reason = "only sharding has a guard"))]
 pub(in crate::driver) enum Admitted {
     All,
-    /// Its notes, and its letters to one group.
+    /// Only its notes to the host itself, and its messages to this one group.
     NotesAnd(GroupId),
     Nothing,
 }
@@ -99,12 +100,13 @@ impl SendQueue {
         }
     }
 
-    /// Sends `order` to the disk thread, behind all that were gathered.
+    /// Sends `order` to the disk thread right away, behind the orders that are still buffered.
     pub(super) fn order(&self, order: Order) {
         let mut gathered = lock(&self.gathered);
         gathered.orders.push(order);
         self.pass_on(&mut gathered.orders);
-        // A refused order may own a state machine, so it is dropped without the lock.
+        // If the disk thread has ended, the orders are still here. One may own a state machine, whose
+        // destructor is application code, so we drop them only after releasing the lock.
         let refused = core::mem::take(&mut gathered.orders);
         drop((gathered, refused));
     }
@@ -117,7 +119,7 @@ impl SendQueue {
         block_for(patience, self.disk.until(take)).is_some()
     }
 
-    /// The disk thread ends. Waiting and later orders are dropped.
+    /// Called when the disk thread ends. Drops the waiting orders, and later ones are dropped too.
     pub(super) fn close(&self) {
         drop(self.disk.change(Option::take));
     }
@@ -126,7 +128,8 @@ impl SendQueue {
         let mut gathered = lock(&self.gathered);
         if !gathered.orders.is_empty() {
             gathered.orders.push(Order::Hold(self.runtime.hold_clock()));
-            // The disk thread receives until the event loop has ended.
+            // This always empties `orders`, because the disk thread keeps receiving until the event loop has
+            // ended.
             self.pass_on(&mut gathered.orders);
         }
         while let Some((to, parcels, is_urgent)) = gathered.parcels.pop() {
@@ -141,7 +144,8 @@ impl SendQueue {
     }
 }
 
-/// The outlet of one group. When it is dropped, the disk thread completes the stop of the group.
+/// Adds one group's messages and disk jobs to the host's `SendQueue`. Dropping it tells the disk thread to
+/// complete the stop of the group.
 pub(super) struct GroupOutlet {
     group: GroupId,
     send_queue: Arc<SendQueue>,
@@ -170,7 +174,8 @@ impl Drop for GroupOutlet {
     }
 }
 
-/// The event loop's side of a host. A thread drops the lanes that have stopped: to free a large state takes longer than an election
+/// The host's hooks in the event loop. It flushes the `SendQueue` after each round, and hands stopped groups
+/// to a separate thread to be dropped, because freeing a large state can take longer than an election
 /// timeout.
 pub(super) struct Yard {
     send_queue: Arc<SendQueue>,

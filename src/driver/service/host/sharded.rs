@@ -23,10 +23,11 @@ use crate::replicated::backup::BackupStep;
 use crate::replicated::{Cause, Error, Request};
 use crate::time::Time;
 
-/// Returns the next bytes of a backup, and none at its end. `None` if the backup has failed.
+/// Each call returns the next bytes of a backup: an empty vector at its end, and `None` if the backup has
+/// failed.
 pub(in crate::driver) type BackupBytes = Box<dyn FnMut() -> Option<Vec<u8>> + Send>;
 
-/// The relay for each peer behind a broken link.
+/// For each peer that we cannot reach directly, the host that relays our messages to it.
 #[derive(Default)]
 pub(super) struct Detours {
     relays: BTreeMap<NodeId, NodeId>,
@@ -34,7 +35,8 @@ pub(super) struct Detours {
 }
 
 impl Detours {
-    /// The next hop of `parcels` on their way to `to`, and what to send there.
+    /// Returns the host to which `parcels` for `to` should be sent, and what to send. If the connection to
+    /// `to` is down and it has a relay, the parcels are wrapped for that relay.
     pub(super) fn route(
         &self,
         peers: &Peers<Parcel>,
@@ -53,7 +55,7 @@ impl Detours {
 }
 
 impl Host {
-    /// The ids and the counters of this host, as the health of a replica that has done nothing.
+    /// A `Health` with only this host's ids and counters, for a node that has no replica to report on.
     pub(in crate::driver) fn health_without_log(&self) -> Health {
         let identity = Identity { cluster: self.config().raft.cluster, node: self.id() };
         Health::new(Vitals::alone(identity, Time::ZERO), self.metrics())
@@ -72,7 +74,7 @@ impl Host {
         self.0.core.network.counters.damage_found.increment();
     }
 
-    /// `None` if no limit is known or enforced.
+    /// The latest disk budget of this host. `None` if no limit is known or enforced.
     pub(in crate::driver) fn space(&self) -> Option<HostSpace> {
         lock(&self.0.core.budget.latest).map(|(space, _)| space).filter(|_| self.config().enforce_quota)
     }
@@ -103,13 +105,14 @@ impl Host {
         peer == self.id() || announced.is_some_and(|(capabilities, _)| capabilities.contains(wanted))
     }
 
-    /// Sends the letters for each of these peers to its relay, while the link to the peer is closed.
+    /// Sets the relay for each of these peers. Messages to a peer go through its relay only while our own
+    /// connection to it is down.
     pub(in crate::driver) fn set_detours(&self, relays: BTreeMap<NodeId, NodeId>) {
         let message_bytes = self.0.core.limits.message_bytes;
         *lock(&self.0.core.send_queue.detours) = Detours { relays, message_bytes };
     }
 
-    /// The node through which the letters for `peer` travel, if they take a detour.
+    /// The host that currently relays our messages to `peer`, if they do not go there directly.
     pub(in crate::driver) fn relay_to(&self, peer: NodeId) -> Option<NodeId> {
         let relay = *lock(&self.0.core.send_queue.detours).relays.get(&peer)?;
         (!self.reaches(peer)).then_some(relay)
@@ -145,10 +148,12 @@ impl<S: Served> Service<S> {
         self.node().write(<S as Application>::prepare(command).within_reserve(), None).typed()
     }
 
-    /// Takes a snapshot after a linearizable read. It outlives the replica, and has no archive.
+    /// Makes a linearizable read, takes a snapshot, and returns it as the bytes of a backup. The result stays
+    /// usable after the replica has stopped. A state with archive pages is not supported: its backup fails.
     pub(in crate::driver) async fn capture(&self) -> Result<BackupBytes, Error> {
         let reply = self.node().submit(Asked::Read, None, |id| Request::Read { id, query: None });
-        // The replica has halted or diverged. For the caller it is as good as stopped.
+        // The capture fails if the replica has halted or diverged. Our caller can treat both like a stopped
+        // node.
         let mut writer = reply.typed::<Capture>().await?.map_err(|_| Error::NotApplied(Cause::Stopped))?;
         let state = std::sync::Arc::clone(&self.node().state);
         Ok(Box::new(move || {

@@ -14,7 +14,7 @@ pub(super) struct HostStore<'a> {
 }
 
 impl HostStore<'_> {
-    /// A group that was removed has no entries.
+    /// Loads entries from `first` up to `upto`. Succeeds without any if the group has been removed.
     pub(super) fn load(
         &self,
         first: EntryName,
@@ -40,7 +40,8 @@ impl Scrubbed for HostStore<'_> {
         self.load(entry, entry.index, usize::MAX, &mut Vec::new())
     }
 
-    /// A group that does not run has no state in memory.
+    /// Only a running group can tolerate a corrupt entry, because it repairs its store from the state in its
+    /// memory.
     fn tolerates(&self, entry: EntryName) -> bool {
         entry.group.and_then(|group| self.groups.get(group)).is_some()
     }
