@@ -59,7 +59,8 @@
 //! application may block or `await`.
 //! - One task, the event loop, steps the machine behind the [ledger](crate::ledger). It waits only for its inbox and its timers:
 //!   never for the disk, a peer or the application. On a host, the same loop and the same tasks serve many Raft groups.
-//! - One writes to the store, always on a thread. The records that accumulate during a sync form the next batch (group commit).
+//! - One writes to the store, always on a thread. The records that accumulate during an fsync form the next
+//!   batch (group commit).
 //! - One for each peer maintains a connection and writes frames to it, many at a time. While there is no connection,
 //!   each attempt to connect has a task of its own, and the lookup of a [host name](Endpoint) a thread.
 //! - One accepts connections; one more for each connection reads frames.
@@ -67,9 +68,9 @@
 //! # Promises
 //! - **Backpressure.** Every queue is bounded ([`Limits`]). When a queue is full, messages to a peer replace the
 //!   oldest ones, requests are refused, and messages from peers wait in their connections.
-//! - **Failed writes.** A failed write stops the node ([`NodeError::Store`]). No effect that waited for it leaves.
-//!   The store is not used again, because a sync that succeeds after a failed one proves nothing (Rebello et al.,
-//!   "Can Applications Recover from fsync Failures?", ATC 2020).
+//! - **Failed writes.** A failed write stops the node ([`NodeError::Store`]), and no message or notice that
+//!   waited for it is released. The store is not used again, because an fsync that succeeds after a failed
+//!   one proves nothing (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020).
 //! - **Identity checks.** A frame of another cluster, for another node or from an unknown one closes its connection.
 //!   This protects against mistakes. Against attackers, set `Options::tls` (feature `tls`): without it, connections are
 //!   neither authenticated nor encrypted.
@@ -81,19 +82,22 @@
 //!   far behind may time out and start an election. A protocol with pre-vote is not disturbed by this.
 //! - **Clean stops.** An adapter's `shutdown` refuses new requests, and finishes the accepted ones within
 //!   [`Limits::stop_timeout`]. A request that remains fails. If its reply was dropped, `join` returns [`NodeError::Unfinished`].
-//! - **Crash-only.** After that, a stop and a crash take the same path, so recovery is always exercised.
+//! - **Crash-only.** Once that work is finished, a stop takes the same path as a crash, so every restart
+//!   exercises recovery.
 //!
 //! # Observability
 //! [`Handle::metrics`] returns counters; the feature `metrics` exports them. With the feature `tracing`, each task has a span
 //! `quorate`, with events for starts, stops, connections and batches. No event contains data of the application.
 //!
-//! No thread of a node waits for a log. Its lines for standard error, and its events for the subscriber, pass through a [`LogQueue`].
+//! A node's threads never block on logging. Its lines for standard error and its `tracing` events pass
+//! through a [`LogQueue`].
 //!
 #![cfg_attr(feature = "manual", doc = "[`docs/guides/adapters.md`]: crate::manual::adapters")]
 #![allow(clippy::disallowed_types, reason = "the driver shares state between tasks")]
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests use real files, sockets and threads"))]
 
-/// Emits a `tracing` event of this level, if that feature is enabled. A simulation has the warnings and errors in its timeline.
+/// Emits a `tracing` event of this level, if that feature is enabled. In a simulation, warnings and errors
+/// also go into the timeline.
 ///
 /// The event is queued, so that a node never waits for the subscriber. `direct` is for code on the application's threads.
 macro_rules! event {
@@ -111,7 +115,8 @@ macro_rules! event {
     }};
     (@is_wanted trace) => { tracing::event_enabled!(tracing::Level::TRACE) };
     (@is_wanted debug) => { tracing::event_enabled!(tracing::Level::DEBUG) };
-    // These are rare. Without a subscriber, `tracing` may forward them to the crate `log`.
+    // Always emit events of the other levels. They are rare, and even without a subscriber `tracing` may
+    // forward them to the `log` crate, which `event_enabled!` would miss.
     (@is_wanted $level:ident) => { true };
     (@timeline $level:ident, $($message:tt)+) => {
         #[cfg(not(feature = "driver-tracing"))]

@@ -1,4 +1,6 @@
-//! What the adapters share: the addresses of a setup, the replies to requests, and the interface of a running node.
+//! Code that all adapters share: network setup, replies to requests, and the interface of a running node. An
+//! *adapter* offers one family of protocols, such as `service` or `sagas`, as ordinary calls on top of the
+//! event loop.
 
 #[cfg(any(feature = "commit", feature = "coordination", feature = "crdt", feature = "saga"))]
 pub(super) mod opening;
@@ -14,8 +16,9 @@ pub mod running;
 
 /// Fills the arm that Rust demands in a `match` on a `#[non_exhaustive]` enum of the core.
 ///
-/// This package requires one version of the core, so it knows every variant. Each function with such an arm enables
-/// `clippy::wildcard_enum_match_arm`, which reports a new variant that the arm would take.
+/// This package pins one exact version of the core, so it knows every variant and the arm is unreachable.
+/// Each function with such an arm enables `clippy::wildcard_enum_match_arm`, which warns if a new variant
+/// would fall into it.
 #[cfg(any(
     feature = "commit",
     feature = "crdt",

@@ -1,12 +1,17 @@
-//! The event loop: one task that serves any number of lanes. A lane is a machine with its ledger and its inbox. A plain node has
-//! one lane, and a host has one for each group.
+//! The event loop: one task that steps any number of machines.
+//!
+//! A *lane* is one machine with its ledger and its inbox. A plain node has one lane, and a host has one for
+//! each Raft group. To *visit* a lane is to let it process its inputs and timers. Other tasks ask for a visit
+//! with a *call*.
 //!
 //! A round of the loop has three parts:
-//! 1. Lanes with [urgent](crate::machine::Machine::is_urgent) messages step them.
-//! 2. Lanes with other inputs take turns, for a [`SLICE`] in all. A lane that is not finished goes to the end of the queue.
-//! 3. Lanes with due timers step them.
+//! 1. Lanes with [urgent](crate::machine::Machine::is_urgent) messages, such as heartbeats, process those.
+//! 2. Lanes with other inputs take turns, for one [`SLICE`] in total. A lane that is not finished goes to the
+//!    back of the queue.
+//! 3. Lanes with due timers process those.
 //!
-//! So a heartbeat waits for one slice and one step, however many lanes are busy. An idle lane costs nothing between its timers.
+//! So a heartbeat waits for about one slice and one step, however many lanes are busy. An idle lane costs
+//! nothing between its timers.
 
 mod backpressure;
 pub(super) mod disk;
@@ -38,7 +43,8 @@ use crate::time::Time;
 
 /// For how long ordinary inputs are stepped before urgent messages and timers are served again.
 pub(super) const SLICE: Duration = Duration::from_millis(1);
-/// If urgent messages and timers take longer than a slice, ordinary inputs get as long, up to this time. Otherwise they could starve.
+/// If urgent messages and timers took longer than `SLICE` in one round, ordinary inputs get as much time in
+/// the next, up to this limit. Otherwise they could starve.
 const LONGEST_SLICE: Duration = Duration::from_millis(10);
 
 /// A machine that this driver can run: its types can be serialised and sent between threads.
@@ -76,10 +82,11 @@ pub(super) trait Lane: Send {
     fn stop(&self, stop: Stop);
 }
 
-/// What a lane steps.
+/// Which inputs a lane processes during a visit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Visit {
-    /// Urgent messages, and the due timers that do not continue long work.
+    /// Only urgent messages, and due timers other than those that continue long work (see
+    /// `Application::is_work`).
     Urgent,
     /// All inputs and timers, for a [`SLICE`].
     Full,
@@ -87,9 +94,9 @@ pub(super) enum Visit {
 
 /// When a lane needs its next visit.
 pub(super) struct Outlook {
-    /// Its next timer, except for those of `work`.
+    /// When its next timer is due, not counting timers that continue long work.
     pub(super) timer: Option<Time>,
-    /// When it has long work to continue. This may be now.
+    /// When it wants to continue long work, such as leftover inputs or a snapshot. This may be now.
     pub(super) work: Option<Time>,
 }
 
@@ -97,22 +104,24 @@ pub(super) struct Outlook {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LaneId(u64);
 
-/// A lane has new input.
+/// A request to visit a lane, because it has new input.
 pub(super) type Call = (LaneId, Visit);
 
-/// What other tasks ask of the loop.
+/// The handle through which other tasks add lanes, request visits, and stop the loop.
 pub(super) struct LoopHandle {
     news: Monitor<News>,
     lanes: AtomicU64,
     runtime: Runtime,
     origin: Time,
-    /// From the end of the loop until the outcome is published, only threads work. That takes no virtual time.
+    /// Keeps a paused test clock from advancing between the end of the loop and the publication of the
+    /// outcome. Only threads work in that time, so tokio would otherwise see idle tasks and skip ahead to
+    /// their timeouts.
     stop_hold: Mutex<ClockHold>,
 }
 
 #[derive(Default)]
 struct News {
-    /// An inbox has at most one call of each kind here.
+    /// The requested visits. Each inbox has at most one call of each kind here, so this is bounded.
     calls: Vec<Call>,
     arrivals: Vec<(LaneId, Box<dyn Lane>)>,
     stop: Option<Stop>,
@@ -135,12 +144,13 @@ impl LoopHandle {
         })
     }
 
-    /// The time of all lanes. It begins at zero, and applications may compute the deadlines in their requests from that.
+    /// The clock of all lanes. It starts at zero when the node starts, and applications may rely on that to
+    /// compute the deadlines in their requests.
     pub(super) fn now(&self) -> Time {
         Time::ZERO.after(self.runtime.since(self.origin))
     }
 
-    /// The outcome of the node is published, so a paused clock may go on.
+    /// Releases `stop_hold`. Call this once the outcome of the node is published.
     pub(super) fn finish(&self) {
         *lock(&self.stop_hold) = ClockHold::default();
     }
@@ -175,7 +185,8 @@ impl LoopHandle {
         self.news.change(|news| stop.record(&mut news.stop));
     }
 
-    /// A function that stops this event loop, because the task with that role has panicked.
+    /// Returns a panic handler for other tasks. It stops this event loop with an error that names the task's
+    /// role.
     pub(super) fn on_panic(self: &Arc<Self>) -> impl Fn(&'static str) + Send + Sync + use<> {
         let loop_handle = Arc::clone(self);
         move |role| loop_handle.stop(Stop::Failed(NodeError::Panicked(role)))
@@ -188,9 +199,9 @@ impl LoopHandle {
     }
 }
 
-/// What the lanes of a loop share.
+/// Hooks for the resources that all lanes of a loop share.
 pub(super) trait Commons: Send {
-    /// The lanes have been stepped: passes on what they have gathered.
+    /// Called at the end of each round, to send the messages and disk jobs that the lanes have buffered.
     fn flush(&mut self) {}
 
     /// Disposes of a lane that has stopped.
@@ -199,7 +210,8 @@ pub(super) trait Commons: Send {
 
 struct Slot {
     lane: Box<dyn Lane>,
-    /// Its entry in `timers`. That may be too early: a timer that is postponed again and again then costs nothing.
+    /// The time of this lane's entry in `timers`. We only ever move it earlier, and accept a needless visit.
+    /// That way a timer that is postponed again and again, like an election timer, costs no updates.
     wake_at: Option<Time>,
     /// Whether it is in `backlog`.
     is_queued: bool,
@@ -242,7 +254,8 @@ impl EventLoop {
             self.runtime.yield_if(|| timeout.is_zero() || loop_handle.news.read(News::is_ready)).await;
             let take = loop_handle.news.until(|news| {
                 news.is_ready().then(|| {
-                    // After a stop, `drop` takes the arrivals.
+                    // If the loop must stop, leave `news` alone. Our `Drop` stops the lanes that are still in
+                    // `arrivals`.
                     if news.stop.is_none() {
                         core::mem::swap(news, &mut taken);
                     }
@@ -256,7 +269,8 @@ impl EventLoop {
         }
     }
 
-    /// Returns the time that urgent messages and timers took.
+    /// Runs one round, in which ordinary inputs get the time `slice`. Returns the time spent on urgent
+    /// messages and timers, which determines the next slice.
     fn round(&mut self, news: &mut News, slice: Duration) -> Duration {
         let began = Stopwatch::start();
         for (id, lane) in news.arrivals.drain(..) {
@@ -281,7 +295,8 @@ impl EventLoop {
             }
         }
         let now = self.loop_handle.now();
-        // Bounded, so that a timer which is set again without a delay waits for the next round.
+        // Bound the iterations by the number of timers. Otherwise a lane that keeps setting a timer with no
+        // delay could keep this round from ending.
         for _ in 0..self.timers.len() {
             let Some((due, id)) = self.timers.first().copied().filter(|(due, _)| *due <= now) else { break };
             self.timers.remove(&(due, id));
@@ -330,7 +345,7 @@ fn round_up(due: Time, grid: Duration) -> Time {
     Time(due.0.checked_next_multiple_of(nanos(grid)).unwrap_or(due.0))
 }
 
-/// However the loop ends, its lanes stop.
+/// Stops all lanes, even if the loop ends through a panic or because its runtime shuts down.
 impl Drop for EventLoop {
     fn drop(&mut self) {
         *lock(&self.loop_handle.stop_hold) = self.loop_handle.runtime.hold_clock();

@@ -1,4 +1,5 @@
-//! The difference between `start` and `open`.
+//! Opens a store for an adapter. If the store is missing, an adapter's `start` fails, whereas its `open`
+//! creates one.
 
 use crate::driver::store::StoreError;
 
@@ -10,7 +11,8 @@ pub(in crate::driver) enum IfMissing {
 }
 
 impl IfMissing {
-    /// Opens a store. One that is damaged or incomplete is never created again.
+    /// Opens a store, and creates it first if it is missing and `self` allows that. A store that is corrupt
+    /// or incomplete is an error, and is never replaced by a new one.
     pub(in crate::driver) fn open<T>(
         self,
         open: impl Fn() -> Result<T, StoreError>,

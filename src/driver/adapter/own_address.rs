@@ -22,7 +22,7 @@ use crate::internal::require;
 /// Where a node listens.
 #[derive(Debug)]
 pub(in crate::driver) struct OwnAddress {
-    /// Its address in the list of nodes, or what is wrong with that list. `None` if there is no list.
+    /// Our own address in the list of nodes, or the error in that list. `Ok(None)` if the setup has no list.
     pub(in crate::driver) listed: Result<Option<Endpoint>, ConfigError>,
     pub(in crate::driver) listen_on: Option<SocketAddr>,
 }
@@ -32,7 +32,8 @@ impl OwnAddress {
         Self { listed: Ok(listed), listen_on: None }
     }
 
-    /// Finds this node in `nodes`, the argument with the name `field`, and adds the others to the peers in `options`.
+    /// Finds our own address in `nodes`, and adds the other nodes to the peers in `options`. `field` is the
+    /// name of that argument, for error messages.
     pub(in crate::driver) fn among(
         options: &mut Options,
         field: &'static str,
@@ -50,7 +51,8 @@ impl OwnAddress {
         self.socket_endpoint().is_some() || options.listener.is_some() || options.link.is_some()
     }
 
-    /// Gives `options` a listener, unless it has one or a link, or there is no address. Blocks while it resolves a host name.
+    /// Binds our listening socket and stores it in `options`. Does nothing if `options` already has a
+    /// listener or a custom link, or if we have no address. Blocks while it resolves a host name.
     pub(in crate::driver) fn listen(&self, options: &mut Options) -> Result<(), StartError> {
         if let (Some(_), Some(socket)) = (&options.link, self.listen_on) {
             let problem = format!("is {socket}, but a node with a link binds no socket: remove one of them");
@@ -68,14 +70,15 @@ impl OwnAddress {
     }
 }
 
-/// The addresses as text, so that the rest of a setup is compiled once.
+/// Converts the addresses to strings. The rest of a setup is then not generic over their type, so it is
+/// compiled only once.
 pub(in crate::driver) fn as_text(
     nodes: impl IntoIterator<Item = (NodeId, impl Display)>,
 ) -> Vec<(NodeId, String)> {
     nodes.into_iter().map(|(node, address)| (node, address.to_string())).collect()
 }
 
-/// Returns the address of this node.
+/// Parses `nodes`, adds all but ourselves to the peers in `options`, and returns our own address.
 fn add_peers(
     options: &mut Options,
     field: &'static str,
@@ -103,8 +106,8 @@ fn explain(own: &Endpoint, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot listen for other nodes on {own}: {error}; {remedy}"))
 }
 
-/// Defines the methods for the network, inside the `impl` of a `Setup`. It needs the fields `options` and `own`, either itself or
-/// in the field that is named.
+/// Defines the network methods of a `Setup`, inside its `impl` block. The type must have the fields `options`
+/// and `own`. If they are in a nested struct, pass the name of that field.
 macro_rules! network_methods {
     ($($inner:ident)?) => {
         /// Listens for other nodes on `socket`, for example `0.0.0.0:7100`, and not on the node's own address. That address remains

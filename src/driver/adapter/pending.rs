@@ -19,7 +19,7 @@ impl<T, E> Pending<T, E> {
         Self(Box::pin(work))
     }
 
-    /// Runs `work` until it first waits.
+    /// Polls `work` once right away, so that it submits its first request even if the caller never awaits it.
     #[cfg(feature = "events")]
     pub(in crate::driver) fn started(work: impl Future<Output = Result<T, E>> + Send + 'static) -> Self
     where

@@ -12,7 +12,7 @@ impl NodeHealth {
         self.page(self.is_ready())
     }
 
-    /// The text for a node whose readiness has further conditions.
+    /// The metrics page with the given readiness, for adapters that have their own conditions for it.
     pub(in crate::driver) fn page(&self, is_ready: bool) -> String {
         let mut page = Page::of_node(self.cluster, self.node);
         page.add_probes(is_ready, self.is_live());
@@ -21,12 +21,12 @@ impl NodeHealth {
     }
 }
 
-/// It escapes no label.
+/// Builds a page in the text format of Prometheus. It does not escape label values, so callers must.
 #[derive(Default)]
 pub(in crate::driver) struct Page {
     /// The name and the lines of each metric.
     families: Vec<(String, String)>,
-    /// Those of the next samples.
+    /// The labels that are added to each sample from now on.
     pub(in crate::driver) labels: String,
 }
 

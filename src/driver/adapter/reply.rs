@@ -22,15 +22,16 @@ pub(in crate::driver) struct Promise<T, E>(Arc<Mutex<Slot<T, E>>>);
 struct Slot<T, E> {
     result: Option<Result<T, E>>,
     waker: Option<Waker>,
-    /// Until there is a result.
+    /// Set while the request is pending, if a clean stop must wait for it.
     work: Option<Work<E>>,
 }
 
-/// A request that a clean stop waits for.
+/// A request that a clean stop waits for (see `event_loop/drain.rs`).
 #[derive(Debug)]
 struct Work<E> {
     ticket: Ticket,
-    /// Selects the errors that leave the request unfinished. `None` if its loss needs no report.
+    /// Returns true for errors after which the request counts as lost work. `None` if losing the request is
+    /// harmless, as for a read.
     is_unfinished: Option<fn(&E) -> bool>,
 }
 
@@ -40,8 +41,9 @@ impl<T, E> Reply<T, E> {
         Self::with(None)
     }
 
-    /// The reply to a write, which a clean stop waits for. If the reply is dropped, the stop reports a write that outlasts it, or
-    /// that fails with an error for which `is_unfinished` holds.
+    /// Creates the reply to a write, which a clean stop waits for. If the caller drops the reply, nobody
+    /// would see a failure. So `join` then reports the write if it is still pending when the node stops, or
+    /// if it fails during the stop with an error for which `is_unfinished` returns true.
     #[allow(dead_code, reason = "each adapter is a feature")]
     pub(in crate::driver) fn reported(
         ticket: Ticket,
@@ -109,7 +111,8 @@ impl<T, E> Drop for Reply<T, E> {
 }
 
 impl<T, E> Promise<T, E> {
-    /// Sets the result, and wakes the waiting task. Call it without a lock: wakers are code of the user.
+    /// Sets the result, and wakes the waiting task. Don't hold a lock while calling this, because a waker
+    /// runs the user's code.
     #[allow(dead_code, reason = "a service wakes its clients after the burst")]
     pub(in crate::driver) fn complete(self, result: Result<T, E>) {
         self.set(result).into_iter().for_each(Waker::wake);
@@ -125,7 +128,8 @@ impl<T, E> Promise<T, E> {
         slot.result = Some(result);
         let waker = slot.waker.take();
         drop(slot);
-        // The last ticket stops the node, so the result is set first.
+        // Release the ticket only after the result is set. Dropping the last ticket lets a stopping node
+        // exit, and the caller must find its result by then.
         if let Some(work) = work.filter(|_| has_failed) {
             work.ticket.fail();
         }

@@ -1,4 +1,5 @@
-//! Runs the attempts of one request. The [client](crate::replicated::client) decides; this file waits.
+//! Retries one request. The pure [client](crate::replicated::client) decides whether and when to retry, and
+//! this file does the sleeping.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ pub(in crate::driver) async fn retry<T, F: Future<Output = Result<T, Error>>>(
             Err(error) => error,
         };
         let pause = schedule.on_failure(attempts, error, executor.now())?;
-        // A closed executor ends each pause at once, so the loop would spin.
+        // On a closed executor, `sleep` returns immediately, so the loop would spin until its deadline. Give
+        // up instead.
         if executor.is_closed() {
             return Err(attempts.give_up(Cause::Stopped));
         }

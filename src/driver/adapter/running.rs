@@ -77,7 +77,8 @@ pub trait RunningNode: Send + Sync {
 
 pub(in crate::driver) type Joining<'a> = Pin<Box<dyn Future<Output = Result<(), NodeError>> + Send + 'a>>;
 
-/// Implements the methods of [`RunningNode`] that every handle has itself.
+/// Implements the stop, join and metrics methods of [`RunningNode`] by calling the handle's inherent methods
+/// of the same names.
 macro_rules! forward_lifecycle {
     () => {
         fn shutdown(&self) {
@@ -102,7 +103,8 @@ macro_rules! forward_lifecycle {
     };
 }
 
-/// Implements the other methods by the handle's `health()`, of either type.
+/// Implements the probe methods of `RunningNode` through the handle's `health()`, which may return `Health`
+/// or `NodeHealth`.
 macro_rules! forward_probes {
     () => {
         fn is_live(&self) -> bool {

@@ -20,8 +20,8 @@ impl Backpressure {
         self.outstanding.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Call this for every notice received. Returns true if the event loop must check again whether it
-    /// accepts input.
+    /// Call this for every notice received. Returns true if the count has just dropped to the low mark, in
+    /// which case the caller must wake the event loop so that it resumes input.
     pub(super) fn notice_received(&self) -> bool {
         let before = self.outstanding.fetch_sub(1, Ordering::SeqCst);
         before == self.low.saturating_add(1)
@@ -32,8 +32,8 @@ impl Backpressure {
         self.outstanding.load(Ordering::SeqCst) > self.low
     }
 
-    /// Whether the node accepts messages and requests now. `before` is the previous answer: input stops at the limit
-    /// and resumes at half of it.
+    /// Whether the node accepts messages and requests now. `before` is the previous answer, for hysteresis:
+    /// input stops at the limit, and resumes only at half of it.
     pub(super) fn accepts_input(&self, before: bool) -> bool {
         let outstanding = self.outstanding.load(Ordering::SeqCst);
         if before { outstanding < self.high } else { outstanding <= self.low }

@@ -30,11 +30,13 @@ pub(in crate::driver) enum Job<V, E> {
     Write(Vec<Record<V, E>>),
     /// Read a range of a log.
     Load { log: LogId, from: u64, upto: u64 },
-    /// A clean stop has begun: delay it until the machine has replaced what lost files held.
+    /// A clean stop has begun. Hold this ticket, which delays the stop, until the machine has rewritten from
+    /// memory the content of any store files that have gone missing.
     PrepareStop(Ticket),
 }
 
-/// The queue of the disk thread. A paused clock stands still while a job waits or runs.
+/// The queue of the disk thread. Each job carries a `ClockHold`, which keeps a paused test clock from
+/// advancing while the job waits or runs.
 pub(super) type Jobs<V, E> = Channel<(Job<V, E>, ClockHold)>;
 
 /// Runs jobs until the event loop closes the channel. If the store fails, stops the node and never uses the store
@@ -97,7 +99,8 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Worker<'_, Mc, S> {
                 self.counters.on_batch(time);
                 self.counters.records.add(records.len());
                 records.clear();
-                // First, so that the machine knows the space before it writes more.
+                // Measure the disk before we report the write as done, so that the machine knows the
+                // remaining space before it writes more.
                 self.measure();
                 let mut calls = Calls::new();
                 self.inbox.push_written(records, &mut calls);
@@ -132,7 +135,8 @@ impl<Mc: Machine, S: Store<Mc::Cell, Mc::Entry>> Scrubbed for Worker<'_, Mc, S> 
     }
 
     fn probe(&self, EntryName { log, index, .. }: EntryName) -> Result<(), StoreError> {
-        // A range, as a peer would need it. A single page may be readable beside a bad sector.
+        // Read a range, as we would for a peer. Reading the entry alone can succeed next to a bad sector
+        // although a range read fails, and we would then wrongly take the damage as gone.
         let mut entries = Vec::new();
         let loaded =
             self.store.load(log, index..=index.saturating_add(1), self.limits.load_bytes, &mut entries);

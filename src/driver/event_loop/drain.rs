@@ -1,11 +1,13 @@
-//! The clean stop (graceful shutdown) of every adapter: it refuses new work, finishes accepted work within a deadline, and reports
-//! the rest.
+//! The clean stop (graceful shutdown) that all adapters share. It rejects new work, finishes accepted work
+//! within a deadline, and reports what is left.
 //!
-//! An adapter holds a [`Ticket`] for each piece of accepted work. Once a stop has begun, the node stops with its last ticket, or after
-//! [`Limits::stop_timeout`](crate::driver::Limits::stop_timeout). Long polls and watches have no ticket, so they delay no stop.
+//! An adapter holds a [`Ticket`] for each piece of accepted work. Once a stop has begun, the node stops when
+//! its last ticket is dropped, or after [`Limits::stop_timeout`](crate::driver::Limits::stop_timeout). Long
+//! polls and watches have no ticket, so they do not delay a stop.
 //!
-//! Unfinished work is reported once. If a caller holds its reply, the reply has the error. Otherwise the ticket is *unwatched*, and
-//! counts in [`NodeError::Unfinished`](crate::driver::NodeError::Unfinished).
+//! Unfinished work is reported exactly once. If the caller still holds the reply, the reply gets the error.
+//! Otherwise the ticket is *unwatched*, and the work is counted in
+//! [`NodeError::Unfinished`](crate::driver::NodeError::Unfinished).
 #![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
 
 use core::fmt;
@@ -19,13 +21,13 @@ use super::{Driven, LoopHandle};
 use crate::driver::runtime::lock;
 use crate::time::Time;
 
-/// How long a stopping node runs after its last message, so that the message can leave.
+/// How long a stopping node keeps running after its last message, so that the message is actually sent.
 const LINGER: Duration = Duration::from_millis(250);
-/// No reply confirms a last message, and the kernel may discard the unsent bytes of a closed socket. So a stop also waits as long as a
-/// slow link needs for them: one of 1 MB a second.
+/// Nothing acknowledges a node's last messages, and the kernel may discard the unsent bytes of a closed
+/// socket. So a stop also waits for as long as a link of 1 MB/s would need to send them.
 const TIME_FOR_A_BYTE: Duration = Duration::from_micros(1);
 
-/// The accepted work of one node.
+/// Tracks the accepted work of one node, and decides when a clean stop is over.
 pub(in crate::driver) struct Drain {
     state: Mutex<State>,
     /// Whether a clean stop has begun. It changes only under the lock of `state`.
@@ -44,14 +46,16 @@ struct State {
     /// The unwatched work that has failed during the stop.
     failed: usize,
     deadline: Option<Time>,
-    /// When a slow link has carried the last messages. An idle node runs for [`LINGER`] longer.
+    /// Our estimate of when a slow link will have sent the last messages. A stopping node without tickets
+    /// runs for [`LINGER`] beyond that.
     sent_at: Option<Time>,
     has_ended: bool,
     hooks: Vec<Box<dyn FnOnce() + Send>>,
 }
 
 impl State {
-    /// When the node stops, unless its work changes.
+    /// When the node will stop if no tickets are issued or dropped. `None` until `begin` has set the
+    /// deadline.
     fn end(&self) -> Option<Time> {
         let deadline = self.deadline?;
         let idle_end = self.sent_at.map_or(Time::ZERO, |sent_at| sent_at.after(LINGER));
@@ -59,7 +63,7 @@ impl State {
     }
 }
 
-/// An inbox, whatever its machine is.
+/// An `Inbox` without its type parameter, so that `Drain` is not generic.
 trait Stoppable: Send + Sync + RefUnwindSafe {
     fn stop(&self);
     fn wake(&self);
@@ -75,14 +79,15 @@ impl<Mc: Driven> Stoppable for Inbox<Mc> {
     }
 }
 
-/// For adapters.
+/// The methods that adapters call.
 impl Drain {
     /// Accepts new work. `None` once a stop has begun.
     pub(in crate::driver) fn accept(self: &Arc<Self>) -> Option<Ticket> {
         self.issue(|| !self.is_stopping())
     }
 
-    /// Accepts work that completes earlier work, also during a clean stop. `None` once the node stops.
+    /// Accepts work that is needed to complete earlier work, even during a clean stop. `None` once that stop
+    /// is over.
     pub(in crate::driver) fn accept_follow_up(self: &Arc<Self>) -> Option<Ticket> {
         self.issue(|| true)
     }
@@ -106,17 +111,18 @@ impl Drain {
         lock(&self.state).hooks.push(Box::new(hook));
     }
 
-    /// Delays a clean stop, so that a message with a payload of `bytes` can leave.
+    /// Delays a clean stop for as long as a slow link needs to send a message with a payload of `bytes`.
     pub(in crate::driver) fn linger(&self, bytes: usize) {
         let now = self.loop_handle.now();
         let transfer = TIME_FOR_A_BYTE.saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
         let mut state = lock(&self.state);
         let begins = state.sent_at.map_or(now, |sent_at| sent_at.max(now));
-        // On a faster link, the estimate would run ever further ahead.
+        // Cap the estimate at the stop timeout. If the link is faster than we assume, the estimate would
+        // otherwise drift ever further into the future.
         state.sent_at = Some(begins.after(transfer).min(now.after(self.timeout)));
     }
 
-    /// Delays a clean stop, because a message may have to leave within `duration`.
+    /// Delays a clean stop by `duration`, because a message may still have to be sent in that time.
     pub(in crate::driver) fn linger_for(&self, duration: Duration) {
         let end = self.loop_handle.now().after(duration.min(self.timeout));
         let mut state = lock(&self.state);
@@ -125,7 +131,8 @@ impl Drain {
 
     /// Refuses new work. The node runs until [`begin`](Self::begin) is called as well.
     pub(in crate::driver) fn refuse(self: &Arc<Self>) {
-        // This ticket keeps the node running for the hooks, if another thread calls `begin`.
+        // Hold a ticket while the hooks run. Otherwise another thread could call `begin`, find no work, and
+        // stop the node before a hook has accepted its follow-up work.
         let Some(_ticket) = self.accept() else { return };
         let mut state = lock(&self.state);
         self.is_stopping.store(true, Ordering::Release);
@@ -134,7 +141,8 @@ impl Drain {
         hooks.into_iter().for_each(|hook| hook());
     }
 
-    /// Begins a clean stop. A node without tickets is stopping when this returns.
+    /// Begins a clean stop, and starts its deadline. If there is nothing to wait for, the node is told to
+    /// stop before this returns.
     pub(in crate::driver) fn begin(self: &Arc<Self>) {
         self.refuse();
         let deadline = self.loop_handle.now().after(self.timeout);
@@ -153,7 +161,7 @@ impl Drain {
     }
 }
 
-/// For the node.
+/// The methods that the event loop calls.
 impl Drain {
     pub(in crate::driver) fn new<Mc: Driven>(inbox: &Arc<Inbox<Mc>>, timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
@@ -175,21 +183,24 @@ impl Drain {
         if self.loop_handle.now() < end {
             return Some(end);
         }
-        // Under the same lock, so no ticket is issued to a node that was found idle.
+        // Set this under the same lock as the check above. Otherwise `issue` could hand out a ticket after we
+        // have decided that the node is idle.
         state.has_ended = true;
         drop(state);
         self.stop_now();
         None
     }
 
-    /// The end of the stop has changed, so the event loop needs another timer.
+    /// Called when the end of the stop may have moved. Stops the node if the end has come, or else wakes the
+    /// event loop so that it sets a new timer.
     fn reschedule(&self) {
         if self.check().is_some() {
             self.node.upgrade().inspect(|node| node.wake());
         }
     }
 
-    /// The node has stopped. Returns how much unwatched work a clean stop has left.
+    /// Called once the node has stopped. Returns how many requests a clean stop has left unfinished without a
+    /// caller to see it.
     pub(in crate::driver) fn finish(&self) -> usize {
         let mut state = lock(&self.state);
         state.has_ended = true;
@@ -205,14 +216,15 @@ pub(in crate::driver) struct Ticket {
 }
 
 impl Ticket {
-    /// No caller will read the outcome. So a clean stop reports the work if it fails, or outlasts the node.
+    /// Records that no caller will read the outcome. A clean stop then reports the work if it fails, or is
+    /// still pending when the node stops.
     pub(in crate::driver) fn unwatch(&mut self) {
         if !core::mem::replace(&mut self.is_unwatched, true) {
             lock(&self.drain.state).unwatched += 1;
         }
     }
 
-    /// The work has ended without its effect, or with an unknown one.
+    /// Ends the work as failed: it has had no effect, or an unknown one.
     pub(in crate::driver) fn fail(mut self) {
         if self.is_unwatched && self.drain.is_stopping() {
             let mut state = lock(&self.drain.state);

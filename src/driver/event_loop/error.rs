@@ -54,7 +54,8 @@ impl core::error::Error for StartError {
             Self::Options(error) => Some(error),
             Self::Io(error) => Some(error.as_ref()),
             Self::State(error) => Some(error.as_ref()),
-            // The cause would name the remedy for other nodes.
+            // Hide the inner `StoreError`. Its message suggests a remedy that is right for other nodes, but
+            // wrong for a leaderless member.
             #[cfg(feature = "leaderless")]
             Self::NeedsRebuild(_) => None,
         }

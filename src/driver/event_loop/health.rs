@@ -11,9 +11,10 @@ use crate::driver::runtime::metrics::{Counters, Metrics};
 use crate::id::{ClusterId, NodeId};
 use crate::machine::Machine;
 
-/// The text of the health names a call of the disk that lasts longer.
+/// The health report mentions the disk if its current call has lasted longer than this.
 const SLOW_DISK: Duration = Duration::from_secs(1);
-/// A node is not ready while a call of its disk lasts longer. This is the default `disk_timeout` of Raft.
+/// A node is not ready while a call of its disk has lasted longer than this. It equals Raft's default
+/// `disk_timeout`.
 const STALLED_DISK: Duration = Duration::from_secs(3);
 /// A node no longer counts as running once a call of its disk has lasted so long. The liveness of a service has the same limit.
 const HUNG_DISK: Duration = Duration::from_secs(60);
@@ -35,7 +36,8 @@ pub struct NodeHealth {
     /// The entries that its store cannot read, up to 32.
     pub damage: Vec<StoreDamage>,
     pub(in crate::driver) cluster: ClusterId,
-    /// A failed node is still stopping while a task of the application hangs.
+    /// Whether the node has failed, even if `condition` is still `Stopping`. It stays there for as long as a
+    /// task of the application hangs.
     has_failed: bool,
 }
 
@@ -92,7 +94,7 @@ impl NodeHealth {
         !has_ended && !self.has_failed && self.disk_busy_for < HUNG_DISK
     }
 
-    /// The readiness of a node that needs no other.
+    /// Whether the node is ready, for kinds of nodes that need no peers or quorum.
     pub(in crate::driver) fn is_ready(&self) -> bool {
         self.is_running() && self.disk_busy_for <= STALLED_DISK
     }

@@ -1,6 +1,7 @@
-//! The inbox of a lane: everything that the other tasks send to one machine.
+//! The inbox of one machine in the event loop: everything that other tasks send to it.
 //!
-//! One lock guards all queues; the lane takes it once for many inputs. Only the first of them calls the event loop.
+//! One lock guards all queues, and the event loop takes many inputs under it at a time. Only the first input
+//! after that wakes the loop again.
 
 use core::pin::Pin;
 use std::collections::VecDeque;
@@ -16,10 +17,11 @@ use crate::driver::runtime::monitor::Monitor;
 use crate::id::LogId;
 use crate::machine::{Machine, RecordOf};
 
-/// The calls that a task has gathered for [`LoopHandle::call`].
+/// Requests to visit a machine, which a task collects so that it can wake the loop once with
+/// [`LoopHandle::call`].
 pub(in crate::driver) type Calls = SmallVec<[Call; 2]>;
 
-/// Selects urgent messages for which the event loop is not called. Its next visit takes them.
+/// Selects urgent messages that need not wake the event loop. They stay in the inbox until its next visit.
 pub(in crate::driver) type Patience<M> = Option<fn(&M) -> bool>;
 
 /// Entries that were read from a log.
@@ -39,7 +41,9 @@ pub(in crate::driver) enum Stop {
 }
 
 impl Stop {
-    /// The first reason is kept, but a failure replaces a requested stop. The end of the runtime is no failure after that request.
+    /// Stores `self` in `reason`. The first reason wins, except that a failure replaces a requested stop.
+    /// `RuntimeStopped` never replaces anything, because shutting down the runtime after requesting a stop is
+    /// normal.
     pub(in crate::driver) fn record(self, reason: &mut Option<Self>) {
         match (&*reason, &self) {
             (Some(_), Self::Failed(NodeError::RuntimeStopped)) => {}
@@ -54,7 +58,7 @@ struct Queues<Mc: Machine> {
     inputs: Burst<Mc>,
     stop: Option<Stop>,
     lane: LaneId,
-    /// For each kind of [`Visit`], whether the event loop was called since the last one.
+    /// For each kind of [`Visit`], whether one has been requested and has not happened yet.
     is_called: [bool; 2],
     patience: Patience<Mc::Message>,
 }
@@ -66,7 +70,8 @@ impl<Mc: Machine> Queues<Mc> {
         }
     }
 
-    /// Adds a message, or returns it if its queue has `max`.
+    /// Queues a message, and adds a request for a visit to `calls` if needed. Returns the message if its
+    /// queue already has `max` entries.
     fn push(
         &mut self,
         from: Remote,
@@ -147,7 +152,7 @@ impl<Mc: Machine> Inbox<Mc> {
         }
     }
 
-    /// Changes the queues, and calls the event loop.
+    /// Applies `change` to the queues, and wakes the event loop for a full visit.
     fn change<R>(&self, change: impl FnOnce(&mut Queues<Mc>) -> R) -> R {
         let mut calls = Calls::new();
         let result = self.queues.change(|queues| {
@@ -158,7 +163,8 @@ impl<Mc: Machine> Inbox<Mc> {
         result
     }
 
-    /// Reports that the current batch is durable. Returns its buffer `records` for reuse.
+    /// Reports that the current batch is durable. The emptied buffer `records` goes back to the event loop
+    /// for reuse.
     pub(in crate::driver) fn push_written(&self, records: Vec<RecordOf<Mc>>, calls: &mut Calls) {
         self.queues.change(|queues| {
             queues.inputs.written = Some(records);
@@ -171,7 +177,7 @@ impl<Mc: Machine> Inbox<Mc> {
         self.change(|queues| queues.inputs.loaded.push_back(loaded));
     }
 
-    /// Adds a message if there is room, and returns whether there was.
+    /// Queues a message without waiting. Returns false, and drops the message, if the queue is full.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn offer(&self, from: Remote, message: Mc::Message, calls: &mut Calls) -> bool {
         self.queues.change(|queues| queues.push(from, message, self.messages_max, calls).is_none())
@@ -191,7 +197,7 @@ impl<Mc: Machine> Inbox<Mc> {
         })
     }
 
-    /// Calls the event loop, so that it checks the backpressure again.
+    /// Wakes the event loop without an input, so that it checks its backpressure and its stop deadline again.
     pub(super) fn wake(&self) {
         self.change(|_| ());
     }
@@ -225,7 +231,8 @@ impl<Mc: Machine> Inbox<Mc> {
         })
     }
 
-    /// Moves the urgent messages to the empty queue `taken`, if there is one.
+    /// Answers a request for an urgent visit. If `taken` is given, which must be empty, moves the urgent
+    /// messages into it.
     pub(super) fn take_urgent(&self, taken: Option<&mut VecDeque<(Remote, Mc::Message)>>) {
         self.queues.change(|queues| {
             queues.is_called[Visit::Urgent as usize] = false;
@@ -235,7 +242,8 @@ impl<Mc: Machine> Inbox<Mc> {
         });
     }
 
-    /// Moves all inputs to the empty `burst`; without `intake`, only a completed write. Returns false if the node is stopping.
+    /// Moves all inputs into `burst`, which must be empty. If `intake` is false because of backpressure,
+    /// takes only the completion of a write. Returns false if the node is stopping.
     pub(super) fn take(&self, burst: &mut Burst<Mc>, intake: bool) -> bool {
         self.queues.change(|queues| {
             queues.is_called[Visit::Full as usize] = false;

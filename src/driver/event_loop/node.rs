@@ -77,7 +77,7 @@ pub(in crate::driver) fn launch<Mc: Driven>(
     launch_gauged(options, machine, store, application, None)
 }
 
-/// As [`launch`], and measures the space on the disk.
+/// Like [`launch`]. With a `gauge`, the disk thread also measures the used and free space.
 pub(in crate::driver) fn launch_gauged<Mc: Driven>(
     mut options: Options,
     machine: Mc,
@@ -103,11 +103,13 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
             let _span = tracing::info_span!("quorate", task = format!("{me}-disk")).entered();
             disk::work(store, &jobs, &node.inbox, &node.counters, &node.disk, &limits, gauge);
             store_closed.close();
-            // After a failure of the store, the lane may not have stopped yet.
+            // If the store has failed, the event loop may still be running. Discard its jobs until it closes
+            // the channel, so that we publish the outcome only after it has stopped.
             while block_on(jobs.pop()).is_some() {}
             network.close();
             let outcome = node.conclude();
-            // The process may exit as soon as `join` returns.
+            // Flush the log before we publish the outcome, because the process may exit as soon as `join`
+            // returns.
             LogQueue::flush_all();
             node.publish_outcome(outcome);
             node.inbox.loop_handle.finish();
@@ -120,14 +122,15 @@ pub(in crate::driver) fn launch_gauged<Mc: Driven>(
     let event_loop = EventLoop::new(loop_handle, options.runtime.clone(), Duration::ZERO, alone);
     let connected = network.connect(options, Arc::clone(&shared.inbox) as _);
     if let Err(error) = connected.and_then(|()| network.tasks.spawn(me.to_string(), None, event_loop.run())) {
-        // Do not wait for the tasks as well: on tokio they may need this very thread.
+        // Wait until the store is closed, so that the caller can open it again. Don't wait for the other
+        // tasks, because on tokio they may need this very thread to finish.
         block_on(store_closed.pop());
         return Err(error.into());
     }
     Ok(Handle { shared })
 }
 
-/// The event loop of a plain node ends with its lane.
+/// For a node with a single machine: stops the event loop when that machine stops.
 struct Alone(Arc<LoopHandle>);
 
 impl Commons for Alone {
@@ -136,7 +139,8 @@ impl Commons for Alone {
     }
 }
 
-/// The outlet of a plain node. When it is dropped, the disk thread sees its channel close, and waits for the other tasks.
+/// Sends a plain node's messages and disk jobs directly, without the batching of a host. Dropping it closes
+/// the disk thread's channel, and that thread then completes the shutdown.
 struct Direct<M, V, E> {
     peers: Arc<Peers<M>>,
     disk: Arc<Jobs<V, E>>,
@@ -149,14 +153,16 @@ impl<M: Send, V: Send, E: Send + Sync> Outlet<M, V, E> for Direct<M, V, E> {
     }
 
     fn submit(&mut self, job: Job<V, E>) {
-        // One batch is written at a time, and the machine limits its loads.
+        // The queue needs no limit: only one batch is written at a time, and the machine limits its own
+        // loads.
         self.disk.push((job, self.runtime.hold_clock()), usize::MAX);
     }
 }
 
 impl<M, V, E> Drop for Direct<M, V, E> {
     fn drop(&mut self) {
-        // The disk may hang, and the peers must not take this node for alive meanwhile.
+        // Stop the connections now, and not when the disk thread finishes. The disk may hang, and peers would
+        // meanwhile take this node to be alive.
         self.peers.stop();
         self.disk.close();
     }
@@ -212,7 +218,8 @@ impl<Mc: Driven> Shared<Mc> {
     fn conclude(&self) -> Result<(), NodeError> {
         let count = self.drain.finish();
         let failure = match self.inbox.failure() {
-            // The end of the runtime only shortens a stop that was requested.
+            // Shutting down the runtime during a requested stop merely cuts that stop short, so it is not a
+            // failure.
             Some(NodeError::RuntimeStopped) if self.drain.is_stopping() => None,
             failure => failure,
         };
@@ -226,7 +233,8 @@ impl<Mc: Driven> Shared<Mc> {
 
     fn publish_outcome(&self, outcome: Result<(), NodeError>) {
         self.outcome.change(|published| *published = Some(outcome));
-        // Close the queue last: when the application sees its end, `join` already returns the reason.
+        // Close the queue last, so that `join` can already return the reason when the application sees the
+        // notices end.
         self.notices.close();
     }
 }
@@ -241,7 +249,7 @@ impl<Mc: Driven> Application<Mc> for Queueing {
         node.notices.push(notice, usize::MAX);
     }
 
-    /// Without an adapter, each stop is a crash.
+    /// A bare machine has no adapter and so no clean stop: each stop is like a crash.
     fn repairs_before_stop(&self) -> bool {
         false
     }
@@ -317,7 +325,8 @@ impl<Mc: Machine> Handle<Mc> {
     /// Stops the node; returns at once. For the machine this is a crash: records that are not durable and requests
     /// without an answer are lost.
     pub fn shutdown(&self) {
-        // Only an adapter knows which requests have an answer. Without its tickets, the node is idle.
+        // This waits only for work that an adapter has registered with a ticket. A bare machine has none, so
+        // it stops immediately.
         self.shared.drain.begin();
     }
 

@@ -1,4 +1,7 @@
-//! A lane of the event loop: passes the inputs of an inbox to a [`TypedNode`], and its outputs to the other tasks.
+//! Runs one machine in the event loop: passes the inputs in its inbox to a [`TypedNode`], and its outputs to
+//! the other tasks.
+//!
+//! A *burst* is all inputs that were taken from the inbox at one time. It may take several visits to process.
 
 use std::sync::Arc;
 
@@ -16,7 +19,8 @@ use crate::machine::Origin;
 use crate::node::TypedNode;
 use crate::time::Time;
 
-/// The most timers of one visit. Under a paused clock, a timer that is set again without a delay is always due.
+/// The most timers that one visit fires. With a paused test clock, a timer that is set again with no delay is
+/// always due, so we would loop for ever without a limit.
 const TIMERS_MAX: usize = 64;
 
 /// The receiver of a node's notices. It runs inside the event loop, so it must not block. It is dropped when the node stops.
@@ -26,47 +30,52 @@ pub(in crate::driver) trait Application<Mc: Driven>: Send + 'static {
     /// The event loop has processed a burst of inputs.
     fn after_burst(&mut self) {}
 
-    /// The state of the machine after a visit, for metrics. It is ahead of the disk.
+    /// Shows the machine to the application after each visit, for metrics. Its state may not be durable yet.
     fn observe(&mut self, _machine: &Mc) {}
 
-    /// The urgent messages that may wait until the next timer, in the present state of `machine`.
+    /// Selects the urgent messages that need not wake the event loop, given the current state of `machine`.
+    /// They are processed with the next timer or other input.
     fn patience(&self, _machine: &Mc) -> Patience<Mc::Message> {
         None
     }
 
-    /// Whether `timer` continues long work, and so waits for the turn of its lane.
+    /// Whether `timer` continues long work, such as saving a snapshot. Such a timer waits for this machine's
+    /// turn in the event loop, so that it does not delay the heartbeats of others.
     fn is_work(&self, _timer: Mc::Timer) -> bool {
         false
     }
 
-    /// Whether a clean stop lets the machine repair its store.
+    /// Whether a clean stop should first check for missing store files, and let the machine rewrite them. By
+    /// default it does if the machine handles reports of damage at all.
     fn repairs_before_stop(&self) -> bool {
         Mc::damage_request(LogId(0), 0).is_some()
     }
 }
 
-/// The way from a lane to the network and the disk. Nothing here blocks.
+/// Takes a machine's messages to the network, and its jobs to the disk thread. Neither method may block.
 pub(in crate::driver) trait Outlet<M, V, E>: Send {
     fn send(&mut self, to: NodeId, message: M, origin: Option<Origin>, is_urgent: bool);
 
     fn submit(&mut self, job: Job<V, E>);
 }
 
-/// A node, and its channels to the other tasks.
+/// A machine with its ledger, and its channels to the other tasks.
 pub(in crate::driver) struct Stepper<Mc: Driven> {
     node: TypedNode<Mc>,
     shared: Arc<Shared<Mc>>,
     application: Box<dyn Application<Mc>>,
-    /// Dropped after the machine and the application: that completes the stop.
+    /// Declared after `node` and `application`, so that it is dropped after them. Dropping it tells the disk
+    /// thread to complete the stop.
     outlet: Box<dyn Outlet<Mc::Message, Mc::Cell, Mc::Entry>>,
     /// The inputs that were taken from the inbox and not stepped yet.
     burst: Burst<Mc>,
     is_started: bool,
-    /// Whether the inbox has a [`Patience`].
+    /// Whether we have set a [`Patience`] in the inbox.
     is_patient: bool,
     /// False while the application has too many notices to receive.
     intake: bool,
-    /// Goes to the disk thread when a clean stop begins. Memory may have the last copy of what a lost file held.
+    /// Handed to the disk thread when a clean stop begins, so that the stop waits for a check of the store's
+    /// files. If one has been deleted, our memory may hold the last copy of its content.
     repair_ticket: Option<Ticket>,
 }
 
@@ -77,7 +86,8 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
             self.carry_out();
         }
         self.intake = self.shared.backpressure.accepts_input(self.intake);
-        // A call that arrives during a burst is answered after it.
+        // While we finish an earlier burst, we don't look at the inbox, although new inputs may have
+        // requested this visit. So `is_resumed` also makes us ask for another visit below.
         let is_resumed = !self.burst.is_empty();
         match visit {
             Visit::Urgent => self.step_urgent_messages(),
@@ -143,7 +153,8 @@ impl<Mc: Driven> Stepper<Mc> {
         if let Some(records) = self.burst.written.take() {
             self.node.written(records);
             self.carry_out();
-            // Start the next batch at once, before the rest of the inputs is processed.
+            // Start the next write right away, so that the disk is busy while we process the remaining
+            // inputs.
             self.begin_batch();
         }
         while let Some((from, message)) = self.burst.urgent.pop_front() {
@@ -167,7 +178,8 @@ impl<Mc: Driven> Stepper<Mc> {
                 self.node.request(request, self.shared.now());
             }
             if self.burst.is_empty() {
-                // Outputs come after all requests, so that a machine can combine what it sends for them.
+                // Take the outputs only after all requests have been stepped, so that the machine can batch
+                // its messages for them.
                 return self.carry_out();
             }
             if began.elapsed() >= SLICE {
@@ -189,14 +201,17 @@ impl<Mc: Driven> Stepper<Mc> {
         }
     }
 
-    /// Steps the timers that are due. Those that continue long work come last, and only in the turn of this lane.
+    /// Fires the timers that are due. Timers that continue long work go last, and fire only during a full
+    /// visit.
     fn step_due_timers(&mut self, visit: Visit) {
-        // Read the clock only once: a timer that is set again without a delay then waits for the next round.
+        // Read the clock only once. A timer that is set again with no delay is then not yet due, and waits
+        // for the next round.
         let now = self.shared.now();
         if node::next_timer(&self.node, |_| true).is_none_or(|due| due > now) {
             return;
         }
-        // After a slow step, the heartbeat that resets an election timer may already wait in the inbox.
+        // Process urgent messages first. After a slow step, a heartbeat may be waiting in the inbox, and
+        // firing the election timer before it would start a needless election.
         self.step_urgent_messages();
         for _ in 0..TIMERS_MAX {
             let mut expire = |is_work| {
@@ -210,7 +225,7 @@ impl<Mc: Driven> Stepper<Mc> {
         }
     }
 
-    /// Carries out the outputs that may leave now, in order.
+    /// Carries out, in order, the outputs that the ledger has released.
     fn carry_out(&mut self) {
         loop {
             let departure = node::next_departure(&mut self.node, || self.shared.now());

@@ -1,4 +1,5 @@
-//! A [`WireNode`] on a [`Store`], for an event loop of the application's that may wait for its disk.
+//! Polls a [`WireNode`] and performs its disk I/O on a [`Store`], for an application's own event loop that
+//! can afford to block on the disk.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,7 +69,8 @@ where
                 let mut entries = Vec::new();
                 let result = store.load(log, from..=upto, Limits::default().load_bytes, &mut entries);
                 let unread = from.saturating_add(entries.len() as u64);
-                // The report precedes the answer, so that the machine knows why entries are missing.
+                // Report the damage before we deliver the entries, so that the machine knows why some are
+                // missing.
                 let warning = result.err().map(|error| report_damage(node, log, unread, error, clock()));
                 let warning = warning.transpose()?;
                 node.loaded(log, from, entries, clock());
@@ -86,7 +88,8 @@ where
     Ok(None)
 }
 
-/// Returns the warning for the operator, or `error` if the machine cannot continue without the entry.
+/// Reports an unreadable entry to the machine, and returns a warning for the operator. Returns `error`
+/// instead if it is not corruption, or if the machine cannot continue without the entry.
 fn report_damage<Mc: Machine>(
     node: &mut WireNode<Mc>,
     log: LogId,

@@ -1,7 +1,11 @@
-//! Finds damage, and follows it until it is gone: paces the scrub, repeats failed reads, and reports to the machine.
+//! Detects corruption in the store, and tracks it until it is gone.
 //!
-//! An entry counts as damaged for as long as a load of it fails. So it does not matter how the damage ends: the machine may have
-//! replaced the entry, or the device may work again.
+//! A *scrub* reads the whole store in the background, at a limited rate. We also check regularly that no file
+//! of the store has gone missing, and retry failed reads. Each unreadable entry is a *finding*. We report it
+//! to the machine, which may repair it, and read it again from time to time in a *review*.
+//!
+//! An entry counts as damaged for as long as reading it fails. So it does not matter how the damage ends: the
+//! machine may have replaced the entry, or the device may work again.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,18 +21,21 @@ use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
 use crate::internal::{ReadAttempts, ReadFailure};
 
-/// The first scrub begins no later, so that a node which often restarts is scrubbed too.
+/// The first scrub begins at most this long after the start, so that a node that restarts often is scrubbed
+/// too.
 const FIRST_SCRUB: Duration = Duration::from_secs(60);
-/// A shorter read counts as this long. It costs the device a seek all the same.
+/// For rate limiting, a shorter read counts as this many bytes, because it still costs the device a seek.
 const STEP_BYTES_MIN: u64 = 64 << 10;
-/// The pause before damaged entries are read again. It doubles, because a device may take seconds to give up on a sector.
+/// The initial pause before damaged entries are read again. It doubles each time, because a device may block
+/// for seconds before it gives up on a bad sector.
 const FIRST_REVIEW: Duration = Duration::from_millis(250);
 const LONGEST_REVIEW: Duration = Duration::from_secs(60);
 /// The least time between two checks for lost files. An idle disk thread does not wake up for them before [`LONGEST_REVIEW`].
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two such checks while a clean stop waits for a repair.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Writes wait during a check, so the files of a large store take turns.
+/// The most files that one check looks at. Writes wait during a check, so a large store is checked in several
+/// parts.
 const FILES_PER_CHECK: usize = 64;
 const FINDINGS_MAX: usize = 32;
 
@@ -43,10 +50,11 @@ pub(in crate::driver) trait Scrubbed {
     /// Reads one entry, if it exists.
     fn probe(&self, entry: EntryName) -> Result<(), StoreError>;
 
-    /// Whether its machine goes on without `entry`.
+    /// Whether the machine that owns `entry` can continue if the entry is unreadable.
     fn tolerates(&self, entry: EntryName) -> bool;
 
-    /// Notifies that machine. The report may be lost.
+    /// Tells that machine that `entry` is unreadable. The report is dropped if its inbox is full, and the
+    /// next review repeats it.
     fn report(&self, entry: EntryName);
 }
 
@@ -55,7 +63,7 @@ pub(in crate::driver) struct Scrubber {
     disk: Arc<DiskState>,
     interval: Duration,
     bytes_per_second: u64,
-    /// The following times count from here. [`Duration::MAX`] is never.
+    /// The `next_` fields below are offsets from this instant. [`Duration::MAX`] means never.
     started: Stopwatch,
     next_step: Duration,
     next_file_check: Duration,
@@ -107,7 +115,8 @@ impl Scrubber {
         Ok(self.next_step.min(self.next_review).saturating_sub(now).min(longest))
     }
 
-    /// Holds `ticket` until [`run`](Self::run) has checked all files, and `group` has repaired the losses that it can.
+    /// Delays a clean stop by holding `ticket` until [`run`](Self::run) has checked all files, and `group`
+    /// has repaired what it can of any missing ones. Its memory may hold the last copy of their content.
     pub(in crate::driver) fn delay_stop(&mut self, group: Option<GroupId>, ticket: Ticket) {
         self.stops.push((group, ticket));
         self.file_limit = usize::MAX;
@@ -129,7 +138,8 @@ impl Scrubber {
         self.find_lost(store, usize::MAX)?.into_iter().try_for_each(|entry| store.probe(entry))
     }
 
-    /// Loads entries from `first` on with `read`. If their machine tolerates damage, the result ends before a damaged one.
+    /// Loads entries from `first` on by calling `read`, with retries. If an entry is damaged and its machine
+    /// tolerates that, returns the entries before it instead of an error.
     pub(in crate::driver) fn load<E>(
         &mut self,
         store: &dyn Scrubbed,
@@ -151,7 +161,7 @@ impl Scrubber {
         Ok(entries)
     }
 
-    /// Returns the pause before the next step.
+    /// Scrubs the next piece of the store. Returns the pause that keeps the scrub within its rate limit.
     fn step(&mut self, store: &mut dyn Scrubbed) -> Result<Duration, StoreError> {
         let Some((step, group)) = store.scrub()? else { return Ok(Duration::MAX) };
         self.count_repairs(&step);
@@ -211,7 +221,8 @@ impl Scrubber {
         }
     }
 
-    /// Repeats a read for as long as its [`ReadAttempts`] allow. A lack of descriptors is no sign of damage, and gets more time.
+    /// Retries `read` for as long as [`ReadAttempts`] allows. Running out of file descriptors is no sign of
+    /// corruption, so that error is retried for longer.
     fn repeat(
         &self,
         entry: EntryName,
@@ -249,7 +260,8 @@ impl Scrubber {
         store.report(entry);
     }
 
-    /// Forgets the damage that is gone, and reports the rest again.
+    /// Reads each damaged entry again. Forgets those that are readable now, and reports the others to their
+    /// machine again.
     fn review(&mut self, store: &dyn Scrubbed) {
         let findings = &self.disk.findings;
         let entries: Vec<_> = lock(findings).keys().copied().collect();

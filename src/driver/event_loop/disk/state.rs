@@ -1,4 +1,4 @@
-//! What the disk thread knows about its disk, for readers that must not wait for it.
+//! The status of the disk, which the disk thread publishes so that health checks need not wait for it.
 
 use core::fmt;
 use core::time::Duration;
@@ -36,7 +36,7 @@ impl fmt::Display for StoreDamage {
     }
 }
 
-/// The name of an entry in a store.
+/// Identifies an entry in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::driver) struct EntryName {
     pub(in crate::driver) group: Option<GroupId>,
@@ -65,12 +65,12 @@ pub(in crate::driver) struct DiskState {
 #[derive(Clone, Copy, Debug, Default)]
 struct Work {
     began: Option<Stopwatch>,
-    /// How long the work before it took.
+    /// How long the previous piece of work took.
     previous: Duration,
 }
 
 impl DiskState {
-    /// The disk thread works until the result is dropped.
+    /// Marks the disk thread as busy until the returned guard is dropped.
     pub(in crate::driver) fn busy(&self) -> impl Sized {
         let began = Stopwatch::start();
         lock(&self.work).began = Some(began);
@@ -80,8 +80,9 @@ impl DiskState {
         })
     }
 
-    /// How long the present work of the disk thread has lasted, or the work before it if that took longer. So a disk that is slow
-    /// in each call does not seem sound at the start of each.
+    /// How long the disk thread's current work has lasted, or zero if it is idle. If the previous work took
+    /// longer, we return that time instead. Otherwise a disk that is slow in every call would look healthy at
+    /// the start of each.
     pub(in crate::driver) fn busy_for(&self) -> Duration {
         let Work { began, previous } = *lock(&self.work);
         began.map_or(Duration::ZERO, |began| began.elapsed().max(previous))
