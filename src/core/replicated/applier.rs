@@ -27,9 +27,9 @@ const SNAPSHOT: RequestId = RequestId(u64::MAX);
 /// members do not all save at the same time. With a simple fraction such as a third, their snapshots would
 /// often coincide.
 const SPREAD_PERCENT: u64 = 37;
-/// Up to this size of snapshot, we let the log grow as large as the snapshot before we compact it. For larger
-/// snapshots the limit falls to half their size, because during a compaction the disk holds two snapshots and
-/// the log.
+/// The log may grow as large as the snapshot before we compact it, but only up to this size. Beyond it, the
+/// log may grow to half of the snapshot, because during a compaction the disk holds two snapshots and the
+/// log.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// The machine that contains an [`Applier`] with commands `C`.

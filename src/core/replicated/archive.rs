@@ -90,8 +90,8 @@ impl Archive {
         self.unwritten.push(page);
     }
 
-    /// Persists the buffered pages. Records become durable in order, so any later record implies that these
-    /// pages are durable.
+    /// Persists the buffered pages. Records become durable in order, so a record that is emitted after this
+    /// call cannot survive a crash without these pages.
     pub(super) fn flush<C, H: Machine<Entry = Entry<C>>>(&mut self, cx: &mut impl Context<H>) {
         if !self.unwritten.is_empty() {
             let first = self.written;

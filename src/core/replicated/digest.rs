@@ -76,9 +76,12 @@ impl Digests {
 }
 
 impl<S: Application> Replica<S> {
+    /// At the leader, once per `clock_interval`: starts a comparison if the state may have changed since our
+    /// last digest.
     pub(super) fn request_digests(&mut self, cx: &mut impl Context<Self>) {
-        // An earlier `TakeDigest` may still wait to be applied, so we may propose a second one. That is
-        // harmless: at worst a comparison is skipped.
+        // `is_stale` is cleared only when a `TakeDigest` is applied, so we may propose a second one while the
+        // first still waits. That is harmless: `compare_digest` compares only digests of the same entry, so
+        // at worst it skips a comparison.
         let is_due = self.digests.is_stale && self.level() > 0 && !self.state().is_copying_snapshot();
         if is_due && (self.digests.latest.is_some() || self.has_digests()) {
             self.propose(IGNORED, Operation::TakeDigest, cx);

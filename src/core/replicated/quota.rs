@@ -348,7 +348,8 @@ impl<S: Application> Replica<S> {
         }
         let may_free = is_full && disk.is_changed && disk.intervals >= disk.pause;
         // In a series of deletions, the first few are enough to end `is_full`, so the rest would trigger no
-        // snapshot. If the host was nearly full, save one more snapshot later to free their space too.
+        // snapshot, and their space would stay in use. So if the host was nearly full, save a follow-up
+        // snapshot once `MAX_PAUSE_INTERVALS` have passed since the previous one.
         let is_nearly_full = room / NEARLY_FULL_COMMANDS < self.largest_command();
         disk.was_nearly_full |= is_nearly_full && self.quota.allowed_log_percent < NEARLY_FULL_LOG_PERCENT;
         let follows_up = disk.was_nearly_full && disk.is_changed && disk.intervals >= MAX_PAUSE_INTERVALS;

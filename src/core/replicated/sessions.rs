@@ -184,8 +184,9 @@ impl<S: Application> Sessions<S, S::Response> {
         self.bytes = self.bytes.saturating_sub(self.open.remove(&id).map_or(0, |session| session.bytes));
     }
 
-    /// Applies one attempt of a numbered command. The command runs unless the session shows that it has run
-    /// before, or can no longer rule that out because the session is gone or the number was acknowledged.
+    /// Applies one attempt of a numbered command. The command does not run if the session shows that it has
+    /// run before, or can no longer rule that out because the session is gone or the number was acknowledged.
+    /// It does not run in a full session either.
     fn attempt(&mut self, index: Index, command: &Encoded, attempt: CommandNumber) -> Outcome<S::Response> {
         let refuse = |cause| Outcome::Attempted(attempt, Err(cause));
         let Some(session) = self.open.get_mut(&attempt.session) else { return refuse(Cause::SessionExpired) };

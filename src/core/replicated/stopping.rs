@@ -51,7 +51,7 @@ impl Stopping {
         Some(to)
     }
 
-    /// What the driver must be told after a step, if anything.
+    /// Called after each step of a stopping node. Returns what the driver must be told, if anything.
     pub fn report(&mut self, raft: &Raft<Operation>, now: Time) -> Option<StopReport> {
         if now >= self.deadline {
             return Some(StopReport::Overdue);
@@ -59,9 +59,9 @@ impl Stopping {
         // Wait until a transfer has finished, because the successor may need our vote to be elected.
         let is_handed_over = raft.transfer_target().is_none() && raft.successors(now).is_empty();
         let is_new = core::mem::replace(&mut self.is_handed_over, is_handed_over) != is_handed_over;
-        // Keep reporting `true` after every step, so that the driver checks again whether callers still wait.
-        // A request that a full queue rejects leaves without a notice, so nothing else would trigger that
-        // check.
+        // Keep reporting `true` after every step, because each report makes the driver check whether any
+        // caller still waits. If the driver's request queue is full, it removes the rejected caller without a
+        // notice from the replica, so nothing else may trigger that check.
         (is_new || is_handed_over).then_some(StopReport::HandedOver(is_handed_over))
     }
 }

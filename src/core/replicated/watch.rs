@@ -136,8 +136,8 @@ impl Watch {
         raft: &Raft<C>,
         now: Time,
     ) {
-        // The leader of another cluster may have the same node id as ours. Raft rejects its messages only
-        // later, in the step, so we must filter them here.
+        // The leader of another cluster may have the same node id as our leader. Raft rejects its messages
+        // only later, in the step, so we must filter them here.
         let is_foreign = message.is_some_and(|it| raft.is_for_other_store(it));
         if raft.leader() == Some(from) && !is_foreign {
             self.contact = Some((from, now));

@@ -5,8 +5,8 @@
 //! its last ticket is dropped, or after [`Limits::stop_timeout`](crate::driver::Limits::stop_timeout). Long
 //! polls and watches have no ticket, so they do not delay a stop.
 //!
-//! Unfinished work is reported exactly once. If the caller still holds the reply, the reply gets the error.
-//! Otherwise the ticket is *unwatched*, and the work is counted in
+//! An unfinished write is reported in one of two ways. If the caller still holds the reply, the reply gets
+//! the error. Otherwise the ticket is *unwatched*, and the write is counted in
 //! [`NodeError::Unfinished`](crate::driver::NodeError::Unfinished).
 #![allow(dead_code, reason = "each adapter uses a part, and each is a feature")]
 

@@ -86,8 +86,9 @@ impl<Mc: Driven> Lane for Stepper<Mc> {
             self.carry_out();
         }
         self.intake = self.shared.backpressure.accepts_input(self.intake);
-        // While we finish an earlier burst, we don't look at the inbox, although new inputs may have
-        // requested this visit. So `is_resumed` also makes us ask for another visit below.
+        // A visit that finishes an earlier burst takes no new one. Inputs that have arrived meanwhile may
+        // have requested this very visit, and the inbox does not request another until we take them. So if
+        // `is_resumed`, we ask for another visit ourselves below.
         let is_resumed = !self.burst.is_empty();
         match visit {
             Visit::Urgent => self.step_urgent_messages(),

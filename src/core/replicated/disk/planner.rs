@@ -151,8 +151,9 @@ impl Planner {
                 .push(Entry { term, payload: operation.map_or(EntryPayload::Noop, EntryPayload::Command) });
             plan.bytes = plan.bytes.saturating_add(bytes);
 
-            // End the batch at a change of version or level, because a batch has only one of each. End it at
-            // a `TakeDigest` too, because the database hashes its state after the whole batch.
+            // End the batch at a change of version or level, because a batch has only one of each. If a
+            // digest is due, end it at a `TakeDigest` too, because the database hashes its state after the
+            // whole batch.
             plan.wants_digest = matches!(outcome, Some(Outcome::TakeDigest)) && is_new && target.takes_digest;
             has_ended = plan.wants_digest
                 || matches!(outcome, Some(Outcome::VersionSet))

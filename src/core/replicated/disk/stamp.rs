@@ -74,9 +74,10 @@ impl Stamp {
 
 /// Whether a database with `stamp` must be replaced by the files of the snapshot that ends at `snapshot`.
 ///
-/// A database at or after the snapshot is kept, even if it is ahead of the log. One before the snapshot is
-/// replaced if the snapshot is a copy. We halt if it is before a marker, because nothing has the missing
-/// entries, or if it has another term at the snapshot's index.
+/// A database at or after the snapshot is kept, even if it is ahead of the log. An older one is replaced if
+/// the snapshot is a copy, which has the database's files. If the snapshot is only a marker (see `disk.rs`),
+/// there is nothing to replace it with, so we halt. We also halt if the stamp has the snapshot's index but
+/// another term.
 pub(in crate::replicated) fn needs_installation(
     stamp: Option<Stamp>,
     snapshot: Position,

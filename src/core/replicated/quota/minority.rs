@@ -22,8 +22,8 @@ use crate::replicated::{Message, Operation, Replica};
 /// After declining a message, a node counts as full for this many `clock_interval`s. During the last of them,
 /// it accepts messages again if they fit.
 const DECLINE_INTERVALS: u8 = 3;
-/// A node reports `DiskFull` and hands over only after it has lacked room for this many intervals while a
-/// quorum had some. A compaction often fixes a shorter shortage.
+/// A node that lacks room while a quorum has some reports `DiskFull` and hands over after this many
+/// intervals, or sooner if it declines a message. We wait because a compaction often ends a brief shortage.
 const SHORT_INTERVALS: u8 = 2;
 /// We accept a batch of up to this size even with no free space, because a store keeps a reserve for it. That
 /// lets a new leader's first entry through.
@@ -83,8 +83,9 @@ impl<S: Application> Replica<S> {
             self.other_members().for_each(|node| cx.send_immediate(node, Message::Room(AMPLE_BYTES)));
         }
         let room = if self.quota.minority.is_declining() { 0 } else { self.lasting_room().unwrap_or(room) };
-        // We are only short if a quorum of other nodes has twice the room that we lack. Without that margin,
-        // the first of several equal disks to fill up would take itself for the outlier.
+        // We count as short only if a quorum of other nodes has room for two commands of the largest size.
+        // Equal disks do not fill up at exactly the same entry, so without that margin the first one to fill
+        // up would take itself for the outlier.
         let is_short = self.config.enforce_quota
             && room < self.largest_command()
             && self.is_quorum(self.peers_with_room(self.largest_command().saturating_mul(2)));

@@ -9,11 +9,12 @@
 //!
 //! The thresholds are fractions of `request_timeout`:
 //!
-//! - The window applies only while some write has waited for a third of it. An idle node has no recent
-//!   successes, so a permanent window would throttle every healthy burst.
+//! - The window starts to apply when some write has waited for a third of the timeout. An idle node has no
+//!   recent successes, so a permanent window would throttle every healthy burst.
 //! - After a write has timed out, the window applies for a whole further timeout, because callers will retry.
-//! - The window counts the successes of the last two fifths. A write may take twice that time at a disk,
-//!   since it first waits for the batch before it.
+//! - The window counts the successes of the last two fifths, so an admitted write takes about that long. The
+//!   rest is a margin: at a slow disk, a write first waits for the batch before it, and may take twice as
+//!   long.
 //! - The queue is first in, first out only for writes younger than a fifth. Older ones go last, because in
 //!   strict order every write would be sent just before its deadline.
 //!
