@@ -96,25 +96,32 @@
 //! # The rules of a move
 //! At most one group serves a key, for reads too. Any party may crash at any step.
 //!
-//! 1. The map numbers the move. A group takes part in one move at a time, and refuses the steps of earlier ones.
-//! 2. The source continues to serve, and records the written keys in a journal. Chunks copy the range, the journal and the
-//!    sessions. The destination holds the cursor, and accepts a chunk only at that cursor.
-//! 3. When about two chunks of writes are left, the source stops the range. If writers outrun the copy, the source admits one
-//!    write for every two that are copied, so the stop comes under any load.
-//! 4. After the destination has committed the last chunk of the stopped source, the map completes the move. Until then, anyone
-//!    may undo it. The map decides once.
-//! 5. After *complete*, the destination serves, and the source drops the range. After *undone*, the source resumes, and the
-//!    destination drops its copy. Then the map forgets the move.
-//! 6. The driver also ends an undone move whose source does not answer, to free the destination. That source resumes by itself,
-//!    once a layout shows that it has retained the shard, and takes no part in the move any more.
+//! 1. The map gives each move a higher id than the one before. A group takes part in one move at a time, and
+//!    rejects the steps of earlier moves.
+//! 2. The source continues to serve the range, and records each written key in a *journal*. The mover copies
+//!    the range, the journalled keys and the client sessions in *chunks*. The destination stores how far the
+//!    copy has come (the *cursor*), and accepts only the chunk that starts there.
+//! 3. When about two chunks of writes are left, the source *stops* the range: it rejects reads and writes of
+//!    those keys. If writers outrun the copy, the source admits one write for every two that are copied, so
+//!    it reaches this point under any load.
+//! 4. After the destination has committed the last chunk of the stopped source, the map completes the move.
+//!    Until then, anyone may undo it. The map makes this decision only once.
+//! 5. If the move is *complete*, the destination starts to serve the range, and the source drops it. If it is
+//!    *undone*, the source resumes serving, and the destination drops its copy. Then the map forgets the
+//!    move.
+//! 6. If the source of an undone move does not answer, the driver finishes the move without it, to free the
+//!    destination for other moves. That source resumes by itself once a layout shows that it still owns the
+//!    shard and is no longer part of the move.
 //!
 //! Keys pause from step 3 to step 5: for four commits, and one more for each further chunk. They stay paused while the map or one
 //! of the two groups lacks a majority. Other keys do not need the map.
 //!
 //! # Retries
-//! The map issues session ids that are valid in all groups. A group retains the response to each number until it is
-//! acknowledged, and the response moves with the command's first key. At its [limits](GroupLimits) a group expires its oldest
-//! sessions. A command with an unanswered attempt then ends [in doubt](RouteError::InDoubt); it never runs twice.
+//! The map issues session ids that are valid in all groups, and a router numbers the commands of its session.
+//! A group keeps the response to each command until the router acknowledges it. If the command's lowest key
+//! moves, the response moves with it, so the new owner recognises a retry. At its [limits](GroupLimits) a
+//! group expires its oldest sessions. A command with an unanswered attempt then fails as
+//! [in doubt](RouteError::InDoubt); it never runs twice.
 //!
 //! # What is not supported
 //! - A command over several shards. [Hash tags](slot_of) keep related keys together.

@@ -50,9 +50,9 @@ pub enum GroupQuery<Q> {
     Read(Q),
     /// Reads the next chunk of a move.
     Export(Export),
-    /// Measures those of these ranges that the group owns.
+    /// Measures the size of each of these ranges. Ranges that the group does not own are skipped.
     Measure(Vec<KeyRange>),
-    /// Asks why no shard can leave the group.
+    /// Asks whether anything prevents shards from moving out of the group.
     Obstacle,
     /// Asks for the move of which the group is the source.
     Offer,

@@ -1,4 +1,5 @@
-//! How a layout changes. Every check precedes the first effect, so a refused change leaves no trace.
+//! Applies a `Change` to the layout. Each change is fully validated before anything is modified, so a
+//! rejected change leaves the layout as it was.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -10,7 +11,7 @@ use super::{
 };
 use crate::id::{GroupId, NodeId};
 
-/// The highest weight in a report. With it, the sum for a group stays far from overflow.
+/// Caps the reported weight of a shard at 1 TiB, so that the sum for a group stays far from overflow.
 const MAX_WEIGHT: u64 = 1 << 40;
 
 type Checked<T = ()> = Result<T, MapError>;
@@ -67,6 +68,8 @@ impl Layout {
             return Err(MapError::NodeRemoved(id));
         }
         let NodeInfo { is_down, is_draining, disk, .. } = *self.node(id).unwrap_or(node);
+        // A known id with a different disk id means that the node has lost its data. If we accepted it, it
+        // would recreate its replicas empty, and Raft would lose their votes and log entries.
         if disk != 0 && disk != node.disk {
             return Err(MapError::OtherDisk(id));
         }
@@ -128,7 +131,7 @@ impl Layout {
         Ok(())
     }
 
-    /// The group, if it takes part in no move.
+    /// Returns the group, or `Busy` if it is the source or the destination of a move.
     fn idle_group(&self, id: GroupId) -> Checked<&GroupInfo> {
         let group = self.group(id).ok_or(MapError::NoGroup(id))?;
         group.moving.map_or(Ok(group), |moving| Err(MapError::Busy(id, moving)))
@@ -140,6 +143,8 @@ impl Layout {
             return Err(MapError::GroupInUse(id));
         }
         if let Some(moving) = group.moving {
+            // A group may retire during a move only if that move is decided, and the group that serves the
+            // shard has already left it. The move then waits only for this group, so we remove both.
             let parties = self.shard_move(moving).and_then(ShardMove::winner_and_loser);
             if parties.is_none_or(|(winner, _)| self.takes_part(winner, moving)) {
                 return Err(MapError::Busy(id, moving));
@@ -164,7 +169,7 @@ impl Layout {
             let (range, epoch) = (KeyRange { start: start(number), end }, self.next_epoch());
             self.put(Shard { range: range.clone(), group: to, epoch, weight: 0, keys: 0, middle: None });
             self.add_move(range, None, to, MovePhase::Complete(epoch));
-            // Each move needs an id of its own.
+            // A move takes its id from the next epoch, so advance the epoch to give each move its own id.
             self.head.epoch = epoch;
         }
         Ok(())
@@ -189,6 +194,8 @@ impl Layout {
         }
     }
 
+    /// Fails if `shard` is being moved. A move names an exact range, so that shard must not be split or
+    /// merged until its group has left the move.
     fn check_resting(&self, shard: &Shard) -> Checked {
         match self.group(shard.group).and_then(|group| self.shard_move(group.moving?)) {
             Some(moving) if moving.range == shard.range => Err(MapError::Busy(shard.group, moving.id)),
@@ -291,6 +298,8 @@ impl Layout {
         Ok(())
     }
 
+    /// Records the outcome of a move. Only an undecided move can be decided: if a complete move could be
+    /// undone, or the reverse, both groups could end up serving the shard.
     fn decide(&mut self, id: MoveId, outcome: MovePhase) -> Checked<ShardMove> {
         let decided = self.moves.get_mut(&id).ok_or(MapError::NoMove(id))?;
         if decided.phase != MovePhase::Copying {

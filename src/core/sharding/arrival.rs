@@ -1,4 +1,9 @@
-//! What a destination does with the values that arrive: it converts them to its version, and keeps them from expiring.
+//! How the destination of a move treats imported values. It converts them to its own version of the
+//! application, and keeps them from expiring until it serves them.
+//!
+//! An imported key that is due to expire is *parked*: we take it out of the application's state, and put it
+//! back when the move completes. Replicas convert and park only from `ARRIVAL_LEVEL` on (see `versions.rs`).
+//! Below that level, the node converts each chunk before it submits it (see `Conversion`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,8 +20,9 @@ use crate::wire;
 /// Keys with their encoded values. `None` is a deletion.
 pub(super) type Changes = Vec<(Key, Option<Bytes>)>;
 
-/// Converts `changes` of version `from` to version `to`, by an upgrade of a state that has only them. `None` if a value is
-/// unreadable.
+/// Converts `changes` from application version `from` to version `to`. We import them into an empty state of
+/// the old version, upgrade that state, and export the result. Returns `None` if a value cannot be decoded or
+/// encoded.
 pub(super) fn convert<S: Keyed>(prototype: &S, changes: Changes, from: u32, to: u32) -> Option<Changes> {
     let upgraded = |changes| {
         let mut state = prototype.empty();
@@ -28,9 +34,11 @@ pub(super) fn convert<S: Keyed>(prototype: &S, changes: Changes, from: u32, to: 
         is_readable.then_some(state)
     };
     let all = KeyRange::all();
-    // A key that the upgrade removes must also lose its earlier copy.
+    // Start by marking every key as deleted. If the upgrade removes a key, the destination must also delete
+    // any older value of that key which an earlier chunk has delivered.
     let mut converted: BTreeMap<_, _> = changes.iter().map(|(key, _)| (key.clone(), None)).collect();
-    // A key that every upgrade creates does not come from these values, and must not replace one that has arrived.
+    // An upgrade may create keys even in an empty state, such as defaults. Skip those keys unless they are
+    // part of `changes`, because they would overwrite real values from other chunks.
     let seeded: BTreeSet<_> = upgraded(Vec::new())?.export(&all).map(|(key, _)| key).collect();
     for (key, value) in upgraded(changes)?.encoded(&all) {
         if converted.contains_key(&key) || !seeded.contains(&key) {
@@ -41,11 +49,15 @@ pub(super) fn convert<S: Keyed>(prototype: &S, changes: Changes, from: u32, to: 
 }
 
 impl Member {
-    /// Takes the imported keys that an advance by `elapsed` would change out of the state. The copy is incomplete, so an expiry
-    /// could see one of its keys before the source's expiry, and another after it.
+    /// Parks the imported keys that would expire if log time advanced by `elapsed`: moves them from `state`
+    /// to `parked`, so that the advance does not see them.
+    ///
+    /// One expiry can change several keys, and our copy is incomplete. We could hold one key from before the
+    /// source ran that expiry and another from after it, and would then apply the expiry twice.
     pub(super) fn park<S: Keyed>(&mut self, state: &mut S, elapsed: Duration) {
         let Some(range) = self.imported_range().cloned() else { return };
-        // A machine that expires a bounded batch names further keys once these are gone.
+        // The application may expire only a limited batch at a time, in which case `expiring` reports more
+        // keys once the first batch is gone. Repeat until nothing new is parked.
         let mut has_parked = true;
         while core::mem::take(&mut has_parked) {
             for key in state.expiring(elapsed).into_iter().flatten().filter(|key| range.contains(key)) {
@@ -70,8 +82,12 @@ impl Member {
     }
 }
 
-/// Whether `step` may have old values that a group at `level` would not convert. `newest_version` is the highest that this node
-/// supports, since its replica may not know the active one yet. The level may be stale too, but never falls.
+/// Whether this node must convert the values in `step` itself: they may be from an older version of the
+/// application, and the group's `level` is too low for the replicas to convert them.
+///
+/// We compare with `newest_version`, the highest version that this node supports, because our replica may lag
+/// and not know the group's active version. `level` may be stale too, but levels never decrease, so that can
+/// only cause an unnecessary `true`.
 #[must_use]
 pub fn needs_conversion(step: &Step, newest_version: u32, level: impl FnOnce() -> u32) -> bool {
     matches!(&step.action, Action::Import(piece) if piece.version < newest_version) && level() < ARRIVAL_LEVEL
@@ -83,8 +99,8 @@ pub fn imported_bytes(step: &Step) -> Option<u64> {
     if let Action::Import(piece) = &step.action { Some(piece.bytes.0.len() as u64) } else { None }
 }
 
-/// The conversion of one step for a destination below `ARRIVAL_LEVEL`, whose replicas convert nothing. The node converts the
-/// chunk before it enters the log.
+/// Converts an imported chunk on the node, before it enters the log. This is needed if the destination is
+/// below `ARRIVAL_LEVEL`, because its replicas then do not convert values themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Conversion {
     /// The active level of the destination, after a linearizable read.
@@ -94,10 +110,12 @@ pub struct Conversion {
 }
 
 impl Conversion {
-    /// The step to submit.
+    /// Returns `step` with its values converted to the destination's version, or unchanged if they need no
+    /// conversion.
     ///
     /// # Errors
-    /// The reply for the mover, if the chunk is unreadable, or is in several pieces and so must wait for the level.
+    /// The reply to give the mover if the chunk is unreadable, or if it is split into several pieces. We see
+    /// only one piece at a time, so such a chunk must wait until the group reaches `ARRIVAL_LEVEL`.
     pub fn convert<S: Keyed>(self, prototype: &S, mut step: Step) -> Result<Step, StepReply> {
         let Self { level, version } = self;
         let Action::Import(piece) = &mut step.action else { return Ok(step) };
@@ -118,11 +136,13 @@ impl Conversion {
         Ok(step)
     }
 
-    /// The reply for the mover, after the group has replied to the step. `version` is its active version afterwards, if known.
+    /// Checks the group's `reply` to the converted step, and returns the reply to give the mover. `version`
+    /// is the group's active version after the step, if known.
     #[must_use]
     pub fn confirm(self, reply: StepReply, version: Option<u32>) -> StepReply {
-        // An upgrade may have entered the log just before the values, which would then stay unconverted. `Ended` makes the mover
-        // undo its move, so that the planner can begin it again.
+        // An upgrade may have entered the log between our conversion and the import. The values would then
+        // stay in the old version. Unless we can rule that out, reply `Ended`, which makes the mover undo the
+        // move. The planner can then start it again.
         let is_certain = self.level >= ARRIVAL_LEVEL || version == Some(self.version);
         if is_certain { reply } else { StepReply(Reply::Ended) }
     }

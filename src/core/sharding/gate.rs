@@ -1,9 +1,13 @@
-//! Cluster identity: the nodes of two sharded clusters reject each other, although their cluster ids and node ids are equal.
+//! Cluster identity: lets the nodes of two sharded clusters reject each other, even if they were configured
+//! with the same cluster id and the same node ids.
 //!
-//! The identity is that of the map's Raft group. A node shows it in its [`Origin`], together with its random disk id. Until both
-//! sides know the identity, the disk ids in the layout prove who is a member.
+//! The identity is the random number that the map's Raft group has drawn. Every message carries the sender's
+//! [`Origin`]: its random disk id, and the identity if it knows it. Until both sides know the identity, a
+//! sender counts as a member only if the layout lists its disk id.
 //!
-//! Nodes of an earlier release show no origin. They are admitted until the gate is *sealed*: all nodes have shown one.
+//! Nodes of an earlier release send no origin, so we have to admit such messages during an upgrade. To find
+//! out when that is over, a node runs a *survey*: it asks all other nodes for any answer. Once each has sent
+//! an origin, the gate is *sealed*, and rejects messages without one from then on.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +25,14 @@ pub struct Gate {
     disk: u64,
     is_founder: bool,
     affiliation: Affiliation,
-    /// The disk of each node in the layout.
+    /// The disk id of each node in our latest layout.
     disks: BTreeMap<NodeId, u64>,
-    /// The nodes that have shown no origin in the current survey. `None` without a survey.
+    /// The nodes from which the current survey still awaits a message with an origin. `None` if no survey is
+    /// running.
     awaited: Option<BTreeSet<NodeId>>,
 }
 
-/// What a node saves of its [`Gate`].
+/// The durable part of a [`Gate`], which a node saves together with its layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Affiliation {
@@ -43,32 +48,35 @@ pub struct Affiliation {
 pub enum Standing {
     /// It belongs to the cluster.
     Member,
-    /// It may be a new node. It may read the layout, and send Raft messages to the map, which checks them itself.
+    /// The sender may be a new node of this cluster. It may read the layout. It may also send Raft messages
+    /// to the map's group, because Raft checks their cluster identity itself.
     Unproven,
     /// It belongs to another cluster.
     Stranger,
 }
 
 impl Gate {
-    /// The gate of node `me` at its start. Pass its saved layout to [`on_layout`](Self::on_layout).
+    /// Creates the gate when node `me` starts. Pass the node's saved layout to [`on_layout`](Self::on_layout)
+    /// next.
     #[must_use]
     pub const fn new(me: NodeId, disk: u64, is_founder: bool, affiliation: Affiliation) -> Self {
         Self { me, disk, is_founder, affiliation, disks: BTreeMap::new(), awaited: None }
     }
 
-    /// What each message of this node carries.
+    /// The origin to attach to every message that this node sends.
     #[must_use]
     pub const fn origin(&self) -> Origin {
         Origin::new(self.disk, self.affiliation.identity)
     }
 
-    /// What to save with the layout.
+    /// The state to save with the layout, and to pass to `new` after a restart.
     #[must_use]
     pub const fn affiliation(&self) -> Affiliation {
         self.affiliation
     }
 
-    /// Judges the sender of a message, and learns the identity from a proven member.
+    /// Decides whether the sender of a message belongs to our cluster. If it proves that it does, and we do
+    /// not know the cluster's identity yet, we adopt the one in its origin.
     pub fn admit(&mut self, from: NodeId, origin: Option<Origin>) -> Standing {
         let Some(origin) = origin else {
             return if self.affiliation.is_sealed { Standing::Stranger } else { Standing::Member };
@@ -86,7 +94,9 @@ impl Gate {
         Standing::Member
     }
 
-    /// Judges the answer to a call of this node. A node that joins takes the identity of the first such answer.
+    /// Like `admit`, for the answer to one of our own calls. A node that knows neither an identity nor a
+    /// layout has nothing to check against, so it trusts the answer. If it is joining, it also adopts that
+    /// answer's identity. A founder does not, because its own map will provide the identity.
     pub fn admit_answer(&mut self, from: NodeId, origin: Option<Origin>) -> Standing {
         if !self.is_blank() {
             return self.admit(from, origin);
@@ -97,13 +107,16 @@ impl Gate {
         Standing::Member
     }
 
-    /// Whether this is a founder that has not met its own map yet. Any layout that it receives may be another cluster's.
+    /// Whether this node is a founder that has learned neither an identity nor a layout from its own replica
+    /// of the map. It cannot tell yet whether a layout from another node belongs to its cluster.
     #[must_use]
     pub fn awaits_own_map(&self) -> bool {
         self.is_founder && self.is_blank()
     }
 
-    /// Whether a layout from an admitted sender may be adopted. Before the seal, that sender may have shown no origin.
+    /// Whether we may adopt a layout update from an admitted sender. Until the gate is sealed, a sender
+    /// without an origin is admitted unchecked, and could be from another cluster. So we accept a whole
+    /// layout only if it shares a node and its disk id with the layout that we have, if any.
     #[must_use]
     pub fn admits_update(&self, update: &LayoutUpdate) -> bool {
         match &update.0 {
@@ -115,27 +128,30 @@ impl Gate {
         }
     }
 
-    /// Sets the identity, unless the node has one. Pass that of its replica of the map, once that has applied an entry.
+    /// Sets the cluster's identity, unless we already know it. Pass the identity of this node's replica of
+    /// the map only after that replica has applied an entry, because a new leader can replace it until then.
     pub fn learn(&mut self, identity: Option<u64>) {
         self.affiliation.identity = self.affiliation.identity.or(identity);
     }
 
-    /// The node has adopted a layout.
+    /// Records the disk ids of a layout that the node has adopted.
     pub fn on_layout(&mut self, layout: &Layout) {
         self.disks = layout.nodes().map(|(id, node)| (id, node.disk)).collect();
     }
 
-    /// Begins a survey of a current layout, and returns the nodes from which to request any answer. Earlier answers no longer
-    /// count, since a node may have been downgraded.
+    /// Starts a survey (see the module header), and returns the nodes that the caller should probe. `layout`
+    /// must be current. Answers to earlier surveys no longer count, because a node may have been downgraded
+    /// since.
     pub fn survey(&mut self, layout: &Layout) -> BTreeSet<NodeId> {
-        // The first shards wait for all founders.
+        // Until the first shards exist, some founders may be missing from the layout, and the survey would
+        // overlook them.
         let is_due = !self.affiliation.is_sealed && layout.shard_count() > 0;
         self.awaited = is_due.then(|| layout.nodes().map(|(id, _)| id).filter(|id| *id != self.me).collect());
         self.seal();
         self.awaited.clone().unwrap_or_default()
     }
 
-    /// Whether the adopted layout has `node`.
+    /// Whether our latest layout lists `node`.
     pub(super) fn knows(&self, node: NodeId) -> bool {
         self.disks.contains_key(&node)
     }

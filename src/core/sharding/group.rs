@@ -1,4 +1,5 @@
-//! The state machine of a group: the application's machine inside the rules of sharding.
+//! The state machine of a data group. It wraps the application's state machine, and adds key ownership,
+//! deduplication of retries, and the steps of a move.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -62,6 +63,8 @@ impl<S: Keyed> Group<S> {
         let span = Span::of(&keys).ok_or(Refusal::NoKey)?;
         self.member.check_serves(&span)?;
         let slot = number.map(|number| (number.session, number.number));
+        // If this is a retry of a command that has run, here or in a previous owner of its keys, return the
+        // stored response instead of running it again.
         if let Some(slot) = slot
             && let Some(retained) = self.member.sessions.look_up(slot)?
         {
@@ -78,7 +81,8 @@ impl<S: Keyed> Group<S> {
         Ok(response)
     }
 
-    /// A deadline would be lost in a move, unless the machine supports it.
+    /// Blocks moves out of this group once the application has a deadline but does not implement
+    /// `Keyed::expiring`. A move would otherwise lose that deadline.
     fn check_log_time(&mut self) {
         let obstacle = &mut self.member.head.obstacle;
         if obstacle.is_none() && self.state.next_deadline().is_some() {
@@ -153,7 +157,10 @@ impl<S: Keyed> StateMachine for Group<S> {
         if has_arrival_rules {
             self.member.park(&mut self.state, elapsed);
         }
-        // Chunks are also read after the stop. If one has a key of an expiry, the destination needs its other keys too.
+        // An expiry changes keys just as a write does, so the source of a move must journal them. That
+        // includes the time after it has stopped the range, because the last chunks are read then: if one of
+        // them holds a key that an expiry has changed, the destination needs the expiry's other keys too.
+        // Below `ARRIVAL_LEVEL`, a stopped source does not journal expiries.
         if let Role::Source(source) = &mut self.member.head.role
             && (has_arrival_rules || !source.is_stopped)
         {
@@ -171,7 +178,8 @@ impl<S: Keyed> StateMachine for Group<S> {
     }
 
     fn set_version(&mut self, version: u32) {
-        // The upgrade must convert the parked values too. An unreadable one stays parked, and blocks its move.
+        // Put the parked values (see `arrival.rs`) back into the state, so that the upgrade converts them
+        // too. If one cannot be decoded, they all stay parked, and the move is blocked at `Action::Serve`.
         self.member.unpark(&mut self.state);
         self.member.version = version;
         self.state.set_version(version);

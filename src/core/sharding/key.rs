@@ -21,7 +21,7 @@ pub fn slot_of(name: &[u8]) -> u16 {
     crc16::State::<crc16::XMODEM>::calculate(tag.unwrap_or(name)) % SLOTS
 }
 
-/// Shared bytes, which serde copies as a whole.
+/// Reference-counted bytes, which serde encodes as one byte string instead of a sequence of `u8`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Bytes(pub(super) Arc<[u8]>);
@@ -125,7 +125,7 @@ impl KeyRange {
         Self { start: Key::ordered(prefix), end }
     }
 
-    /// The keys of both ranges, if there are any.
+    /// The keys that are in both ranges, or `None` if the ranges do not overlap.
     pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
         let start = self.start.clone().max(other.start.clone());
         let end = self.end.iter().chain(&other.end).min().cloned();
@@ -221,7 +221,8 @@ impl Partitioning {
         }
     }
 
-    /// The start of the shard `number` of `count` even shards. `count` is at most [`SLOTS`].
+    /// The first key of shard `number`, if the key space is divided into `count` equal shards. `count` is at
+    /// most [`SLOTS`].
     pub(super) fn even_start(self, number: usize, count: usize) -> Key {
         let prefixes = if self == Self::Slots { usize::from(SLOTS) } else { 1 << 16 };
         Key::slot_start(u16::try_from(number * prefixes / count).unwrap_or(u16::MAX))

@@ -1,4 +1,4 @@
-//! The trait that an application implements.
+//! `Keyed`, the trait that an application implements so that its state can be sharded.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Key, KeyRange, Partitioning};
 use crate::replicated::{Data, StateMachine};
 
-/// The longest key at which the planner splits a shard.
+/// The maximum length of a key that a group proposes as a split point.
 const MIDDLE_BYTES_MAX: usize = 4 << 10;
 
 /// A state machine whose state is divided by keys, so that a range of keys can move to another group.
@@ -86,14 +86,16 @@ pub trait Keyed: StateMachine {
     }
 }
 
-/// The keys that must share a shard with `key`, if `S` names any.
+/// The range of keys that must stay in the same shard as `key`, according to `S::colocated_prefix`. `None` if
+/// there is no such constraint.
 #[must_use]
 pub fn colocated<S: Keyed>(key: &Key) -> Option<KeyRange> {
     let length = S::colocated_prefix(key).filter(|_| S::PARTITIONING == Partitioning::Order)?;
     key.as_bytes().get(..length).map(KeyRange::with_prefix)
 }
 
-/// The size of `range`, with a middle that separates no colocated keys.
+/// Measures `range`, and adjusts the proposed split point (`middle`) so that a split there would not separate
+/// colocated keys.
 pub(super) fn measure_shard<S: Keyed>(state: &S, range: &KeyRange) -> Measure {
     let mut measure = state.measure(range);
     if let Some(together) = measure.middle.as_ref().and_then(colocated::<S>) {
@@ -104,7 +106,8 @@ pub(super) fn measure_shard<S: Keyed>(state: &S, range: &KeyRange) -> Measure {
         };
         measure.middle = [together.start].into_iter().chain(together.end).find(divides);
     }
-    // A middle becomes a bound of two shards, and each report or move of a shard has both bounds in one command.
+    // A split at `middle` makes that key a bound of two shards. The commands that report or move a shard
+    // contain both of its bounds, so truncate a long key to keep those commands within the size limit.
     if let Some(prefix) = measure.middle.as_ref().and_then(|key| key.as_bytes().get(..MIDDLE_BYTES_MAX)) {
         measure.middle = Some(Key::ordered(prefix));
     }

@@ -68,7 +68,9 @@ impl NodeInfo {
         Self { label: label.into(), ..self }
     }
 
-    /// Whether an operator has told it to leave while it was dead. The steward marks no node as down that drains.
+    /// Whether the node is *written off*: an operator has removed it, or has drained it while it was down. A
+    /// node that dies during its drain does not qualify, because the leader of the map never marks a draining
+    /// node as down.
     pub(super) const fn is_written_off(&self) -> bool {
         self.is_down && self.is_draining
     }
@@ -125,7 +127,8 @@ pub struct ShardMove {
 }
 
 impl ShardMove {
-    /// For a decided move between two groups: the one that serves the shard, and the one that drops it.
+    /// For a decided move between two groups, returns the *winner*, which serves the shard from now on, and
+    /// the *loser*, which drops its copy.
     pub(super) fn winner_and_loser(&self) -> Option<(GroupId, GroupId)> {
         match self.phase {
             MovePhase::Copying => None,
@@ -158,18 +161,20 @@ pub struct Layout {
     pub(super) nodes: Tree<NodeId, NodeInfo>,
     pub(super) removed: Tree<NodeId, ()>,
     pub(super) groups: Tree<GroupId, GroupInfo>,
-    /// By the start of their range.
+    /// The shards, keyed by the start of their range.
     pub(super) shards: Tree<Key, Shard>,
-    /// An index of `shards`.
+    /// A secondary index of `shards`, by owner and start key.
     pub(super) by_group: Tree<(GroupId, Key), ()>,
     pub(super) moves: Tree<MoveId, ShardMove>,
-    /// `None` until an operator sets one of its fields. Earlier releases can read the layout that long.
+    /// `None` until an operator sets a repair delay or a maintenance flag. Earlier releases cannot decode
+    /// this part, so they can read the layout only while it is `None`.
     pub(super) repairs: Option<Arc<Repairs>>,
-    /// The moves whose destination was [bypassed](super::Change::Bypass).
+    /// The moves whose lost destination was [bypassed](super::Change::Bypass), so that a recovery could move
+    /// its shards out although the move is unfinished.
     pub(super) bypassed: Tree<MoveId, ()>,
 }
 
-/// What operators have decided about the replacement of nodes.
+/// Operator settings that control when the replicas of a failed node are replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Repairs {
     pub(super) delay: Option<Duration>,
@@ -278,19 +283,25 @@ impl Layout {
             .is_some_and(|group| group.members.iter().filter(remains).count() <= group.members.len() / 2)
     }
 
-    /// Whether the source of `task` may have the last copy on any disk. That also holds if a removed node has run again since a bypass.
+    /// Whether the source of `task` must keep its copy of the shard, because that may be the last one on any
+    /// disk.
+    ///
+    /// That is the case while the keys belong to a lost destination. After a bypass, it remains the case for
+    /// as long as the destination owns any of the keys, even if a removed node has come back and the group no
+    /// longer counts as lost.
     pub(super) fn needs_source(&self, task: &ShardMove) -> bool {
         let is_bypassed = self.bypassed.get(&task.id).is_some();
         self.awaits_rescue(task) || (is_bypassed && self.keys_at_destination(task).next().is_some())
     }
 
-    /// Whether the source of `task` has given the keys to a lost group, and some have not left that group.
+    /// Whether `task` has completed into a group that is now lost, and that group still owns some of the
+    /// moved keys.
     pub(super) fn awaits_rescue(&self, task: &ShardMove) -> bool {
         let is_handed_over = matches!(task.phase, MovePhase::Complete(_)) && task.from.is_some();
         is_handed_over && self.is_lost(task.to) && self.keys_at_destination(task).next().is_some()
     }
 
-    /// The keys of `task` that its destination owns.
+    /// The parts of the moved range that the destination of `task` currently owns.
     pub(super) fn keys_at_destination(&self, task: &ShardMove) -> impl Iterator<Item = KeyRange> {
         self.shards_of(task.to).filter_map(|shard| shard.range.intersection(&task.range))
     }
@@ -359,7 +370,7 @@ impl Layout {
     }
 }
 
-/// A layout is stored and sent as a sequence of these.
+/// One element of a serialized layout. A layout is stored and sent as a sequence of these parts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum LayoutPart {
     Head(Head),

@@ -12,9 +12,11 @@ use crate::raft::Index;
 use crate::replicated::{ActiveLevel, SessionId, StateMachine};
 use crate::wire::encoded_bytes;
 
-/// The map retains this many recent changes for routers. A report counts once more for each of its shards.
+/// How many recent changes the map keeps, so that it can update routers incrementally. A report counts as one
+/// change, plus one for each shard in it.
 const MAX_RECENT: usize = 16_384;
-/// Changes of this size fit into any message between hosts.
+/// A list of changes up to this size fits into any message between hosts, so we send it even if the whole
+/// layout would be smaller.
 const FEW_BYTES: usize = 32 << 10;
 
 /// The state machine that decides about the [`Layout`], and issues session ids.
@@ -24,9 +26,10 @@ const FEW_BYTES: usize = 32 << 10;
 pub struct ShardMap {
     layout: Layout,
     last_session: SessionId,
-    /// What this cluster adds to its session ids. It is no part of the snapshot.
+    /// A random offset that is added to session ids, so that different clusters issue different ones.
+    /// `set_level` supplies it, so it is not part of the snapshot.
     id_offset: u64,
-    /// The latest changes, by the epoch before them.
+    /// The latest changes, each keyed by the epoch of the layout that it was applied to.
     recent: Tree<Epoch, Change>,
     recent_size: usize,
 }
@@ -58,7 +61,7 @@ pub struct LayoutUpdate(pub(super) Update);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Update {
-    /// Each with the epoch before it.
+    /// Consecutive changes, each with the epoch of the layout that it applies to.
     Changes(Vec<(Epoch, Change)>),
     Whole(Box<Layout>),
 }
@@ -118,7 +121,8 @@ impl StateMachine for ShardMap {
             return self.layout.clone().into();
         }
         let changes: Vec<_> = self.recent.starting_at(&known).cloned().collect();
-        // Changes with long keys can exceed a message although the layout is small.
+        // Changes with long keys can exceed the message limit even though the layout itself is small. Send
+        // the whole layout if it is the smaller of the two.
         let bytes = encoded_bytes(&changes);
         if bytes > FEW_BYTES && bytes > encoded_bytes(&self.layout) {
             return self.layout.clone().into();
@@ -143,7 +147,8 @@ impl StateMachine for ShardMap {
         self.id_offset = active.id_offset;
     }
 
-    /// A full disk must not prevent the end of a move, which may have stopped keys.
+    /// Only changes that add nodes, groups or shards are rejected on a full disk. In particular, a move must
+    /// be able to finish, because its keys may be paused until it does.
     fn may_grow(command: &MapCommand) -> bool {
         use Change::{AddNode, CreateGroup, Found, Split};
         matches!(
@@ -152,7 +157,9 @@ impl StateMachine for ShardMap {
         )
     }
 
-    /// The lost entries may have issued session ids, epochs and move ids.
+    /// A recovery has skipped the log indices from `from` to `to`. The lost entries may have issued session
+    /// ids, epochs and move ids that groups and routers still hold, so we skip the same number of each
+    /// instead of issuing them again.
     fn index_jumped(&mut self, from: Index, to: Index) {
         for counter in [&mut self.last_session.0, &mut self.layout.head.epoch.0] {
             *counter = counter.saturating_add(to.0.saturating_sub(from.0));

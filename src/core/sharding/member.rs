@@ -1,4 +1,5 @@
-//! A group's part in the protocol: what it serves, and the steps of a move. Nothing here depends on the application's types.
+//! A group's side of the sharding protocol: which keys it serves, and how it handles the steps of a move.
+//! `sharding.rs` describes the rules of a move. Nothing here depends on the application's types.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,10 +19,10 @@ use crate::raft::Index;
 use crate::versions::ARRIVAL_LEVEL;
 use crate::wire;
 
-/// A group remembers the next owners of this many shards.
+/// A group remembers where this many of its former shards went, so that it can redirect clients.
 const MAX_REDIRECTS: usize = 16;
 
-/// The application's state, with its values as bytes.
+/// A type-erased view of the application's state, in which values are encoded bytes.
 pub(super) trait Values {
     /// The entries of `range`. A value is `None` if it cannot be encoded.
     fn encoded<'a>(&'a self, range: &'a KeyRange) -> Box<dyn Iterator<Item = (Key, Option<Bytes>)> + 'a>;
@@ -32,54 +33,60 @@ pub(super) trait Values {
     fn converted(&self, values: Changes, from: u32, to: u32) -> Option<Changes>;
 }
 
+/// The sharding state of a data group, which each replica keeps beside the application's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Member {
     pub(super) head: Head,
     /// The active version of the application.
     pub(super) version: u32,
-    /// The active level of the log. It is 0 below level 2.
+    /// The active level of the group's log (see `versions.rs`). It reads as 0 until level 2 is active.
     pub(super) level: u32,
-    /// The random id offset of the log, from level 2 on. It distinguishes groups where their ids are not recorded.
+    /// The random id offset of the group's log, known from level 2 on. A recovery uses it to tell whether two
+    /// copies come from the same group, because a backup does not record group ids.
     pub(super) lineage: Option<u64>,
-    /// The imported keys that fell due during the move. They are outside the state until the group serves them.
+    /// Imported keys that were due to expire during the move (see `arrival.rs`). We keep them out of the
+    /// application's state until the group serves them.
     pub(super) parked: Tree<Key, Bytes>,
     pub(super) owned: Ranges,
     pub(super) sessions: Sessions,
 }
 
-/// The state that a snapshot stores as one part.
+/// The small fields of a `Member`, which a snapshot stores together as its first part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) limits: GroupLimits,
-    /// The highest index that the application has seen, here or in a group that its keys came from.
+    /// The highest index that was passed to the application, either in this group or in a group from which we
+    /// have imported keys.
     pub(super) index: Index,
-    /// The highest move that the group has seen.
+    /// The id of the latest move that the group has seen.
     pub(super) last_move: MoveId,
-    /// Its role in that move.
+    /// The group's role in `last_move`.
     pub(super) role: Role,
-    /// The latest first.
+    /// The new owners of the shards that have left this group, latest first.
     pub(super) redirects: VecDeque<Route>,
-    /// Why no shard can leave this group.
+    /// Set once the application uses a feature that prevents shards from leaving this group.
     pub(super) obstacle: Option<Obstacle>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Role {
-    /// The move has ended here. The application has no key that the group does not own.
+    /// The group has finished its part in the last move. The application's state holds only keys that the
+    /// group owns.
     #[default]
     Idle,
     Source(Source),
     Destination(Destination),
-    /// The move ends here once the keys of this range are dropped. So no leftover can meet a later move.
+    /// The group is deleting the keys of this range in batches. It joins no other move until they are gone,
+    /// because leftovers could mix with the keys of a later import.
     Dropping(KeyRange),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Destination {
     range: KeyRange,
-    /// `None` once the import is whole.
+    /// Where the next chunk must start. `None` once the last chunk has been imported.
     cursor: Option<Cursor>,
-    /// The digest and the first pieces of the chunk at the cursor.
+    /// The hash of the chunk that we are receiving, and its pieces so far.
     digest: u64,
     pieces: Vec<Bytes>,
 }
@@ -89,8 +96,11 @@ impl Destination {
         self.cursor.clone().map_or(Reply::Whole, Reply::At)
     }
 
-    /// Returns the chunk if `piece` completes it, and otherwise the reply.
+    /// Buffers `piece`. Returns the encoded chunk if this was its final piece. Otherwise, the `Err` is the
+    /// reply that tells the mover what to send next.
     fn receive(&mut self, piece: Piece) -> Result<Vec<u8>, Reply> {
+        // Accept only the chunk that was read at our cursor. A delayed or duplicated chunk could otherwise
+        // overwrite newer values.
         if self.cursor.as_ref() != Some(&piece.cursor) {
             return Err(self.progress());
         }
@@ -118,6 +128,9 @@ impl Destination {
 impl Member {
     /// Checks that the group serves all keys of `span`.
     pub(super) fn check_serves(&self, span: &Span) -> Result<(), Refusal> {
+        // Once the source has stopped the range, the map may complete the move at any moment, and the
+        // destination may then accept writes. So the source must reject reads too, which could be stale. A
+        // destination that has the whole copy asks clients to wait, since it will probably serve soon.
         let is_paused = match &self.head.role {
             Role::Source(source) => source.is_stopped && span.touches(&source.range),
             Role::Destination(destination) => {
@@ -134,7 +147,8 @@ impl Member {
         Err(Refusal::Moved(self.head.redirects.iter().find(|it| it.range.contains(&span.first)).cloned()))
     }
 
-    /// Admits a write to keys that the group serves, and records it if they are moving.
+    /// Admits a write to keys that the group serves. If the keys are moving out, we add them to the journal
+    /// so that the destination gets the new values, or pause the write if the journal is full.
     pub(super) fn admit(&mut self, keys: &[Key], span: &Span, slot: Option<Slot>) -> Result<(), Refusal> {
         let Role::Source(source) = &mut self.head.role else { return Ok(()) };
         if source.is_full() && span.touches(&source.range) {
@@ -146,7 +160,8 @@ impl Member {
         Ok(())
     }
 
-    /// The move whose outcome the group awaits as its source.
+    /// If the group is the source of a move and has not learned its outcome, returns that move's id and
+    /// range.
     pub(super) fn offer(&self) -> Option<(MoveId, KeyRange)> {
         let Role::Source(source) = &self.head.role else { return None };
         Some((self.head.last_move, source.range.clone()))
@@ -165,7 +180,8 @@ impl Member {
         }
     }
 
-    /// The index for the application's next change.
+    /// The index to pass to the application for the log entry `entry`. It is higher than any index seen
+    /// before, including in previous owners of our keys, so the index of a key never decreases in a move.
     pub(super) fn next_index(&mut self, entry: Index) -> Index {
         self.head.index = entry.max(Index(self.head.index.0.saturating_add(1)));
         self.head.index
@@ -184,6 +200,8 @@ impl Member {
     }
 
     pub(super) fn step(&mut self, Step { id, action }: Step, values: &mut dyn Values) -> Reply {
+        // Steps can be delayed or duplicated. Move ids only increase, so a lower id belongs to a move that is
+        // over.
         if id < self.head.last_move {
             return Reply::Ended;
         }
@@ -224,7 +242,13 @@ impl Member {
         }
     }
 
-    /// As `step`, for a second import of a shard whose source has stopped.
+    /// Like `step`, for a recovery that imports the shard of a completed move a second time (see
+    /// `node/rescue.rs`).
+    ///
+    /// The source may have discarded its whole journal, because the original destination had received those
+    /// writes. Our cursor then never reaches the end of the journal, so the source marks no chunk as the
+    /// last. The scan has copied the values of those writes anyway. So once the scan is done, we treat a
+    /// chunk that does not advance the cursor as the end of the import.
     ///
     /// That source may have discarded its whole journal, because the first destination has those writes. The cursor then never reaches
     /// the end of the journal, so no chunk is marked as the last. The scan has copied those writes, and an empty chunk ends the import.
@@ -242,7 +266,8 @@ impl Member {
         }
     }
 
-    /// The first step of a move that reaches this group. It may be the `Undo`, which then blocks the delayed others.
+    /// Handles the first step of a new move that reaches this group. That can be `Undo`, if it has overtaken
+    /// the other steps. We still record the move's id then, so that those steps are ignored when they arrive.
     fn begin(&mut self, id: MoveId, action: Action) -> Reply {
         let reply = match action {
             _ if self.head.role != Role::Idle => return Reply::Blocked(Obstacle::Conflict),

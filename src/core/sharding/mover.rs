@@ -1,4 +1,5 @@
-//! The mover: it decides the next call of a move, from the reply to the previous one.
+//! The mover: a state machine that drives one move of a shard. It chooses each call from the reply to the
+//! previous one. `sharding.rs` describes the rules of a move.
 
 use super::key::Bytes;
 use super::step::{Action, Chunk, Cursor, Piece, Reply, Scan};
@@ -22,13 +23,16 @@ pub struct Mover {
     stage: Stage,
     chunk_bytes: u32,
     piece_bytes: u32,
-    /// The longest key in a cursor. Each piece repeats its cursor, so a longer key would leave too little of a command.
+    /// The maximum length of the key in a cursor. Every piece carries its cursor, so a longer key would leave
+    /// too little of the command for data.
     cursor_bytes: usize,
-    /// The size of the next export, if a smaller one has ended at a long key.
+    /// Overrides `chunk_bytes` for the next export, if the previous chunk ended at a key that is too long for
+    /// a cursor.
     widened_bytes: Option<u32>,
     copied_bytes: u64,
     is_waiting: bool,
-    /// It only copies the shard of a move that is decided already, and leaves the move as it is.
+    /// Set if this mover only copies the shard of an already completed move, for a recovery. It then finishes
+    /// after the copy, without changing the move in the map.
     is_fetching: bool,
     obstacle: Option<Obstacle>,
 }
@@ -47,7 +51,8 @@ pub enum MoverCall {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Stage {
-    /// The destination is first, so the source records no writes while a new group elects its leader.
+    /// Asks the destination to join the move. It goes before the source, so that the source does not have to
+    /// journal writes while a new destination group is still electing its leader.
     Accept,
     Offer(Cursor),
     Export(Cursor),
@@ -56,7 +61,7 @@ enum Stage {
         chunk: Chunk,
         digest: u64,
         offset: u64,
-        /// How often the destination has replied that it buffers another mover's chunk.
+        /// How often the destination has replied that it is buffering another mover's chunk instead of ours.
         refusals: u32,
     },
     CatchUp {
@@ -65,14 +70,17 @@ enum Stage {
     },
     /// Asks the map to complete the move.
     Complete,
-    /// Asks the map to undo the move. If it is decided already, the refusal has the decision.
+    /// Asks the map to undo the move. If the move is already decided, the map's error tells us the outcome.
     Undo,
-    // After either decision, the group that will serve the keys is first.
+    // After a completed move come `Serve` and `Release`, and after an undone one `Resume` and `Discard`. In
+    // both cases we first tell the group that will serve the keys, to keep their pause short.
     Serve(Epoch),
     Release(Epoch),
     Resume,
     Discard,
-    /// The other group does not reply. This change keeps it from blocking others; then the outcome is sent again.
+    /// The group that must drop its copy does not reply. We submit this change to the map, so that the
+    /// unfinished move does not block other moves. Then we send the outcome again, unless the change has
+    /// retired that group.
     Unblock(Change),
     Forget,
     Finished,
@@ -106,7 +114,8 @@ impl Mover {
         }
     }
 
-    /// A mover that copies the shard of a complete move once more. It ends where another would call the map.
+    /// Creates a mover that copies the shard of a completed move a second time, for a recovery. It finishes
+    /// at the point where a normal mover would ask the map to complete or undo the move.
     pub(super) fn fetching(task: ShardMove) -> Self {
         Self { is_fetching: true, ..Self::new(ShardMove { phase: MovePhase::Copying, ..task }) }
     }
@@ -150,7 +159,9 @@ impl Mover {
         self.obstacle
     }
 
-    /// Makes the pieces smaller, since a long key leaves little of a command for them. Returns false if that cannot help.
+    /// Halves the piece size after an import was rejected as too large, which happens if a long key in the
+    /// cursor takes up much of the command. Returns false if we are not importing, or the pieces are already
+    /// as small as we allow.
     pub(super) const fn halve_pieces(&mut self) -> bool {
         const PIECE_BYTES_MIN: u32 = 1 << 10;
         let may_help = matches!(self.stage, Stage::Import { .. }) && self.piece_bytes > PIECE_BYTES_MIN;
@@ -165,12 +176,14 @@ impl Mover {
         self.task.from.filter(|_| self.stage == Stage::Resume)
     }
 
-    /// Ends the move without the [resuming source](Self::resuming_source), which must then resume by itself.
+    /// Gives up waiting for the [resuming source](Self::resuming_source), and goes on to finish the move.
+    /// That source must then resume by itself (see `OfferWatch`).
     pub(super) fn skip_source(&mut self) {
         self.stage = Stage::Discard;
     }
 
-    /// Whether the next call is for a group. Unlike `call`, this copies no chunk.
+    /// Whether the next call goes to a data group rather than the map. This is cheaper than inspecting
+    /// `call`, which clones the chunk.
     pub(super) const fn calls_group(&self) -> bool {
         !matches!(
             self.stage,
@@ -244,7 +257,9 @@ impl Mover {
             (Stage::Accept, Reply::At(cursor)) => Stage::Offer(cursor),
             (Stage::Offer(cursor) | Stage::CatchUp { cursor, .. }, Reply::Done) => Stage::Export(cursor),
             (Stage::Export(cursor), Reply::Chunk(chunk)) => self.on_chunk(cursor, chunk),
-            // Another mover has displaced this chunk. A restart would displace that mover's, so back off exponentially.
+            // Another mover's chunk has replaced ours in the destination's buffer. Restarting from offset 0
+            // would replace that chunk in turn, and the two movers could livelock. So we back off
+            // exponentially, and restart only after 1, 2, 4, ... refusals.
             (Stage::Import { cursor, chunk, digest, offset, refusals }, Reply::Buffered(0)) => {
                 let refusals = refusals.saturating_add(1);
                 self.is_waiting = !refusals.is_power_of_two();
@@ -284,16 +299,22 @@ impl Mover {
         self.widened_bytes.unwrap_or(self.chunk_bytes)
     }
 
-    /// Imports the chunk at `cursor`, unless it begins or ends at a long key. Within a chunk, such a key travels in pieces.
+    /// Chooses the next stage after the source has returned the chunk at `cursor`. Normally we import it.
+    ///
+    /// A key that is longer than `cursor_bytes` must not be used as a cursor, because every piece carries its
+    /// cursor. Such a key is harmless inside a chunk, which is split into pieces. So if the chunk ends at a
+    /// long key, we export a larger chunk instead.
     fn on_chunk(&mut self, cursor: Cursor, mut chunk: Chunk) -> Stage {
         let is_long = |cursor: &Cursor| cursor.key_bytes() > self.cursor_bytes;
         if is_long(&cursor) && cursor.scan == Scan::Keys(self.task.range.start.clone()) {
-            // No key is copied yet, so the lowest key is as good a cursor as the start of the range.
+            // The range itself starts at a long key. Nothing is copied yet, so we import an empty chunk that
+            // sets the cursor to the empty key, which stands for the start of the range.
             let lowest = Cursor { scan: Scan::Keys(Key::default()), journal: cursor.journal };
             chunk = Chunk::empty(lowest, chunk.version).unwrap_or(chunk);
         } else if chunk.next().as_ref().is_some_and(is_long) {
             let read = u32::try_from(chunk.body.0.len()).unwrap_or(u32::MAX);
-            // The body includes the long key, so an export of that size reaches it.
+            // The body contains the long key as its next cursor, so a budget of at least the body's size is
+            // enough for the next export to include that key.
             if let Some(doubled) = self.export_bytes().checked_mul(2) {
                 self.widened_bytes = Some(doubled.max(read));
                 return Stage::Export(cursor);
@@ -313,7 +334,9 @@ impl Mover {
             _ if self.is_fetching => {}
             _ if matches!(self.stage, Stage::Release(_) | Stage::Discard) => self.unblock(layout),
             Some(_) if layout.needs_source(&self.task) => {}
-            // Any other freed winner has committed the outcome, and may be retired by now.
+            // The group that serves the shard (the winner) has left the move. Unless it was bypassed, which
+            // the arm above handles, that means it has committed the outcome. It may even be retired by now,
+            // so stop calling it and go on to the other group.
             Some(_)
                 if self
                     .task
@@ -335,7 +358,9 @@ impl Mover {
         }
     }
 
-    /// The winner has committed the outcome, but the loser does not reply. A dead loser without shards is retired.
+    /// Handles a move whose winner has committed the outcome, but whose loser does not reply to the request
+    /// to drop its copy. We first free the winner for other moves. On a later failure we retire the loser, if
+    /// it has lost its majority and owns no shards.
     fn unblock(&mut self, layout: &Layout) {
         let Some((winner, loser)) = self.task.winner_and_loser() else { return };
         if layout.takes_part(winner, self.task.id) {

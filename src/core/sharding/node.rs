@@ -1,7 +1,17 @@
 //! The decisions of one node of a sharded service: routing, failure detection, and which replicas it runs.
 //!
-//! The driver waits, sends and stores. It asks the machines of this module what to do, and so do the model checks. Times are
-//! arguments.
+//! The driver does the waiting, the networking and the storage. It asks the types of this module what to do,
+//! and so do the model checks. Nothing here reads a clock: the current time is passed in.
+//!
+//! Terms used throughout this module:
+//!
+//! - The *map* is the Raft group that stores the layout. Its leader runs the `Steward`.
+//! - A node is *silent* once it has missed several heartbeats to that leader, and is marked *down* after the
+//!   repair delay. It is *written off* if an operator has removed it while it was dead.
+//! - A group is *lost* if so many members are written off that the rest are no majority. Its remaining
+//!   replicas are its *survivors*, and a *rescue* moves its shards to a new group.
+//! - A call, change or layout is *basic* if every release can decode it.
+//! - The *verdict* of a request is the final result that its caller gets.
 #![allow(missing_docs, clippy::must_use_candidate, reason = "only the driver and the models use these items")]
 
 // | file | concern |

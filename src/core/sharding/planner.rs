@@ -22,10 +22,11 @@ use crate::id::{GroupId, NodeId};
 pub(super) use outlook::Outlook;
 use placement::Placement;
 
-/// Sums and differences of weights.
+/// A weight in bytes. The type is wide and signed, because we compute sums, differences and squares.
 type Weight = i128;
 
-/// The map limits the weight of a shard likewise, so no square of a load overflows.
+/// Caps `Goals::slot_weight` at the same value at which the map caps the weight of a shard, so that the
+/// square of a load cannot overflow.
 const SLOT_WEIGHT_MAX: u64 = 1 << 40;
 
 /// Computes the next changes toward `goals`. Apply them in order, skip any that the map refuses, and plan again when the
@@ -67,9 +68,11 @@ pub fn plan(layout: &Layout, goals: &Goals) -> Plan {
     plan_with(layout, goals, &Outlook::default()).0
 }
 
-/// As [`plan`]. Also returns the groups whose shards must leave, and fit nowhere.
+/// Like [`plan`], but also respects `outlook`. Additionally returns the groups whose shards must move out but
+/// have no possible destination.
 pub(super) fn plan_with(layout: &Layout, goals: &Goals, outlook: &Outlook) -> (Plan, Vec<GroupId>) {
-    // The first groups are empty until the founding, and must not be retired.
+    // A new cluster creates its first groups before `Change::Found` gives them shards. Plan nothing until
+    // then, because we would retire them as empty.
     if layout.shard_count() == 0 {
         return Default::default();
     }
@@ -86,12 +89,14 @@ pub(super) fn plan_with(layout: &Layout, goals: &Goals, outlook: &Outlook) -> (P
     (Plan { changes, shortfalls }, unplaced)
 }
 
-/// The best members for a new group that receives data from outside. There are fewer than the goal if nodes are lacking.
+/// The least loaded nodes, as members for a new group that a restore or a recovery fills. Returns fewer than
+/// `goals.replicas` if too few nodes are suitable.
 pub(super) fn lightest_nodes(layout: &Layout, goals: &Goals, outlook: &Outlook) -> Vec<NodeId> {
     Placement::new(layout, goals, outlook, Scale::new(layout, goals)).lightest_nodes()
 }
 
-/// The heaviest shard that should be split, but has only one key, slot or colocated prefix.
+/// The heaviest shard that is over the split limit but cannot be split, because it consists of a single key,
+/// hash slot or colocated prefix.
 pub(super) fn indivisible<'a>(layout: &'a Layout, goals: &Goals) -> Option<&'a Shard> {
     let scale = Scale::new(layout, goals);
     let limit = goals.split_above(Placement::new(layout, goals, &Outlook::default(), scale).mean_load());
@@ -136,7 +141,8 @@ impl Goals {
         mean * Weight::from(self.tolerance_percent) / 100
     }
 
-    /// A shard of at most this weight fits onto any node that has no more than its share.
+    /// The weight above which a shard is split, given the `mean` load. Within the configured bounds it equals
+    /// the tolerance, so that any shard can move to a node at or below its share without overloading it.
     fn split_above(&self, mean: Weight) -> Weight {
         self.tolerance(mean).max(self.min_shard_weight.into()).min(self.max_shard_weight.into())
     }
@@ -211,10 +217,10 @@ impl fmt::Display for Shortfall {
     }
 }
 
-/// Weighs shards.
+/// Computes the weight of a shard: its reported bytes, plus a fixed weight for each hash slot.
 #[derive(Clone, Copy)]
 struct Scale {
-    /// `None` if keys are ordered.
+    /// The weight of one hash slot. `None` with range partitioning, which has no slots.
     slot_weight: Option<Weight>,
 }
 

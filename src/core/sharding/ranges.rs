@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use super::tree::Tree;
 use super::{Key, KeyRange};
 
-/// A set of keys, as ranges that neither overlap nor touch. So a split or a merge of shards does not concern a group.
+/// A set of keys, stored as disjoint ranges. Adjacent ranges are coalesced, so a group's set stays the same
+/// when the map splits or merges its shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Ranges(pub(super) Tree<Key, KeyRange>);
 
@@ -19,7 +20,7 @@ impl Ranges {
             && range.ends_after(&range.start)
     }
 
-    /// Whether `range` has a key, and none of this set.
+    /// Whether `range` is non-empty and does not overlap this set.
     pub(super) fn can_add(&self, range: &KeyRange) -> bool {
         let next = self.0.starting_at(&range.start).next();
         range.ends_after(&range.start)

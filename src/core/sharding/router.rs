@@ -1,4 +1,5 @@
-//! The client's side: a cache of the layout, the numbers of a session, and the attempts of each request.
+//! The client's side of sharding. A `Router` caches the layout, numbers the commands of its session, and
+//! decides where each attempt of a request goes.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -10,7 +11,7 @@ use crate::id::GroupId;
 use crate::replicated::client::CommandNumbers;
 use crate::replicated::{CommandNumber, SessionId};
 
-/// A router retains this many redirects that are newer than its layout.
+/// The maximum number of redirects that a router remembers until its layout catches up with them.
 const MAX_REDIRECTS: usize = 64;
 
 /// Routes requests to groups, and numbers commands so that each runs once. One router serves any number of concurrent requests.
@@ -22,12 +23,13 @@ const MAX_REDIRECTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Router {
     layout: Layout,
-    /// By ascending epoch.
+    /// Redirects from groups that are newer than `layout`, sorted by ascending epoch.
     redirects: Vec<Route>,
     /// The latest session.
     session: SessionId,
     is_open: bool,
-    /// Numbers continue across sessions, so one set of pending numbers serves them all.
+    /// The command numbers in use. We do not restart the numbering for a new session, so one set of pending
+    /// numbers covers all of our sessions.
     numbers: CommandNumbers,
 }
 
@@ -38,7 +40,7 @@ pub struct Ticket {
     span: Result<Span, RouteError>,
     is_write: bool,
     number: Option<(SessionId, u64)>,
-    /// The attempts of a write that may have run.
+    /// How many attempts of this write may have run: those that were sent and not known to be rejected.
     unanswered: u32,
     /// The group of the last attempt.
     group: Option<GroupId>,
@@ -150,7 +152,8 @@ impl Router {
             Update::Changes(changes) => {
                 for (before, change) in changes {
                     if before == self.layout.epoch() {
-                        // The map has applied this change to the same layout, so it succeeds.
+                        // The map has successfully applied this change to the same layout, so it cannot fail
+                        // here.
                         _ = self.layout.apply(&change);
                     }
                 }
@@ -206,7 +209,8 @@ impl Router {
         let route = self.route_span(ticket.span.as_ref().map_err(Clone::clone)?);
         let group = match route {
             Ok(route) if !ticket.needs_refresh => route.group,
-            // Before this error is final, one refresh may show that the shards have merged.
+            // The keys span several shards. We report that only after one refresh, because our layout may be
+            // stale and the shards may have merged since.
             Err(error @ RouteError::SeveralShards { .. }) if ticket.is_refreshed => {
                 return Err(if ticket.is_in_doubt() { RouteError::InDoubt } else { error });
             }
@@ -240,6 +244,8 @@ impl Router {
             Refusal::SessionExpired => {
                 ticket.not_applied();
                 self.is_open &= ticket.number.is_none_or(|(session, _)| session != self.session);
+                // A retry in a new session would not be recognised as a duplicate. So we may start over only
+                // if no earlier attempt can have run.
                 if ticket.is_in_doubt() {
                     ticket.span = Err(RouteError::InDoubt);
                 } else {

@@ -1,7 +1,13 @@
 //! Exactly-once execution across moves: what a group remembers about the commands that it has run.
 //!
-//! Invariant: for each numbered command that has run on a first key which the group serves, the group has its record, or a
-//! watermark above its number, or has expired its session. All three facts stay true for ever, so merging them is safe.
+//! A command is identified by its session and its number in that session. After running it, the group stores
+//! a *record* with the response. A session's *watermark* is the number below which the client has
+//! acknowledged all commands, so that their records can be deleted.
+//!
+//! Invariant: if a numbered command has run and this group serves its lowest key, then the group has the
+//! command's record, or has a watermark above its number, or has expired its session. In each case a retry
+//! does not run again. These facts never become false, so the destination of a move can safely merge the
+//! source's facts into its own.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,22 +16,22 @@ use super::tree::Tree;
 use super::{GroupLimits, Key, Refusal};
 use crate::replicated::{CommandNumber, SessionId};
 
-/// A response of this size is retained even when memory is tight.
+/// Responses up to this size are stored even when more than half of `max_retained_bytes` is in use.
 const SMALL_RESPONSE_BYTES: u32 = 64;
 
-/// A session, and a number in it.
+/// Identifies a command: its session, and its number in that session.
 pub(super) type Slot = (SessionId, u64);
 
-/// A command that has run.
+/// The record of a command that has run, kept to answer retries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// Its first key. The record moves with it.
+    /// The command's lowest key. When that key moves to another group, this record moves with it.
     pub(super) key: Key,
     pub(super) response: Option<Bytes>,
 }
 
 impl Record {
-    /// Its share of [`GroupLimits::max_retained_bytes`].
+    /// The bytes that this record counts toward [`GroupLimits::max_retained_bytes`].
     pub(super) fn size(&self) -> usize {
         64 + self.key.as_bytes().len() + self.response.as_ref().map_or(0, |response| response.0.len())
     }
@@ -35,7 +41,8 @@ impl Record {
 pub(super) struct Sessions {
     /// This session and all lower ones are expired.
     pub(super) expired: SessionId,
-    /// For each session, the highest `acknowledged` that it has sent.
+    /// For each session, the highest `acknowledged` that it has sent. Commands with lower numbers are
+    /// finished.
     pub(super) watermarks: Tree<SessionId, u64>,
     pub(super) records: Tree<Slot, Record>,
     bytes: u64,
@@ -56,7 +63,8 @@ impl Sessions {
 
     pub(super) fn record(&mut self, attempt: CommandNumber, mut record: Record, limits: &GroupLimits) {
         self.acknowledge(attempt.session, attempt.acknowledged);
-        // One client with large responses must not evict the sessions of all others.
+        // Once half of the budget is used, store only small responses. Otherwise one client with large
+        // responses could fill the budget and cause the sessions of all others to be evicted.
         let is_tight = self.bytes + record.size() as u64 > limits.max_retained_bytes / 2;
         let largest = limits.max_response_bytes.min(if is_tight { SMALL_RESPONSE_BYTES } else { u32::MAX });
         record.response.take_if(|response| response.0.len() > largest as usize);

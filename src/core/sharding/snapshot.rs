@@ -1,4 +1,4 @@
-//! The state of a group as the parts of a snapshot.
+//! Splits the state of a group into the parts of a snapshot, and restores it from them.
 
 use alloc::boxed::Box;
 
@@ -28,17 +28,18 @@ pub struct GroupSnapshot<I> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GroupPart<P>(Part<P>);
 
-/// Self-describing snapshots contain the names of these variants and of their fields.
+/// Self-describing snapshots store the names of these variants and of their fields, so renaming one changes
+/// the format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Part<P> {
-    /// The first part, with the highest expired session.
+    /// Always the first part. The `SessionId` is the highest expired session.
     Head(Box<Head>, SessionId),
     Owned(KeyRange),
     Journal(u64, Written),
     Watermark(SessionId, u64),
     Record(Slot, Record),
     Application(P),
-    /// Only from level 2 on.
+    /// An imported key that is kept from expiring (see `arrival.rs`). Occurs only from level 2 on.
     Parked(Key, Bytes),
 }
 

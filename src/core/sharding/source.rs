@@ -1,4 +1,8 @@
-//! The source of a move: it records writes in a journal, throttles them, and cuts its state into chunks.
+//! The source side of a move. The source keeps serving the range while it is copied.
+//!
+//! The *scan* makes one pass over the range's keys and the sessions. The *journal* lists the keys that are
+//! written meanwhile, so that their new values are copied too. Each chunk holds a part of both. If the
+//! journal grows too long, the source throttles writes.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -13,26 +17,30 @@ use super::{Export, Key, KeyRange, Obstacle};
 use crate::replicated::SessionId;
 use crate::wire;
 
-/// What each visited item costs of a chunk's budget besides its bytes. It bounds the work for items that are skipped.
+/// A fixed cost that each visited item adds to the size of a chunk. Without it, one export could skip over an
+/// unbounded number of items that add no bytes.
 const ITEM_BYTES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Source {
     pub(super) range: KeyRange,
     pub(super) is_stopped: bool,
-    /// The number of the next write.
+    /// The sequence number for the next journal entry.
     next: u64,
-    /// Twice the backlog at which writes pause. Halves let it shrink by half a write.
+    /// Twice the journal length at which writes are paused. We count in half entries so that `catch_up` can
+    /// lower the limit by half an entry for each copied write.
     room: u64,
-    /// The writes that the destination may lack. A snapshot has a part for each.
+    /// The writes that the destination may not have yet, by sequence number. Serde skips this field because a
+    /// snapshot stores each entry as a separate part.
     #[serde(skip)]
     pub(super) journal: Tree<u64, Written>,
-    /// For each key in the journal, the number of its last write. Only that write copies the value, so a hot key costs little.
+    /// For each key in the journal, the sequence number of its latest entry. We copy the value only for that
+    /// entry, so a frequently written key costs little.
     #[serde(skip)]
     latest: Tree<Key, u64>,
 }
 
-/// A written key, and the command whose record moves with it.
+/// A journal entry: the written key, and the id of the command if its session record must move with that key.
 pub(super) type Written = (Key, Option<Slot>);
 
 impl Source {
@@ -57,14 +65,17 @@ impl Source {
         self.journal.insert(number, written);
     }
 
-    /// Discards the writes that the destination has, and stops the range if few are left.
+    /// Discards the journal entries that the destination has imported. If the scan is done and at most
+    /// `stop_within` entries are left, also stops serving the range.
     ///
-    /// After the scan, two copied writes make room for only one new write. So the backlog shrinks under any load, while
-    /// writers continue at half the speed of the copy.
+    /// After the scan, each copied write lowers the journal's limit by half an entry, so two copied writes
+    /// free space for only one new write. The backlog therefore shrinks under any load, while writers
+    /// continue at half the speed of the copy.
     pub(super) fn catch_up(&mut self, cursor: &Cursor, stop_within: u64) {
         let is_scanned = cursor.scan == Scan::Done;
         if is_scanned {
-            // Room beyond twice the backlog would only delay the throttle.
+            // Lower the limit to at most twice the current backlog (`room` counts half entries). A higher
+            // limit would only delay the point at which writers are throttled.
             self.room = self.room.min(4 * self.journal.len() as u64);
         }
         while let Some((key, _)) = self.journal.pop_from(&0, |number| *number < cursor.journal) {
@@ -76,14 +87,15 @@ impl Source {
         self.is_stopped |= is_scanned && self.journal.len() as u64 <= stop_within;
     }
 
-    /// The chunk at the cursor of `export`.
+    /// Builds the chunk that starts at the cursor of `export`.
     pub(super) fn export(
         &self,
         export: &Export,
         member: &Member,
         values: &dyn Values,
     ) -> Result<Reply, Obstacle> {
-        // A replica that lacks writes which the destination has would replace them with older values.
+        // If the cursor is ahead of our journal, this replica lacks writes that the destination already has.
+        // Our chunk would overwrite them with older values.
         if export.cursor.journal > self.next {
             return Ok(Reply::Outdated);
         }
@@ -98,16 +110,20 @@ impl Source {
             records: Vec::new(),
         };
         let mut writer = Writer { source: self, sessions, values, body, bytes: 0, items: 0 };
-        // The scan gets twice as much of a chunk as the journal. Otherwise appended keys could extend it for ever.
+        // While the scan runs, the journal gets a third of the chunk, and the scan at least twice as many
+        // bytes as the journal. Otherwise writers that keep appending new keys could outrun the scan for
+        // ever.
         writer.copy_journal(if export.cursor.scan == Scan::Done { budget } else { budget.div_ceil(3) })?;
         writer.scan(budget.max(writer.bytes.saturating_mul(3)))?;
         let Writer { mut body, bytes, items, .. } = writer;
 
         let is_scanned = body.next.scan == Scan::Done;
         body.is_last = self.is_stopped && is_scanned && body.next.journal >= self.next;
-        // While the journal has much room, trimming it would only cost an entry.
+        // A `CatchUp` costs an entry in the source's log. During the scan, ask for one only when the journal
+        // has reached a quarter of its limit.
         let is_due = is_scanned || self.journal.len() as u64 > self.room / 8;
-        // The stop may leave as many writes as fill two chunks, judging by this one.
+        // We may stop the range once the remaining writes fit into two chunks. Estimate how many writes that
+        // is from the average size of the items in this chunk.
         let stop_within = (items as u64).saturating_mul(2 * budget as u64) / bytes.max(1) as u64;
         let catch_up = (is_due && !self.is_stopped).then_some(stop_within);
         let mut encoded = Vec::with_capacity(bytes);
@@ -161,7 +177,8 @@ impl Writer<'_> {
         let value = self.values.encoded(&KeyRange::only(key.clone())).next();
         let value = value.map(|(_, value)| value.ok_or(Obstacle::Unreadable)).transpose()?;
         self.bytes += key.as_bytes().len() + value.as_ref().map_or(0, |value| value.0.len());
-        // A key ahead of the scan only counts: the scan will copy it.
+        // If the scan has not reached this key yet, it will copy the value later. So we leave the key out of
+        // this chunk, and only count its size against the budget.
         if !matches!(&self.body.next.scan, Scan::Keys(next) if next <= key) {
             self.body.values.push((key.clone(), value));
         }
@@ -188,7 +205,8 @@ impl Writer<'_> {
         let rest = KeyRange { start, end: self.source.range.end.clone() };
         let mut previous = None;
         for (key, value) in self.values.encoded(&rest) {
-            // Behind a misplaced key, the scan would skip others.
+            // The application must export keys in ascending order and within the range. We resume the scan
+            // from the last key, so a key out of order could make us skip others.
             if !rest.contains(&key) || previous.replace(key.clone()).is_some_and(|previous| previous >= key) {
                 return Err(Obstacle::Unreadable);
             }

@@ -1,4 +1,5 @@
-//! What a mover and a group exchange. An adapter only carries these values, so they are opaque.
+//! The messages between a mover and a group. The public types are opaque, because an adapter only passes them
+//! along. `source.rs` defines the scan and the journal.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -24,13 +25,14 @@ pub struct Step {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) enum Action {
-    /// The destination begins.
+    /// Makes the group the destination of the move.
     Accept(KeyRange),
-    /// The source begins to record writes.
+    /// Makes the group the source of the move, so that it starts to journal writes to the range.
     Offer(KeyRange),
-    /// The destination receives a piece of a chunk.
+    /// Delivers a piece of a chunk to the destination.
     Import(Piece),
-    /// The source learns the destination's cursor. It stops the range if at most `stop_within` writes are left to copy.
+    /// Tells the source how far the destination has come. The source stops serving the range if the scan is
+    /// done and at most `stop_within` writes are left to copy.
     CatchUp { cursor: Cursor, stop_within: u64 },
     /// The move is complete: the destination serves the range.
     Serve,
@@ -38,7 +40,7 @@ pub(super) enum Action {
     Release(Route),
     /// The move is undone: the source resumes, or the destination discards its copy.
     Undo,
-    /// The group owns a first shard.
+    /// Gives the group one of the cluster's initial shards, which has no source to copy from.
     Adopt(KeyRange),
 }
 
@@ -58,9 +60,9 @@ pub struct StepReply(pub(super) Reply);
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Reply {
     Done,
-    /// The group has committed the outcome of this move, or at least has begun to.
+    /// The move is over for this group: it has committed the outcome, although it may still be dropping keys.
     Ended,
-    /// Keys are left to drop: repeat the step.
+    /// The group has dropped one batch of keys, and there may be more. The mover should send the step again.
     Dropping,
     /// The destination needs the chunk at this cursor.
     At(Cursor),
@@ -101,7 +103,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Whether every release can decode it.
+    /// Whether every release can decode this variant. The others must not be sent to an older node.
     pub(super) const fn is_basic(self) -> bool {
         matches!(
             self,
@@ -133,12 +135,13 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How much the destination has imported. It never returns to an earlier value. A key below the range stands for its start.
+/// How far the destination has come in the source's scan and journal. It never returns to an earlier value.
+/// In `Scan::Keys`, a key below the moved range stands for the start of that range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) struct Cursor {
     pub(super) scan: Scan,
-    /// The number of the next write in the source's journal.
+    /// The sequence number of the next entry to copy from the source's journal.
     pub(super) journal: u64,
 }
 
@@ -148,9 +151,11 @@ impl Cursor {
     }
 }
 
-/// The next item of the one pass over the source's state.
+/// The position of the scan, which makes one pass over the source's keys, then its session records, then its
+/// watermarks (see `sessions.rs`).
 ///
-/// Watermarks follow records: if the scan misses a record because it was acknowledged, it then finds that watermark.
+/// The order matters. If a client acknowledges a command during the scan, its record is deleted and we may
+/// miss it. We then copy the watermark that covers the command, so a retry still cannot run again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub(super) enum Scan {
@@ -160,13 +165,14 @@ pub(super) enum Scan {
     Done,
 }
 
-/// An encoded [`Body`], with what the mover must know about it.
+/// An encoded [`Body`], together with the facts that the mover needs without decoding it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Chunk {
     pub(super) body: Bytes,
     /// The active version of the source.
     pub(super) version: u32,
-    /// After the import, the source wants [`Action::CatchUp`] with this `stop_within`.
+    /// If set, the mover should send [`Action::CatchUp`] with this `stop_within` to the source after it has
+    /// imported the chunk.
     pub(super) catch_up: Option<u64>,
 }
 
@@ -187,18 +193,19 @@ impl Chunk {
         Some(Self { body: encoded.into(), version, catch_up: None })
     }
 
-    /// Decodes only [`Body::next`], which follows the version of the encoding.
+    /// Decodes only [`Body::next`]. It is the first field, right after the byte with the encoding's version.
     pub(super) fn next(&self) -> Option<Cursor> {
         let (_, fields) = self.body.0.split_first()?;
         postcard::take_from_bytes(fields).ok().map(|(next, _)| next)
     }
 }
 
-/// The state of the source between two cursors, as of one moment.
+/// The content of a chunk: the part of the source's state between two cursors, all read at the same moment.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Body {
     pub(super) next: Cursor,
-    /// The source had stopped the range, and nothing follows.
+    /// Whether this is the final chunk: the source had stopped serving the range, and nothing is left to
+    /// copy.
     pub(super) is_last: bool,
     /// The highest index that the source's machine has seen.
     pub(super) index: Index,
@@ -216,7 +223,8 @@ pub(super) struct Piece {
     /// The cursor at which the chunk was read.
     pub(super) cursor: Cursor,
     pub(super) version: u32,
-    /// A hash of the chunk, since two movers can read different chunks at one cursor.
+    /// A hash of the whole chunk. Two movers can read different chunks at the same cursor, and the
+    /// destination must not mix their pieces.
     pub(super) digest: u64,
     pub(super) offset: u64,
     pub(super) is_final: bool,

@@ -1,4 +1,4 @@
-//! A ready state for keyed machines.
+//! `Table`, an ordered map that a `Keyed` state machine can use as its state.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -9,7 +9,8 @@ use super::tree::{Entries, Tree};
 use super::{Key, KeyRange, Measure};
 use crate::replicated::Data;
 
-/// The most values that have changed in place since they were weighed.
+/// The maximum length of `Table::unweighed`. We cannot compute a value's new size in `get_mut`, because the
+/// caller changes it afterwards, so we do that once this many other keys have been changed.
 const UNWEIGHED_MAX: usize = 16;
 
 /// An ordered map with the methods that [`Keyed`](super::Keyed) needs.
@@ -19,7 +20,8 @@ const UNWEIGHED_MAX: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Table<V> {
     tree: Tree<Key, Weighed<V>>,
-    /// The keys of the latest calls of `get_mut`, the oldest first. Their recorded bytes may be outdated.
+    /// The keys of the latest calls to `get_mut`, oldest first. The sizes that `tree` records for them may be
+    /// outdated.
     unweighed: VecDeque<Key>,
 }
 
@@ -40,7 +42,8 @@ impl<V> Weighed<V> {
 
 fn bytes_of<V: Data>(key: &Key, value: &V) -> u64 {
     let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).ok();
-    // Postcard cannot write every type, for example one with `serde(flatten)`.
+    // Postcard cannot encode every type, for example one with `serde(flatten)`. Fall back to the size in
+    // CBOR.
     #[cfg(feature = "cbor")]
     let size = size.or_else(|| Some(crate::wire::Encoding::SelfDescribing.encode(value).ok()?.len()));
     (key.as_bytes().len() + size.unwrap_or(0)) as u64

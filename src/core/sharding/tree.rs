@@ -5,7 +5,8 @@ use core::hash::{Hash, Hasher};
 
 use crate::sequence::{Sequence, Snapshot};
 
-/// A clone takes constant time. The next change copies only the nodes on its path.
+/// A copy-on-write ordered map. Cloning takes constant time, and a later change copies only the tree nodes on
+/// the path to the changed entry.
 #[derive(Clone)]
 pub(super) struct Tree<K, V>(Sequence<(K, V), K>);
 
@@ -13,7 +14,8 @@ pub(super) struct Tree<K, V>(Sequence<(K, V), K>);
 pub(super) type Entries<K, V> = Snapshot<(K, V), K>;
 
 impl<K, V> Tree<K, V> {
-    /// An empty tree. A change through [`get_mut`](Self::get_mut) must not change the weight of the entry.
+    /// Creates an empty tree that sums `weigh` over its entries. A change through [`get_mut`](Self::get_mut)
+    /// must not change the weight of the entry, because the sums are not updated.
     pub(super) fn weighing(weigh: fn(&(K, V)) -> u64) -> Self {
         Self(Sequence::weighing(weigh))
     }
@@ -54,7 +56,7 @@ impl<K: Ord + Clone, V: Clone> Tree<K, V> {
         self.0.rank(|it| it < key)
     }
 
-    /// The weight of the keys below `key`, or of all keys.
+    /// The total weight of the entries below `key`, or of all entries if `key` is `None`.
     pub(super) fn weight_below(&self, key: Option<&K>) -> u64 {
         self.0.weight_before(key.map_or(self.len(), |key| self.rank(key)))
     }

@@ -1,11 +1,12 @@
 //! A backup of a running cluster is one snapshot of each group, taken while no key changes its owner.
 //!
-//! 1. Read the layout, linearizably. It must form a [`Cut`].
+//! 1. Read the layout linearizably. It must form a [`Cut`]: every shard is served by the group that owns it.
 //! 2. Let one replica of each group take a snapshot, after a linearizable read.
-//! 3. Read the layout again. Unless the cut [holds](Cut::holds), begin anew.
+//! 3. Read the layout again. Unless the cut still [holds](Cut::holds), start over.
 //! 4. Fetch the snapshots. Shards may move again meanwhile.
 //!
-//! Each snapshot counts only for the shards of its group in the cut. It may also contain a partial copy, or keys that it drops.
+//! From each snapshot we use only the shards that its group owns in the cut. A snapshot may contain other
+//! keys too, from a partial import or from a range that the group is still dropping.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -18,17 +19,18 @@ use crate::id::GroupId;
 use crate::sharding::{Epoch, KeyRange, Layout, MovePhase};
 use crate::time::Time;
 
-/// The most backups for which a node retains snapshots.
+/// The maximum number of concurrent backups for which a node keeps snapshots.
 const BACKUPS_MAX: usize = 4;
-/// For how long a node retains the snapshots of a backup that it does not hear from.
+/// How long a node keeps the snapshots of a backup after the last call from that backup.
 const RETENTION: Duration = Duration::from_secs(60);
 
-/// The owner of each key at one moment.
+/// The shards of a layout, each with its owner and epoch. It assigns every key to one group's snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Cut(Vec<(KeyRange, GroupId, Epoch)>);
 
 impl Cut {
-    /// The error is a group that owns a shard in the layout, and may not serve it yet.
+    /// Fails with the id of a group that owns a shard in the layout but may not have committed the end of
+    /// that move. Its snapshot might not include the shard as its own.
     pub fn new(layout: &Layout) -> Result<Self, GroupId> {
         let mut complete = layout.moves().filter(|it| matches!(it.phase, MovePhase::Complete(_)));
         match complete.find(|it| layout.takes_part(it.to, it.id) || layout.needs_source(it)) {
@@ -37,7 +39,8 @@ impl Cut {
         }
     }
 
-    /// Whether no shard has changed until `later`. The epochs reveal one that has left and returned.
+    /// Whether no shard was moved, split or merged between this cut and `later`. We compare epochs rather
+    /// than owners, which also reveals a shard that has left its group and returned.
     pub fn holds(&self, later: &Layout) -> bool {
         self.0.iter().map(|(_, _, epoch)| *epoch).eq(later.shards().map(|shard| shard.epoch))
     }
@@ -55,16 +58,18 @@ impl Cut {
 /// What a backup asks of a node with replicas.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BackupCall {
-    /// Take a snapshot. A backup asks each replica once, so no late call replaces a snapshot.
+    /// Take a snapshot of this group. A backup sends this at most once to each replica, so a delayed call
+    /// cannot replace a snapshot that is being fetched.
     Capture(GroupId),
-    /// Send the bytes of the snapshot from this offset. No bytes mean its end.
+    /// Send the bytes of this group's snapshot, starting at this offset. An empty answer marks the end.
     Fetch(GroupId, u64),
-    /// Retain the snapshots.
+    /// The backup is still running, so keep its snapshots.
     Renew,
     End,
 }
 
-/// The snapshots that a node retains, by backup and group.
+/// The snapshots that this node holds for running backups, by backup id and group, with the time at which we
+/// last heard from each backup.
 pub struct Captures<T>(BTreeMap<u64, (Time, BTreeMap<GroupId, T>)>);
 
 impl<T> Default for Captures<T> {
@@ -74,10 +79,11 @@ impl<T> Default for Captures<T> {
 }
 
 impl<T> Captures<T> {
-    /// Returns false if too many other backups run. A new one displaces none of them, or backups that overlap might never end.
+    /// Stores a snapshot. Returns false if too many other backups are running. We do not evict a live backup
+    /// for a new one, because overlapping backups could then keep evicting each other and never finish.
     pub fn insert(&mut self, backup: u64, group: GroupId, snapshot: T, timing: &Timing, now: Time) -> bool {
         if self.is_full_for(backup) {
-            // The last call of a backup may be lost.
+            // A backup's `End` call may have been lost. Evict the backups that have stopped renewing.
             self.0.retain(|_, (heard, _)| now.since(*heard) < timing.lease());
         }
         if self.is_full_for(backup) {
@@ -91,7 +97,7 @@ impl<T> Captures<T> {
         self.0.len() >= BACKUPS_MAX && !self.0.contains_key(&backup)
     }
 
-    /// The snapshots of a backup, which are retained for longer.
+    /// Returns the snapshots of `backup`, and restarts their retention period.
     pub fn renew(&mut self, backup: u64, now: Time) -> Option<&mut BTreeMap<GroupId, T>> {
         let (heard, snapshots) = self.0.get_mut(&backup)?;
         *heard = now;
@@ -107,7 +113,8 @@ impl<T> Captures<T> {
     }
 }
 
-/// The encoded bytes of a snapshot that its reader has not acknowledged. So a fetch may be repeated.
+/// Buffers the encoded bytes of a snapshot until the reader acknowledges them, so that it can retry a fetch
+/// whose answer was lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spool {
     offset: u64,
@@ -115,8 +122,10 @@ pub struct Spool {
 }
 
 impl Spool {
-    /// Up to `limit` bytes from `offset`, which acknowledges the earlier ones. `encode` returns further bytes, and none at the end.
-    /// `None` if it fails, or if the fetch was overtaken.
+    /// Returns up to `limit` bytes from `offset`, and discards the bytes before it as acknowledged. If the
+    /// buffer is empty, we call `encode` for more bytes, which returns an empty vector at the end.
+    ///
+    /// Returns `None` if `encode` fails, or if `offset` is outside the buffer, as it is for a delayed fetch.
     pub fn fetch(
         &mut self,
         offset: u64,

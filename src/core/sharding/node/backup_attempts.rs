@@ -1,4 +1,5 @@
-//! The attempts of a backup: which member takes the snapshot of each group, and how often a cut or a fetch is repeated.
+//! The retry logic of a backup: which member takes the snapshot of each group, and how often we start over or
+//! retry a fetch. `backup.rs` describes the procedure.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,9 +8,10 @@ use crate::id::{GroupId, NodeId};
 use crate::replicated::Encoded;
 use crate::sharding::{Layout, Obstacle};
 
-/// How often a backup takes its snapshots. Each move that was under way at its start can spoil one attempt.
+/// How often a backup tries to take a consistent set of snapshots. The planner is paused, but each move that
+/// was already in progress can invalidate one attempt.
 const CUTS_MAX: u32 = 16;
-/// How often a backup asks for the same bytes.
+/// How many consecutive fetches may fail before the backup gives up.
 const FETCHES_MAX: u32 = 3;
 
 /// Why a backup gives up.
@@ -26,10 +28,12 @@ pub enum BackupFailure {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BackupAttempts {
     spoiled_cuts: u32,
-    /// The groups without a snapshot, and the members of the first one that were asked.
+    /// The groups that have no snapshot yet, and the members of the first such group that we have already
+    /// asked.
     waiting: VecDeque<GroupId>,
     asked: BTreeSet<NodeId>,
-    /// The nodes that have failed to take a snapshot. They are asked last, or each of their groups would cost a timeout.
+    /// The nodes that have failed to take a snapshot. We ask them last for other groups, because a dead node
+    /// would otherwise cost one timeout for each of its groups.
     failed: BTreeSet<NodeId>,
     obstacle: Option<Obstacle>,
     holders: BTreeMap<GroupId, NodeId>,
@@ -37,7 +41,7 @@ pub struct BackupAttempts {
 }
 
 impl BackupAttempts {
-    /// For the fetches of one snapshot, which `holder` has taken already.
+    /// Creates the state for fetching a single snapshot that `holder` has already taken.
     pub fn fetching(group: GroupId, holder: NodeId) -> Self {
         Self { holders: [(group, holder)].into(), ..Self::default() }
     }
@@ -50,7 +54,8 @@ impl BackupAttempts {
         Ok(cut)
     }
 
-    /// The next group, and the member to ask for its snapshot. `None` once each group has one, or one cannot get any.
+    /// The next group that needs a snapshot, and the member to ask for it. `None` once every group has one,
+    /// or if the next group cannot provide one.
     pub fn next_capture(&self, layout: &Layout, contacts: &Contacts) -> Option<(GroupId, NodeId)> {
         let group = *self.waiting.front()?;
         if self.obstacle.is_some() || layout.is_lost(group) {
@@ -60,7 +65,7 @@ impl BackupAttempts {
         Some((group, fresh.min_by_key(|node| self.failed.contains(node))?))
     }
 
-    /// The call to `node` for the last [capture](Self::next_capture) has ended.
+    /// Records the outcome of asking `node` for the snapshot that [`next_capture`](Self::next_capture) chose.
     pub fn on_capture(&mut self, node: NodeId, outcome: &Outcome) {
         match outcome {
             Ok(Answer::Captured(Ok(()))) => {
@@ -75,9 +80,11 @@ impl BackupAttempts {
         }
     }
 
-    /// Whether the snapshots belong together. `later` is a layout from a linearizable read after the last capture.
+    /// Whether the snapshots form a consistent backup. `Ok(false)` means that a shard has changed and the
+    /// caller should start over. `later` must come from a linearizable read after the last capture.
     pub fn is_settled(&mut self, cut: &Cut, later: &Layout) -> Result<bool, BackupFailure> {
-        // A change may also explain a failure: the group may be retired.
+        // Check the cut before reporting a missing snapshot. If shards have moved, the group that failed may
+        // simply have been retired, and a new attempt can succeed.
         if !cut.holds(later) {
             self.spoiled_cuts = self.spoiled_cuts.saturating_add(1);
             return if self.spoiled_cuts < CUTS_MAX { Ok(false) } else { Err(BackupFailure::Unsettled) };
@@ -95,7 +102,7 @@ impl BackupAttempts {
         holder.copied().ok_or(BackupFailure::NoSnapshot(group))
     }
 
-    /// The bytes in the outcome of a fetch. Without any, repeat the fetch.
+    /// Returns the fetched bytes, or `None` if the fetch has failed and should be retried.
     pub fn on_fetch(&mut self, outcome: Outcome) -> Option<Encoded> {
         let Ok(Answer::Encoded(bytes)) = outcome else {
             self.failed_fetches = self.failed_fetches.saturating_add(1);

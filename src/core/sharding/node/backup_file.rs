@@ -1,7 +1,7 @@
-//! The bytes of a backup of shards: [`BACKUP_MAGIC`], and then blocks.
+//! The file format of a sharded backup: [`BACKUP_MAGIC`], followed by blocks.
 //!
-//! A block is its length (4 bytes, little-endian) and a [`Block`] with a checksum. That checksum also covers a hash of all earlier
-//! blocks, so no block can be missing, repeated, or from another file.
+//! Each block is a length (4 bytes, little-endian) and a [`Block`] with a checksum. The checksum also covers
+//! a hash of all earlier blocks, so we detect a block that is missing, duplicated, or from another file.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,14 +18,15 @@ use crate::sharding::{KeyRange, Partitioning};
 use crate::wire;
 
 pub const BACKUP_MAGIC: [u8; 8] = *b"QRTESHD1";
-/// The longest block. The shards of a section fit into it, since the whole layout fits into a message.
+/// The maximum size of a block. That is enough for a section's list of shards, because the whole layout must
+/// fit into one message.
 const BLOCK_BYTES_MAX: usize = 256 << 20;
 
-/// A file is a header, sections with their data, and the end.
+/// A file consists of a `Header`, then for each group a `Section` followed by its `Data`, and finally `End`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Block {
     Header(BackupHeader),
-    /// The shards that the following data holds. No key is in two sections.
+    /// Starts the part of one group, and lists the shards to take from it. No key is in two sections.
     Section(Vec<KeyRange>),
     /// A piece of the [backup](crate::replicated::backup) of one group.
     Data(#[serde(with = "serde_bytes")] Vec<u8>),
@@ -35,7 +36,7 @@ pub enum Block {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupHeader {
     pub cluster: ClusterId,
-    /// The random identity of the cluster. Sessions are valid only there.
+    /// The random identity of the cluster. The sessions in the backup are valid only in that cluster.
     pub identity: Option<u64>,
     pub application: String,
     pub partitioning: Partitioning,
@@ -68,7 +69,8 @@ pub struct ShardBackup {
     pub checksum: u64,
 }
 
-/// The blocks of a file so far, for its writer or its reader.
+/// Tracks the blocks that have been written or read so far, to chain their checksums and validate their
+/// order.
 #[derive(Clone, Debug, Default)]
 pub struct Blocks {
     header: Option<BackupHeader>,
@@ -78,7 +80,7 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// The bytes of the next block, with its length.
+    /// Encodes the next block, including its length prefix.
     pub fn encode(&mut self, block: &Block) -> Result<Vec<u8>, BackupFault> {
         let mut body = Vec::new();
         wire::encode_with_checksum(block, &self.checksum.to_le_bytes(), BLOCK_BYTES_MAX, &mut body)
@@ -88,7 +90,7 @@ impl Blocks {
         Ok([&length.to_le_bytes()[..], &body].concat())
     }
 
-    /// The length of the body that follows these bytes.
+    /// Decodes a length prefix, and rejects a length above the maximum as corruption.
     pub const fn length(&self, prefix: [u8; 4]) -> Result<usize, BackupFault> {
         let length = u32::from_le_bytes(prefix) as usize;
         if length <= BLOCK_BYTES_MAX { Ok(length) } else { Err(self.damage()) }
@@ -101,7 +103,7 @@ impl Blocks {
         Ok(block)
     }
 
-    /// The error for whatever follows the blocks so far.
+    /// An error that reports corruption at the file offset just after the last valid block.
     pub const fn damage(&self) -> BackupFault {
         BackupFault::Damaged(self.file_bytes())
     }

@@ -1,4 +1,5 @@
-//! The calls between nodes, and their outcomes. A call is sent once, so it runs at most once.
+//! The RPCs between the nodes of a sharded service, and their outcomes. The transport never retransmits a
+//! call, so each one runs at most once.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,17 +19,21 @@ use crate::sharding::{
 };
 use crate::wire;
 
-/// What the host adds to a note.
+/// The bytes to reserve in a message for the envelope that the host wraps around a `Note`.
 const OVERHEAD_BYTES: usize = 64;
 
-/// Releases share a cluster, so a new variant of the types in this file goes last.
+/// A message between two nodes, outside of any Raft group.
+///
+/// Different releases run together during an upgrade, and variants are encoded by position. So add new
+/// variants only at the end, here and in the other types of this file.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Note {
     Call(u64, Call),
     Outcome(u64, Outcome),
-    /// The sender cannot reach this node. The receiver passes the letters on, once. Both need [`SELF_REPAIR`](crate::versions::SELF_REPAIR).
+    /// The sender cannot reach the named node, and asks the receiver to forward this parcel of Raft messages,
+    /// by one hop only. Both need [`SELF_REPAIR`](crate::versions::SELF_REPAIR).
     Relay(NodeId, Parcel),
-    /// The letters of this node, which cannot reach the receiver.
+    /// A parcel of Raft messages that the sender forwards on behalf of the named node.
     Relayed(NodeId, Parcel),
 }
 
@@ -38,19 +43,22 @@ pub enum Call {
     Group(GroupId, GroupCall),
     /// For the leader of the map.
     Map(MapCall),
-    /// The caller cannot reach this leader of the map. The callee passes the call on, once.
+    /// The caller cannot reach the named leader of the map, and asks the callee to forward the call, by one
+    /// hop only.
     Relay(NodeId, MapCall),
-    /// For the leader of the map, on behalf of this node.
+    /// A call for the leader of the map, forwarded on behalf of the named node.
     Relayed(NodeId, MapCall),
-    /// For a node with replicas, from the backup with this id.
+    /// For a node that holds replicas. The number identifies the backup.
     Backup(u64, BackupCall),
-    /// For a member of this lost group, which needs [`SURVIVORS`](crate::versions::SURVIVORS). It applies its whole log to a copy, and retains that as a snapshot
-    /// of the backup with this id.
+    /// Asks a surviving member of a lost group to apply its whole log to a copy of its state, and to keep the
+    /// result as a snapshot that the caller can fetch under this backup id. The callee needs
+    /// [`SURVIVORS`](crate::versions::SURVIVORS).
     Survivor(u64, GroupId),
 }
 
 impl Call {
-    /// Whether a node without [`OPERATIONS`](crate::versions::OPERATIONS) can decode it.
+    /// Whether a node of an earlier release, without the capability
+    /// [`OPERATIONS`](crate::versions::OPERATIONS), can decode this call.
     pub const fn is_basic(&self) -> bool {
         match self {
             Self::Group(..) | Self::Map(MapCall::Command(_) | MapCall::Follow { .. } | MapCall::Progress) => {
@@ -80,24 +88,27 @@ pub enum GroupCall {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MapCall {
     Command(MapCommand),
-    /// A heartbeat, and a long poll: it ends when the layout is newer than `epoch`, or after one interval.
+    /// A heartbeat that doubles as a long poll. The leader answers as soon as its layout is newer than
+    /// `epoch`, or else after one heartbeat interval.
     Follow {
         epoch: Epoch,
         disk: u64,
-        /// The store of the caller's replica of the map, while that waits to be added.
+        /// The store id of the caller's replica of the map, while that replica waits to be added to the map's
+        /// group.
         joining: Option<StoreId>,
         /// The caller's replicas that have halted.
         halted: Vec<GroupId>,
     },
     Operate(Request),
     Progress,
-    /// The source of a move has given it up.
+    /// Reports that this group has given up a move, and why.
     Obstructed(GroupId, Obstacle),
     Report(NodeReport),
-    /// Stops the planner for a few report intervals, or prolongs that pause.
+    /// Pauses the planner for a few report intervals, or extends the caller's current pause.
     Pause,
     Resume,
-    /// A report with the caller's last briefing, for a leader with [`BRIEFINGS`](crate::versions::BRIEFINGS). It is never relayed.
+    /// Like `Report`, but also exchanges briefings (see `briefing.rs`). The leader needs
+    /// [`BRIEFINGS`](crate::versions::BRIEFINGS). This call is never relayed.
     Brief(NodeReport, Box<Briefing>),
 }
 
@@ -112,12 +123,14 @@ pub enum Answer {
     Operated(Result<Epoch, Objection>),
     Progress(Progress),
     Noted,
-    /// A progress with its hindrances, which are no part of its own encoding.
+    /// A `Progress` together with its hindrances, which its own encoding omits so that earlier releases can
+    /// decode it.
     Explained(Progress, Vec<Hindrance>),
     Paused(Result<Paused, Objection>),
-    /// The replica has taken a snapshot for a backup, unless its shards can never be restored.
+    /// The replica has taken a snapshot for a backup. The error says why its shards could never be restored.
     Captured(Result<(), Obstacle>),
-    /// The last entry of a survivor, and its least age. An empty replica has index 0, and no snapshot.
+    /// The position of the survivor's last log entry, and a lower bound on the time since its log last
+    /// changed. An empty replica reports index 0, and has no snapshot to fetch.
     Survivor(Position, Option<Duration>),
     Briefing(Briefing),
 }
@@ -145,9 +158,9 @@ impl Answer {
 /// The answer to [`MapCall::Pause`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Paused {
-    /// The epoch of the layout, by a linearizable read.
+    /// The current epoch of the layout, from a linearizable read.
     pub epoch: Epoch,
-    /// The best members for a new group.
+    /// The least loaded nodes, which a recovery should use as the members of a new group.
     pub lightest: Vec<NodeId>,
 }
 
@@ -179,7 +192,8 @@ impl Failure {
         Self::Replica(replicated::Error::NotApplied(cause))
     }
 
-    /// The failure of a write that the leader of the map has submitted. If its leadership has ended, the caller asks another node.
+    /// Translates the error of a write that the leader of the map has submitted for a caller. If we have lost
+    /// the leadership, we return a failure that makes the caller try another node.
     pub const fn of_leader(error: replicated::Error) -> Self {
         match error {
             replicated::Error::NotApplied(Cause::LeadershipEnded) => Self::NotLeader(None),
@@ -188,8 +202,9 @@ impl Failure {
         }
     }
 
-    /// The failure of a request with several changes, of which `applied` have taken effect. With any, the caller may not conclude
-    /// that nothing has happened.
+    /// Adjusts the failure of a request that consists of several changes, of which `applied` have already
+    /// taken effect. If any has, we report an unknown outcome, so that the caller does not conclude that
+    /// nothing happened.
     #[must_use]
     pub fn after_changes(self, applied: usize) -> Self {
         if applied == 0 { self } else { Self::SILENCE }
@@ -200,12 +215,14 @@ impl Failure {
         Self::NotLeader(leader.and_then(|id| Some((id, Arc::clone(&layout.node(id)?.address)))))
     }
 
-    /// What a caller may conclude from the outcome that a sender of this `standing` has reported.
+    /// Filters an `outcome` by how far we trust its sender. An answer from a node that is not a proven member
+    /// of our cluster is turned into a failure.
     pub fn screen<T>(standing: Standing, outcome: Result<T, Self>) -> Result<T, Self> {
         match (standing, outcome) {
             (Standing::Member, outcome) => outcome,
             (_, Err(Self::NotLeader(_))) => Err(Self::ABSENT),
-            // A member that this node cannot recognise yet may have run the call.
+            // The sender may be a real member that we cannot recognise yet, and may have run the call. So the
+            // outcome is unknown.
             _ => Err(Self::SILENCE),
         }
     }
@@ -218,13 +235,16 @@ impl From<replicated::Error> for Failure {
 }
 
 impl Note {
-    /// A call whose answer nobody waits for. The answer shows the origin of the callee.
+    /// A call that only serves to provoke an answer, because the answer carries the callee's origin (see
+    /// `gate.rs`). Nobody waits for it.
     pub fn probe() -> Self {
-        // The map is no data group, so each release refuses this call at once.
+        // `Call::Group` only addresses data groups, so every release rejects this call to `MAP` immediately
+        // and without side effects.
         Self::Call(0, Call::Group(MAP, GroupCall::Read(Encoded([].into()))))
     }
 
-    /// The bytes of this note. The error is the outcome of a call that does not fit into a message of `message_bytes`.
+    /// Encodes this note. If it does not fit into a message of `message_bytes`, returns the failure to report
+    /// to the caller.
     pub fn encode(&self, message_bytes: u32) -> Result<Vec<u8>, Failure> {
         let limit = (message_bytes as usize).saturating_sub(OVERHEAD_BYTES);
         let mut bytes = Vec::with_capacity(128);

@@ -1,4 +1,5 @@
-//! What a node observes about itself: whether its disk works, and which links are broken.
+//! What a node observes about itself: whether its disk works, and which links to other nodes are broken. It
+//! also chooses a third node to relay traffic around a broken link.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,17 +13,19 @@ use crate::replicated::allowance::HostSpace;
 use crate::sharding::Epoch;
 use crate::time::Time;
 
-/// How often a node proves its disk by a sync. An idle node would otherwise never notice that the disk hangs.
+/// How often a node tests its disk with an fsync. An idle node would otherwise never notice that the disk
+/// hangs.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// A link is broken once it was closed in this many report intervals in a row.
+/// A link counts as broken once we have found it closed in this many consecutive report intervals.
 const BROKEN_AFTER: u32 = 2;
-/// For how many report intervals one node relays the letters for a broken link. That suffices for an election and a short move.
+/// For how many report intervals we stay with one relay before we try the next. That is long enough for an
+/// election and a short move.
 const DETOUR_INTERVALS: u32 = 8;
 
 /// What a node sends to the leader of the map in each report interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// The epoch of the node's layout. The space may not reflect later moves.
+    /// The epoch of the node's layout. `space` may not include the shards of later moves.
     pub epoch: Epoch,
     /// `None` if no limit is known or enforced.
     pub space: Option<HostSpace>,
@@ -36,18 +39,20 @@ pub struct NodeReport {
 pub struct Checkup {
     started: Time,
     synced: Time,
-    /// Whether that sync has exceeded the disk timeout of Raft.
+    /// Whether the last test fsync took longer than Raft's `disk_timeout`.
     is_slow: bool,
-    /// For each other node, the intervals since its link was last open.
+    /// For each other node, how many report intervals have passed since our link to it was last open.
     closed: BTreeMap<NodeId, u32>,
-    /// Counts the failures of relays, so that they take turns.
+    /// Selects the relay for calls to the map. Each failure increments it, so that we try the relays in
+    /// rotation.
     turn: usize,
-    /// For each node whose letters have lately come through a relay: that relay, and the intervals since then.
+    /// For each node whose Raft messages have recently reached us through a relay: that relay, and the report
+    /// intervals since then.
     heard_through: BTreeMap<NodeId, (NodeId, u32)>,
 }
 
 impl Checkup {
-    /// The node has just opened its store.
+    /// Creates the state of a node that has just opened its store, which counts as proof that its disk works.
     pub const fn new(now: Time) -> Self {
         Self {
             started: now,
@@ -85,12 +90,15 @@ impl Checkup {
         now.since(self.synced) > timing.stuck_after.saturating_add(2 * PROBE_INTERVAL)
     }
 
-    /// The disk that a heartbeat names. No release counts a heartbeat without the right one, but each answers it with the layout.
+    /// The disk id to put into a heartbeat: `disk`, or 0 if our disk hangs. The leader of the map ignores a
+    /// heartbeat with the wrong id in every release, so it will treat us as dead, but it still answers with
+    /// the layout.
     pub fn proven_disk(&self, disk: u64, timing: &Timing, now: Time) -> u64 {
         if self.is_disk_hung(timing, now) { 0 } else { disk }
     }
 
-    /// Ends a report interval, with each other node and whether its link is open. Returns the nodes behind broken links.
+    /// Call this once per report interval, with each other node and whether our link to it is open. Returns
+    /// the nodes to which the link is broken.
     pub fn on_links(&mut self, links: impl Iterator<Item = (NodeId, bool)>) -> BTreeSet<NodeId> {
         let longer = |node| self.closed.get(&node).map_or(1, |intervals| intervals.saturating_add(1));
         self.closed = links.map(|(node, is_open)| (node, if is_open { 0 } else { longer(node) })).collect();
@@ -101,7 +109,7 @@ impl Checkup {
         self.closed.keys().copied().filter(|node| self.is_broken(*node)).collect()
     }
 
-    /// Letters of `author` have come through `relay` in this interval.
+    /// Records that Raft messages from `author` have reached us through `relay` in this interval.
     pub fn on_relayed(&mut self, author: NodeId, relay: NodeId) {
         self.heard_through.insert(author, (relay, 0));
     }
@@ -115,11 +123,12 @@ impl Checkup {
         relays.get(self.turn.checked_rem(relays.len())?).copied()
     }
 
-    /// For each node behind a broken link, the node that should pass on the letters of groups. Otherwise one dead member and one
-    /// broken link would leave a group without a leader, and so without a repair.
+    /// For each node behind a broken link, the node that should relay our Raft messages to it. Without
+    /// relays, a group of three with one dead member and one broken link could not elect a leader, and so
+    /// could not be repaired.
     ///
-    /// A relay may not reach the receiver either. So letters return by the way on which the receiver's own have come. While none
-    /// come, the relays take turns.
+    /// A relay may be unable to reach the receiver too. So we prefer the relay through which the receiver's
+    /// own messages have recently come. If there is none, we try the relays in rotation.
     pub fn detours(&self, can_relay: impl Fn(NodeId) -> bool) -> BTreeMap<NodeId, NodeId> {
         let relays = self.relays(can_relay);
         let detour = |(node, intervals): (&NodeId, &u32)| {

@@ -1,4 +1,5 @@
-//! Which node to ask: for the keys of a group, and for the map. These choices affect only the delay of a request.
+//! Chooses which node to ask, both for the keys of a group and for the map. A bad choice only delays a
+//! request; safety does not depend on it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
@@ -10,20 +11,21 @@ use super::{Moved, Timing};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::Layout;
 
-/// What one node knows about the health of the others. All of its callers share it.
+/// What this node knows about the health of the other nodes. All requests on this node share one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Contacts {
     me: NodeId,
-    /// The nodes of the setup.
+    /// The nodes that are listed in this node's configuration.
     seeds: BTreeSet<NodeId>,
-    /// The connected nodes, while the map does not answer.
+    /// The nodes that are connected to us, as additional candidates while the map does not answer. Otherwise
+    /// empty.
     peers: Vec<NodeId>,
     /// The leader of the map.
     leader: Option<NodeId>,
     silent: BTreeSet<NodeId>,
     /// The nodes whose link to this one has closed, for example because they have stopped.
     unreachable: BTreeSet<NodeId>,
-    /// The silent node that was last asked for the map.
+    /// The silent node that we last asked for the map, so that silent nodes are tried in rotation.
     last_silent: Option<NodeId>,
 }
 
@@ -51,7 +53,7 @@ impl Contacts {
         self.leader = Some(node);
     }
 
-    /// A call to `node` has ended with an answer, or with a timeout.
+    /// Records whether a call to `node` was answered or has timed out.
     pub fn on_call(&mut self, node: NodeId, has_answered: bool) {
         if has_answered {
             self.silent.remove(&node);
@@ -60,7 +62,8 @@ impl Contacts {
         }
     }
 
-    /// Notes which members of `group` this node `reaches` now. A closed link is known long before a call times out.
+    /// Records which members of `group` this node currently `reaches`. A closed connection reveals a stopped
+    /// node long before a call to it would time out.
     pub fn on_links(&mut self, layout: &Layout, group: GroupId, reaches: impl Fn(NodeId) -> bool) {
         for &node in layout.group(group).into_iter().flat_map(|group| &group.members) {
             if reaches(node) {
@@ -71,12 +74,13 @@ impl Contacts {
         }
     }
 
-    /// All nodes of this node's layout may have been replaced. Their successors know its address, and connect to it.
+    /// Sets the connected nodes to try for the map. If we were away for long, every node in our layout may
+    /// have been replaced. The new nodes know our address and connect to us, which is how we find them.
     pub fn set_peers(&mut self, peers: Vec<NodeId>) {
         self.peers = peers;
     }
 
-    /// Whether a majority of `group` is not silent, and `is_able`.
+    /// Whether a majority of the members of `group` are not silent and satisfy `is_able`.
     pub fn has_majority(&self, layout: &Layout, group: GroupId, is_able: impl Fn(NodeId) -> bool) -> bool {
         let counts = |node: &&NodeId| !self.silent.contains(node) && is_able(**node);
         layout
@@ -84,18 +88,21 @@ impl Contacts {
             .is_some_and(|group| group.members.iter().filter(counts).count() > group.members.len() / 2)
     }
 
-    /// The leader of the map has listed the nodes whose heartbeats are missing.
+    /// Replaces our set of silent nodes with the list from the leader of the map, which knows whose
+    /// heartbeats are missing.
     pub(super) fn set_silent(&mut self, nodes: &[NodeId]) {
         self.silent = nodes.iter().copied().filter(|node| *node != self.me).collect();
     }
 
-    /// Puts the supposed leader of the map last, and returns it.
+    /// Forgets the node that we took for the leader of the map, and marks it as silent so that we ask it
+    /// last. Returns that node.
     pub(super) fn distrust_leader(&mut self) -> Option<NodeId> {
         self.silent.extend(self.leader);
         self.leader.take()
     }
 
-    /// The members of `group` in the order in which to ask them: this node, the preferred leader, and silent or unreachable ones last.
+    /// The members of `group`, in the order in which to ask them. This node comes first, and silent or
+    /// unreachable nodes come last. Among the others, the preferred leader is first.
     pub fn members(&self, layout: &Layout, group: GroupId) -> Vec<NodeId> {
         let Some(group) = layout.group(group) else { return Vec::new() };
         let mut members = group.members.clone();
@@ -110,8 +117,8 @@ impl Contacts {
         members
     }
 
-    /// Where to redirect a client. `None` if this node should serve it, or the members are unknown. If this node's replica
-    /// `has_halted`, the next member is named.
+    /// The node to which a client of `group` should be redirected. `None` if this node should serve it, or if
+    /// the members are unknown. If our own replica `has_halted`, we name the next best member.
     pub fn redirect(&self, layout: &Layout, group: GroupId, has_halted: bool) -> Option<Moved> {
         let node = *self.members(layout, group).get(usize::from(has_halted)).filter(|it| **it != self.me)?;
         if node == PLACEHOLDER && awaits_restore(layout) {
@@ -121,8 +128,8 @@ impl Contacts {
         Some(Moved { group, node, label, epoch: layout.epoch() })
     }
 
-    /// The next node to ask for the map, after those that were `asked` in this round. All voters may have changed, so each known
-    /// node has its turn.
+    /// The next node to ask for the map, or `None` if this round is over. `asked` has the nodes already tried
+    /// in this round. We try every known node, because all the voters that we know may have been replaced.
     pub(super) fn next_for_map(&mut self, layout: &Layout, asked: &BTreeSet<NodeId>) -> Option<NodeId> {
         let known = self.leader.iter().chain(layout.voters()).chain(&self.seeds).copied();
         let known = known.chain(layout.nodes().map(|(id, _)| id)).chain(self.peers.iter().copied());
@@ -130,7 +137,7 @@ impl Contacts {
         if let Some(node) = known.filter(is_fresh).find(|node| !self.silent.contains(node)) {
             return Some(node);
         }
-        // A silent node costs a timeout, so a round includes only one of them.
+        // Asking a silent node probably costs a full timeout, so we try only one of them per round.
         if asked.iter().any(|node| self.silent.contains(node)) {
             return None;
         }
@@ -140,7 +147,8 @@ impl Contacts {
     }
 }
 
-/// The failed attempts of one caller. They are counted for each member, since the order of preference changes between attempts.
+/// Rotates one caller's attempts through the members of a group. We count the failures of each member instead
+/// of keeping an index, because the order of preference can change between attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Turns {
     failures: BTreeMap<(GroupId, NodeId), u32>,
@@ -148,7 +156,8 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// The member that has failed least, and the timeout for it. If this node's replica `lags`, an equal member is preferred.
+    /// Chooses the member with the fewest failed attempts, and returns it with the timeout for the attempt.
+    /// If our own replica `lags`, we prefer another member with equally few failures.
     pub fn next(
         &mut self,
         contacts: &Contacts,
@@ -165,12 +174,13 @@ impl Turns {
         next
     }
 
-    /// Whether a member was chosen whose attempt has not ended.
+    /// Whether `next` has chosen a member and `end` has not been called since.
     pub(super) const fn is_open(&self) -> bool {
         self.last.is_some()
     }
 
-    /// Records whether the last member has answered. If so, it stays the first choice until it fails once.
+    /// Records whether the chosen member has answered. If it has, we reset its failures to 0 and the counts
+    /// of the other failed members to 1, so that it is preferred to them until it fails once.
     pub(super) fn end(&mut self, has_answered: bool) {
         match self.last.take() {
             Some(last) if has_answered => {

@@ -1,7 +1,9 @@
-//! Partial failures (gray failures), as the leader of the map infers them: broken links, nodes that come and go, groups without a
-//! leader, and full disks. Safety depends on none of these judgements.
+//! How the leader of the map infers partial (gray) failures from the nodes' reports: broken links, flapping
+//! nodes, groups without a leader, and full disks. Safety depends on none of these conclusions.
 //!
-//! Such a node is never marked as down. It may still complete the majority of a group, which needs it to move its shards away.
+//! We do not mark a partly failed node as down, because a group may need it for the majority that moves its
+//! shards away. Instead, the node is put on *probation*, and receives no new shards. If its failures add up
+//! to the repair delay, it is *unreliable*, and the planner moves its shards away.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -14,7 +16,8 @@ use crate::id::{GroupId, NodeId};
 use crate::replicated::allowance::HostSpace;
 use crate::sharding::{Goals, GroupInfo, Layout};
 
-/// Space is ample while half of it is free, and holds this many shards of the largest size.
+/// The planner ignores a node's disk space while at least half of it is free, and the free space can hold
+/// this many shards of the maximum size.
 const AMPLE_SHARDS: u64 = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -22,20 +25,22 @@ pub(super) struct Diagnosis {
     /// The last report of each node, and its age.
     reports: BTreeMap<NodeId, (NodeReport, Duration)>,
     pub(super) records: BTreeMap<NodeId, Record>,
-    /// The pairs of running nodes of which the first cannot reach the second, and for how long.
+    /// Each pair of running nodes where the first reports that it cannot reach the second, and how long it
+    /// has reported that.
     complaints: BTreeMap<(NodeId, NodeId), Duration>,
-    /// The complaints that have lasted.
+    /// The `complaints` that have lasted long enough to count as broken links.
     broken: BTreeSet<(NodeId, NodeId)>,
     /// For how long each group has had no leader.
     leaderless: BTreeMap<GroupId, Duration>,
 }
 
-/// The recent failures of a node. It ends once the node has worked for the longest probation.
+/// The recent failures of one node. We delete the record once the node has worked without failure for
+/// `Timing::longest_probation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The sum of their durations.
+    /// The total time for which the node has been failing.
     failed: Duration,
-    /// The time since the last one.
+    /// The time since the node last failed.
     sound: Duration,
 }
 
@@ -58,7 +63,8 @@ impl Diagnosis {
             |link| self.complaints.get(&link).map_or(Duration::ZERO, |age| age.saturating_add(interval));
         self.complaints =
             links.filter(|(from, to)| runs(from) && runs(to)).map(|link| (link, age(link))).collect();
-        // After a restart, the peers of a node must connect again, and then replace their reports.
+        // When a node restarts, its peers need time to reconnect and to send new reports. Wait that long
+        // before we treat a complaint as a broken link.
         let patience = timing.attempt_timeout(0).saturating_add(timing.report_interval.saturating_mul(2));
         self.broken =
             self.complaints.iter().filter(|(_, age)| **age >= patience).map(|(link, _)| *link).collect();
@@ -74,7 +80,8 @@ impl Diagnosis {
         self.update_records(layout, &failing, timing);
     }
 
-    /// The nodes that receive no shards. Each must work for as long as it has failed.
+    /// The nodes on probation, which receive no new shards. A node stays on probation until it has worked for
+    /// as long as it had failed, or until its record expires.
     pub(super) fn on_probation(&self) -> impl Iterator<Item = NodeId> {
         self.records.iter().filter(|(_, record)| record.sound < record.failed).map(|(node, _)| *node)
     }
@@ -90,7 +97,8 @@ impl Diagnosis {
         self.leaderless.iter().filter(move |(_, time)| **time > patience).map(|(group, _)| *group)
     }
 
-    /// The disks whose space is not ample, less the shards that may have arrived since their report.
+    /// The disk space of the nodes that may run short. We subtract the shards that have changed since each
+    /// node's report, because they may have arrived there in the meantime.
     pub(super) fn spaces(&self, layout: &Layout, goals: &Goals) -> BTreeMap<NodeId, HostSpace> {
         let ample = goals.max_shard_weight.saturating_mul(AMPLE_SHARDS);
         let estimate = |node: NodeId, report: &NodeReport| {
@@ -106,7 +114,7 @@ impl Diagnosis {
         self.reports.iter().filter_map(|(node, (report, _))| estimate(*node, report)).collect()
     }
 
-    /// The faults of disks and links.
+    /// The disk and link faults to show to an operator.
     pub(super) fn hindrances(&self) -> Vec<Hindrance> {
         let pairs: BTreeSet<_> = self.broken.iter().map(|&(from, to)| (from.min(to), from.max(to))).collect();
         let disks = self.reports.iter().filter_map(|(&node, (report, _))| match report.space {
@@ -118,14 +126,17 @@ impl Diagnosis {
         disks.chain(pairs.into_iter().map(|(one, other)| Hindrance::BrokenLink(one, other))).collect()
     }
 
-    /// A member that sends no reports may lead: it runs an earlier release.
+    /// Whether the group may have a leader: a majority of its members runs, and one of them reports that it
+    /// leads. A running member without a report also counts, because earlier releases send none.
     fn may_have_leader(&self, id: GroupId, group: &GroupInfo, silent: &[NodeId]) -> bool {
         let running = || group.members.iter().filter(|node| !silent.contains(node));
         running().count() > group.members.len() / 2
             && running().any(|node| self.reports.get(node).is_none_or(|(report, _)| report.led.contains(&id)))
     }
 
-    /// Few nodes without which no link is broken. The choice does not depend on the leader, so a new one moves no further data.
+    /// Chooses a small set of nodes that covers all broken links, by repeatedly blaming the node that the
+    /// most others cannot reach. The choice depends only on the links, so a new leader of the map blames the
+    /// same nodes and moves no further data.
     fn culprits(&self) -> BTreeSet<NodeId> {
         let mut links = self.broken.clone();
         let mut culprits = BTreeSet::new();
@@ -153,7 +164,8 @@ impl Diagnosis {
                 return false;
             };
             if node.is_down {
-                // If it returns, it retains the replicas that it still has.
+                // Cap the record of a down node below the repair delay. If the node returns, it is then on
+                // probation but not unreliable, so it keeps the replicas that it still has.
                 *record = Record { failed: longest / 2, sound: Duration::ZERO };
             } else if failing.contains(id) {
                 *record = Record { failed: record.failed.saturating_add(interval), sound: Duration::ZERO };

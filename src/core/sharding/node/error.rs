@@ -74,16 +74,16 @@ pub enum Objection {
     NotJoining(NodeId),
     /// The [`PARTITIONING`](crate::sharding::Keyed::PARTITIONING) of this node's state machine is not that of the cluster.
     OtherPartitioning {
-        /// That of this node.
+        /// The partitioning of this node's state machine.
         own: Partitioning,
-        /// That of the cluster.
+        /// The partitioning with which the cluster was founded.
         cluster: Partitioning,
     },
     /// The request needs a newer release on this node, or the release of this node is not known.
     Outdated(NodeId),
     /// The delay before a repair must be at least this long.
     DelayTooShort(Duration),
-    /// This node begins a backup, or restores shards.
+    /// This node has paused the planner, to take the snapshots of a backup or to restore shards.
     Busy(NodeId),
 }
 

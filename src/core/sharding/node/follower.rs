@@ -1,4 +1,5 @@
-//! How a node joins its cluster and follows the map: registration, heartbeats, and the refusal of a node that does not fit.
+//! How a node joins its cluster and keeps its layout up to date: it registers itself with the map and sends
+//! heartbeats. It stops if it turns out not to belong to the cluster.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -18,9 +19,10 @@ pub struct Profile {
     /// This node, as the layout should describe it.
     pub info: NodeInfo,
     pub partitioning: Partitioning,
-    /// The nodes of the setup, and their addresses.
+    /// The nodes that are listed in this node's configuration, with their addresses.
     pub seeds: BTreeMap<NodeId, Arc<str>>,
-    /// Whether the saved layout had this node at the start. If not, it must check for a [`misfit`](Self::misfit).
+    /// Whether the saved layout already listed this node when it started. If not, the node must check
+    /// [`misfit`](Self::misfit) before it registers.
     pub was_member: bool,
     is_founder: bool,
 }
@@ -53,7 +55,8 @@ impl Profile {
         (!is_registered).then(|| Change::AddNode { id: self.id, node: own.clone() })
     }
 
-    /// Why the node must stop if the map has refused its registration. A member that has left learns that from the layout.
+    /// Called when the map has rejected our registration. A new node must stop, because its id is taken. A
+    /// former member gets `None`: it learns from the layout whether it was removed.
     pub fn on_refused_registration(&self) -> Option<Objection> {
         (!self.was_member).then_some(Objection::IdInUse(self.id))
     }
@@ -64,16 +67,19 @@ impl Profile {
         is_founded && !awaits_restore(layout) && self.registration(layout).is_none()
     }
 
-    /// Why a new node must not add itself. A false founder has a map of its own, so it could never vote in the real one.
+    /// The reason why a new node must not add itself to this layout, if there is one. A node that was wrongly
+    /// created as a founder has a map of its own, so it could never vote in the real one.
     pub fn misfit(&self, layout: &Layout) -> Option<Objection> {
-        // The first shards wait for all founders.
+        // The first shards are created only after all founders have registered. So if there are shards and
+        // the layout has never listed us, we are not one of this cluster's founders.
         let is_late =
             layout.shard_count() > 0 && layout.node(self.id).is_none() && !layout.is_removed(self.id);
         let not_joining = (self.is_founder && is_late).then_some(Objection::NotJoining(self.id));
         self.other_partitioning(layout).or(not_joining)
     }
 
-    /// Why a founder must stop that has received `layout` before it has met its own map: that cluster was founded without its disk.
+    /// For a founder that receives `layout` from another node before its own map has produced one. Returns
+    /// the reason to stop if the layout shows that the cluster was founded without this node's disk.
     fn exclusion(&self, layout: &Layout) -> Option<Objection> {
         let node = layout.node(self.id);
         if node.is_some_and(|node| node.disk == self.info.disk) {
@@ -92,12 +98,14 @@ impl Profile {
     }
 }
 
-/// Whether this node serves `call`. A new node needs the layout and the identity before it can prove that it is a member.
+/// Whether we serve `call` from a sender with this `standing`. A new node can prove its membership only after
+/// it has learned the cluster's identity, so an unproven sender may read the layout and the progress.
 pub fn may_call(from: NodeId, standing: Standing, call: &Call, gate: &Gate) -> bool {
     match (standing, call) {
         (Standing::Member, _)
         | (Standing::Unproven, Call::Map(MapCall::Follow { .. } | MapCall::Progress)) => true,
-        // A map without an identity must still accept new nodes.
+        // If our cluster has no identity, a new node cannot prove its membership at all. Let it register
+        // anyway, provided that its id is not in the layout.
         (Standing::Unproven, Call::Map(MapCall::Command(MapCommand::Change(Change::AddNode { .. })))) => {
             gate.affiliation().identity.is_none() && !gate.knows(from)
         }
@@ -108,10 +116,10 @@ pub fn may_call(from: NodeId, standing: Standing, call: &Call, gate: &Gate) -> b
 /// The state of a node between its heartbeats to the map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
-    /// The replicas of this node that have halted, and when they were listed.
+    /// A cached list of this node's halted replicas, and the time at which we computed it.
     halted: Vec<GroupId>,
     listed: Time,
-    /// When the gate's last survey began.
+    /// When we last started a survey of the other nodes' origins (see `gate.rs`).
     surveyed: Option<Time>,
 }
 
@@ -131,7 +139,8 @@ impl Follower {
         Self { halted: Vec::new(), listed: now, surveyed: None }
     }
 
-    /// The halted replicas for the next heartbeat. `list` inspects all replicas, so it is called once in a report interval.
+    /// The halted replicas to report in the next heartbeat. `list` has to inspect every replica, so we call
+    /// it at most once per report interval and cache the result.
     pub fn halted(
         &mut self,
         timing: &Timing,
@@ -145,7 +154,8 @@ impl Follower {
         self.halted.clone()
     }
 
-    /// Judges the answer to a heartbeat.
+    /// Decides what to do with the answer to a heartbeat. We adopt its layout only if the gate accepts it as
+    /// our cluster's.
     pub fn on_news(news: News, profile: &Profile, gate: &Gate, contacts: &mut Contacts) -> Reaction {
         if gate.admits_update(&news.update) {
             contacts.set_silent(&news.silent);
@@ -154,13 +164,16 @@ impl Follower {
         if !gate.awaits_own_map() {
             return Reaction::Ignore(contacts.distrust_leader());
         }
-        // The founder has no layout yet, so the update is complete.
+        // We are a founder without a layout, so our heartbeat asked for everything since epoch 0. Applying
+        // the update to an empty router therefore yields the sender's whole layout.
         let mut router = Router::default();
         router.update(news.update);
         profile.exclusion(router.layout()).map_or(Reaction::Ignore(None), Reaction::Stop)
     }
 
-    /// The nodes to [probe](super::Note::probe). A survey begins only after the answers to the last one were due.
+    /// Starts a survey of the other nodes' origins (see `gate.rs`), and returns the nodes to
+    /// [probe](super::Note::probe). A new survey discards the answers to the previous one, so we first give
+    /// those one attempt timeout to arrive.
     pub fn survey(
         &mut self,
         gate: &mut Gate,

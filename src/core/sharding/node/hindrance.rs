@@ -1,4 +1,4 @@
-//! Why a cluster waits, with the remedy.
+//! `Hindrance`: the reasons why a cluster is not making progress, each with advice for the operator.
 
 use core::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::{Key, Shortfall};
 
-/// The most bytes of a key in a line for people.
+/// When we display a key, we truncate it to this many bytes.
 const SHOWN_BYTES: usize = 64;
 
 /// A reason why a cluster waits, or moves shards that nobody has asked it to move. `Display` names the remedy.
@@ -45,7 +45,8 @@ pub enum Hindrance {
 }
 
 impl Hindrance {
-    /// Whether this is the cause of `shortfall`, whose general advice would then mislead.
+    /// Whether this hindrance is the cause of `shortfall`. If so, we omit the shortfall from the report,
+    /// because its generic advice would mislead.
     pub(super) fn explains(&self, shortfall: Shortfall) -> bool {
         match (self, shortfall) {
             (Self::Indivisible(_) | Self::LowSpace(_) | Self::DiskFull(_), Shortfall::Uneven { .. })

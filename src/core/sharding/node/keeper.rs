@@ -10,18 +10,20 @@ use crate::sharding::gate::Affiliation;
 use crate::sharding::{Layout, MAP};
 use crate::time::Time;
 
-/// Brings a node into line with the layout. It returns chores, which the node does in order. Each can be repeated after a crash.
+/// Reconciles a node with the layout. It returns `Chore`s, which the driver carries out in order. Each chore
+/// is safe to repeat after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Keeper {
     me: NodeId,
-    /// The nodes of the setup, and their addresses.
+    /// The nodes that are listed in this node's configuration, with their addresses.
     seeds: BTreeMap<NodeId, Arc<str>>,
     saved: Saved,
-    /// The peers that have left the layout, and when.
+    /// The nodes that were removed from the layout, and when we noticed that.
     left: BTreeMap<NodeId, Time>,
 }
 
-/// One thing that a node must do. If it fails, the node stops, unless a save has found the disk full.
+/// An action for the driver. If it fails, the node stops. The exception is a `Save` that fails for lack of
+/// disk space or file descriptors, which is retried.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Chore {
     /// Connect to this node at this address.
@@ -46,16 +48,19 @@ impl Keeper {
         Self { me: profile.id, seeds: profile.seeds.clone(), saved, left: BTreeMap::new() }
     }
 
-    /// The content of the layout file, once the chores are done.
+    /// What the file `layout` should contain. `Chore::Save` writes this.
     pub const fn saved(&self) -> &Saved {
         &self.saved
     }
 
-    /// The chores of a start with these `stored` groups. They need neither the map nor a current layout.
+    /// The chores for starting a node whose store holds the `stored` groups. They use only the saved layout,
+    /// so the node can start while the map is down.
     pub fn start(&self, stored: &[GroupId]) -> Vec<Chore> {
         let saved = &self.saved;
         let mut chores = Vec::new();
-        // An address of the setup is newer than a saved one, unless a layout has replaced it.
+        // A configured address takes precedence over the saved layout's, because the operator may have
+        // changed it. The exception is a configured address that a layout has already superseded
+        // (`outdated`).
         for (id, node) in saved.layout.nodes() {
             if self.seeds.get(&id).is_none_or(|seed| saved.outdated.get(&id) == Some(seed)) {
                 chores.push(Chore::SetPeer(id, Arc::clone(&node.address)));
@@ -84,11 +89,13 @@ impl Keeper {
         self.check_disk(layout)?;
         let mut chores = self.new_peers(layout);
         chores.extend(self.departed_peers(layout, timing, now));
-        // The layout is saved first. After a crash, the node then knows of each replica that it has created.
+        // Save the layout before we create or delete replicas. After a crash, the saved layout then knows
+        // every replica that we have created.
         if self.saved.update(layout, affiliation) {
             chores.push(Chore::Save);
         }
-        // A group that the layout lacks is not always retired: the map itself is in no layout.
+        // Delete only the groups that the layout shows as retired. Being absent from the layout is not
+        // enough: the map's own group, for example, is never listed.
         let retired = stored.iter().copied().filter(|group| layout.is_retired(*group));
         chores.extend(retired.map(Chore::Delete));
         for (id, group) in layout.groups() {
@@ -105,8 +112,10 @@ impl Keeper {
         Ok(chores)
     }
 
-    /// Adds a save to the `chores` of a round, after the last one has found the disk full or the file damaged. It precedes the
-    /// chores for replicas, and follows those for peers, which no later round repeats.
+    /// Adds a `Save` to `chores`, because the previous save has failed or the file was found corrupt.
+    ///
+    /// The save goes before the chores for replicas, as in `reconcile`. It goes after the chores for peers,
+    /// because a failed save skips the remaining chores, and no later round would produce those again.
     pub fn save_again(chores: &mut Vec<Chore>) {
         if !chores.contains(&Chore::Save) {
             let peers = chores
@@ -117,12 +126,15 @@ impl Keeper {
         }
     }
 
-    /// Checks that the layout means this directory by the id of this node.
+    /// Checks that our node id, as the layout knows it, belongs to this data directory and not to an earlier
+    /// one.
     fn check_disk(&self, layout: &Layout) -> Result<(), Objection> {
         let old = &self.saved.layout;
-        // This directory has lost whatever the groups of its id have stored.
+        // If the layout has another disk id for us, this directory lacks the votes and logs that were stored
+        // under our node id. Creating those replicas again would break Raft's guarantees.
         let has_other_disk = layout.node(self.me).is_some_and(|node| node.disk != self.saved.disk);
-        // Only a node that has a layout with itself can tell that it is the one that was removed.
+        // If our id was removed but our saved layout never listed it, the removed node was a different one,
+        // and we are reusing its id.
         let was_never_member = !old.is_removed(self.me) && old.node(self.me).is_none();
         if has_other_disk || (layout.is_removed(self.me) && was_never_member) {
             return Err(Objection::IdInUse(self.me));
@@ -130,7 +142,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Adopts the addresses that are news to the saved layout.
+    /// Returns a `SetPeer` for each node whose address in `layout` differs from the one that we know. If that
+    /// supersedes a configured address, we remember this in `outdated` for the next start.
     fn new_peers(&mut self, layout: &Layout) -> Vec<Chore> {
         let mut chores = Vec::new();
         for (id, node) in layout.nodes() {
@@ -145,9 +158,11 @@ impl Keeper {
         chores
     }
 
-    /// A node that has left still finishes its requests. So it remains a peer for two request timeouts.
+    /// Returns a `RemovePeer` for each node that was removed at least two request timeouts ago. We wait that
+    /// long because a removed node still finishes its pending requests.
     fn departed_peers(&mut self, layout: &Layout, timing: &Timing, now: Time) -> Vec<Chore> {
-        // The log of the map names its former members to the host, also those that left before this node joined.
+        // Go through all removed nodes, not only those that we have seen leave. Replaying the map's log makes
+        // the host add its former members as peers, even those that left before we joined.
         for (id, ()) in layout.removed.iter() {
             self.left.entry(*id).or_insert(now);
         }

@@ -14,13 +14,17 @@ use crate::sharding::{
 };
 use crate::time::Time;
 
-/// The bounds of a mover's pause after a call without progress. Between them it is a quarter of the time without progress.
+/// The bounds of a mover's backoff after a call that made no progress. Within them, the pause is a quarter of
+/// the time since the last progress.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// The most shards in one report, which must fit into a command.
+/// The maximum number of shards in one size report, because a report must fit into a command.
 const REPORT_MAX: usize = 256;
-/// The keys that one entry drops after a move. No other key of the host is served meanwhile. The default must stay, since old logs
-/// are applied with it.
+/// How many keys one log entry drops after a move. We keep this small, because the host serves no requests
+/// while it applies the entry.
+///
+/// Leaders set it through the log. The higher value in `GroupLimits::default` cannot be changed, because
+/// existing logs must replay with the same result.
 const DROPPED_KEYS: u32 = 256;
 
 /// The limits that a new leader sets.
@@ -28,11 +32,12 @@ pub fn group_limits() -> GroupLimits {
     GroupLimits { max_dropped_keys: DROPPED_KEYS, ..GroupLimits::default() }
 }
 
-/// The moves of one group during one leadership.
+/// Decides which move the leader of a group runs next. Each leadership has its own instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MoveQueue {
     group: GroupId,
-    /// The move that this leader has ended. A stale layout still shows it.
+    /// The move that this leader has just finished. Our layout may still list it, and we must not run it
+    /// again.
     done: Option<MoveId>,
     /// Why the current move fails.
     obstacle: Option<Obstacle>,
@@ -48,15 +53,20 @@ impl MoveQueue {
         self.task(layout).filter(|task| Some(task.id) != self.done)
     }
 
-    /// Whether the run of `task` should be abandoned. A call to a dead destination must not delay the resumption of the source.
+    /// Whether we should abandon the run of `task`, because `layout` shows that it is no longer our move or
+    /// has been undone. The run may be waiting for a dead destination, and that must not delay telling the
+    /// source to resume.
     pub fn is_overtaken(&self, task: &ShardMove, layout: &Layout) -> bool {
         self.task(layout).is_none_or(|now| {
             now.id != task.id || (now.phase != task.phase && now.phase == MovePhase::Undone)
         })
     }
 
-    /// A run has finished, or was abandoned. If this returns an obstacle and the leader of the map runs an earlier release, wait for
-    /// [`stuck_after`](Timing::stuck_after): its planner would repeat the move at once, and in vain.
+    /// Call this when a run has finished or was abandoned. Returns the obstacle if the move is over and has
+    /// failed.
+    ///
+    /// In that case, wait for [`stuck_after`](Timing::stuck_after) if the leader of the map runs an earlier
+    /// release. Its planner does not back off, and would immediately start the same move again.
     pub fn end(&mut self, run: &MoveRun, layout: &Layout) -> Option<Obstacle> {
         self.done = run.mover.call().is_none().then_some(run.id);
         self.obstacle = run.obstacle.or(self.obstacle);
@@ -64,26 +74,30 @@ impl MoveQueue {
         self.obstacle.take_if(|_| has_ended)
     }
 
-    /// The source copies, since it reads the chunks. After the decision the destination helps, since the source may have died.
+    /// The move that this group's leader should drive. While the move is undecided, only the source drives
+    /// it, because the chunks are read there. After the decision the destination drives it too, in case the
+    /// source has died.
     fn task<'a>(&self, layout: &'a Layout) -> Option<&'a ShardMove> {
         let task = layout.shard_move(layout.group(self.group)?.moving?)?;
         (task.from == Some(self.group) || task.phase != MovePhase::Copying).then_some(task)
     }
 }
 
-/// A [`Mover`] with its pace. Make its [`call`](Self::call), pass the end to `on_map` or `on_group`, and follow its
-/// [`pace`](Self::pace).
+/// Wraps a [`Mover`] with rate limiting, backoff, and the detection of a stuck move. Make its
+/// [`call`](Self::call), pass the outcome to `on_map` or `on_group`, and then do what [`pace`](Self::pace)
+/// returns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MoveRun {
     id: MoveId,
     mover: Mover,
     /// The choice of a member for each call to a group.
     pub turns: Turns,
-    /// The last progress, or the end of the pause after it.
+    /// When the move last made progress, plus the rate-limiting pause that followed.
     progressed: Time,
-    /// The copied bytes that the pace has accounted for.
+    /// How many of the mover's copied bytes `pace` has already counted.
     paced_bytes: u64,
-    /// The most telling reason since the last progress. It becomes the obstacle if the move is undone.
+    /// The latest specific reason why a call has failed since the last progress. If we undo the move as
+    /// stuck, we report this as the obstacle.
     setback: Option<Obstacle>,
     obstacle: Option<Obstacle>,
 }
@@ -118,12 +132,13 @@ impl MoveRun {
         }
     }
 
-    /// The next call. A call to a group gets one attempt. `None` once the move has ended.
+    /// The next call, or `None` once the move has finished. Make only one attempt at a call to a group,
+    /// because the mover does its own retries.
     pub fn call(&self) -> Option<MoverCall> {
         self.mover.call()
     }
 
-    /// The call to the map has ended. `None` if it has failed.
+    /// Passes the map's response to the mover. `None` means that the call has failed.
     pub fn on_map(&mut self, response: Option<Result<Epoch, MapError>>, layout: &Layout) {
         match response {
             Some(response) => self.mover.on_map(response),
@@ -131,7 +146,7 @@ impl MoveRun {
         }
     }
 
-    /// The call to a group has ended. `None` if it has failed.
+    /// Passes a group's reply to the mover. `None` means that the call has failed.
     pub fn on_group(&mut self, reply: Option<StepReply>, layout: &Layout) {
         self.turns.end(reply.is_some());
         if reply == Some(StepReply(Reply::Outdated)) {
@@ -143,7 +158,8 @@ impl MoveRun {
         }
     }
 
-    /// As [`on_group`](Self::on_group), with the reason of the failure.
+    /// Like [`on_group`](Self::on_group) for a failed call, but also records the reason. If a piece was too
+    /// large, we retry with smaller ones.
     pub fn on_failure(&mut self, failure: &Failure, layout: &Layout) {
         use replicated::Error::NotApplied;
         let setback = match failure {
@@ -156,8 +172,11 @@ impl MoveRun {
         self.on_group(None, layout);
     }
 
-    /// Stops waiting for the source of an undone move after [`stuck_after`](Timing::stuck_after), since the destination can take part
-    /// in no other move meanwhile. Each member that may ever lead the source must have an [`OfferWatch`].
+    /// Stops waiting for the source of an undone move after [`stuck_after`](Timing::stuck_after), because the
+    /// destination cannot take part in another move meanwhile.
+    ///
+    /// The source must then resume by itself, or its keys could stay paused for ever. So we do this only if
+    /// every member that could still lead it runs a release with an [`OfferWatch`] (`has_watch`).
     pub fn skip_silent_source(
         &mut self,
         layout: &Layout,
@@ -173,7 +192,8 @@ impl MoveRun {
         }
     }
 
-    /// Why the move fails. Report it before the move ends, or the planner begins the same move again.
+    /// Why the move is failing. Report it to the leader of the map before the move ends, or the planner will
+    /// start the same move again.
     pub const fn obstacle(&self) -> Option<Obstacle> {
         self.obstacle
     }
@@ -185,7 +205,7 @@ impl MoveRun {
 
     /// What to do before the next call.
     pub fn pace(&mut self, layout: &Layout, timing: &Timing, now: Time) -> Pace {
-        // The steward knows about a dead destination already.
+        // Don't report `DestinationDown`: it comes from the layout, so the leader of the map already knows.
         self.obstacle = self.mover.obstacle().filter(|it| *it != Obstacle::DestinationDown).or(self.obstacle);
         let elapsed = now.since(self.progressed);
         if self.mover.is_waiting() {
@@ -199,7 +219,9 @@ impl MoveRun {
         self.setback = None;
         let copied_bytes = self.mover.copied_bytes().saturating_sub(self.paced_bytes);
         self.paced_bytes = self.mover.copied_bytes();
-        // The pace leaves room for clients and heartbeats. After the last chunk it would only prolong the pause of the keys.
+        // Limit the copy rate, to leave bandwidth for clients and heartbeats. Skip the pause if the next call
+        // goes to the map, as it does after the last chunk: the keys are unavailable then, and waiting would
+        // only prolong that.
         let micros = copied_bytes.saturating_mul(1_000_000) / timing.copy_bytes_per_second.max(1);
         let is_paced = self.mover.calls_group();
         let pause =
@@ -209,11 +231,14 @@ impl MoveRun {
     }
 }
 
-/// Resumes a source whose move was undone and [ended without it](MoveRun::skip_silent_source).
+/// Lets a source group resume serving if its move was undone and then [finished without
+/// it](MoveRun::skip_silent_source). No mover will tell that group the outcome, so its leader has to infer it
+/// from the layout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OfferWatch {
     group: GroupId,
-    /// The applied index at which the group was last seen to be no source.
+    /// The applied index at which we last saw that the group is not the source of a move. We need not check
+    /// again until more entries are applied.
     clear: Option<Index>,
 }
 
@@ -227,10 +252,12 @@ impl OfferWatch {
         self.clear != Some(applied)
     }
 
-    /// The step to submit, for an `offer` that was read at the index `applied` or later. Both it and the `layout` may be stale.
+    /// Returns an `Undo` step if the group still acts as the source of a move (`offer`) that the layout shows
+    /// as over. `offer` was read at the index `applied` or later. Both it and `layout` may be stale.
     ///
-    /// A layout from after the begin of the move shows the group as a party until the move is decided. If it was completed, the group
-    /// can own the keys again only by a later move, and then refuses this step.
+    /// Undoing is safe despite that. Any layout since the start of the move lists the group as a participant
+    /// until the move is decided. If the move was undone, our step is correct. If it was completed, the group
+    /// can own the keys again only through a later move, and then it rejects this step for its old id.
     pub fn on_offer(
         &mut self,
         applied: Index,
@@ -249,7 +276,8 @@ impl OfferWatch {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Reporter {
     group: GroupId,
-    /// The applied index and the newest epoch of a shard, as of the last complete report.
+    /// The group's applied index and the highest epoch of its shards, as of the last complete report. If both
+    /// are unchanged, there is nothing new to report.
     reported: Option<(Index, Option<Epoch>)>,
 }
 
@@ -267,7 +295,8 @@ impl Reporter {
         ranges.chunks(REPORT_MAX).map(<[_]>::to_vec).collect()
     }
 
-    /// The report of one measured batch, if it has news.
+    /// The change that reports a batch of measured shards, leaving out those whose size has barely changed.
+    /// `None` if none is left.
     pub fn report(&self, layout: &Layout, mut shards: Vec<(KeyRange, Measure)>) -> Option<Change> {
         shards.retain(|(range, now)| layout.shard(&range.start).is_some_and(|it| is_news(layout, it, now)));
         (!shards.is_empty()).then_some(Change::Report { group: self.group, shards })
@@ -278,13 +307,14 @@ impl Reporter {
         self.reported = Some(self.version(layout, applied));
     }
 
-    /// The member that should take over from the leader `me`. A move is not interrupted for that.
+    /// The preferred leader, if `me` should transfer the leadership to it. We wait while the group takes part
+    /// in a move, because a transfer would interrupt the mover.
     pub fn successor(&self, layout: &Layout, me: NodeId) -> Option<NodeId> {
         let group = layout.group(self.group)?;
         (group.leader != me && group.moving.is_none()).then_some(group.leader)
     }
 
-    /// How long the successor may take for the read that shows that it is up to date.
+    /// The timeout for the read with which we check that the successor is up to date before a transfer.
     pub fn read_timeout(timing: &Timing) -> Duration {
         timing.attempt_timeout(0)
     }
@@ -294,7 +324,9 @@ impl Reporter {
     }
 }
 
-/// Each report makes a new layout for all nodes. Sizes are estimates, so a change of a few percent is not worth one.
+/// Whether the measurement `now` is worth reporting: the size has changed by more than about 3%, or the shard
+/// has gained a split point. Each report creates a new layout that is sent to all nodes, and sizes are only
+/// estimates anyway.
 fn is_news(layout: &Layout, shard: &Shard, now: &Measure) -> bool {
     let differs = |old: u64, new: u64| old.abs_diff(new) > old / 32;
     let middle = now.middle.as_ref().filter(|key| layout.partitioning().boundary(key) > shard.range.start);

@@ -1,4 +1,5 @@
-//! The attempts of one call to the leader of the map, in rounds over all known nodes.
+//! Retries a call to the leader of the map. We may not know who that is, so each *round* tries the known
+//! nodes one after another.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -10,13 +11,14 @@ use crate::replicated::{self, Cause};
 use crate::sharding::Layout;
 use crate::time::Time;
 
-/// One call to the map. It may run twice: the map checks each change against its layout.
+/// The retry state of one call to the map. A retry can make the call run twice, which is safe because the map
+/// validates each change against its current layout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MapAttempts {
     attempts: Attempts,
     schedule: RetrySchedule,
     is_heartbeat: bool,
-    /// The nodes of this round.
+    /// The nodes that we have already asked in this round.
     asked: BTreeSet<NodeId>,
     /// How often the timeout of an attempt has doubled.
     timeouts: u32,
@@ -27,7 +29,7 @@ pub struct MapAttempts {
 /// What a call to the map needs next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MapStep {
-    /// Send one attempt, once.
+    /// Send one attempt. Do not retransmit it: to retry, call `next` again.
     Ask { node: NodeId, timeout: Duration },
     /// A round has found no leader. Wait before the next one.
     Pause(Duration),
@@ -49,7 +51,7 @@ impl MapAttempts {
         }
     }
 
-    /// What the call needs next. The error is its verdict.
+    /// Returns the next step of the call. An error is final.
     pub fn next(
         &mut self,
         contacts: &mut Contacts,
@@ -59,7 +61,9 @@ impl MapAttempts {
     ) -> Result<MapStep, Error> {
         let pause = self.schedule.next_pause(now).ok_or_else(|| self.give_up(Cause::TimedOut))?;
         let Some(node) = contacts.next_for_map(layout, &self.asked) else {
-            // A heartbeat waits longer only after a whole round: a dead node must not delay it, but a large layout may.
+            // The round is over. Other calls double their timeout after each attempt that times out, but a
+            // heartbeat does so only here: one dead node must not slow down the search for the leader, yet a
+            // large layout may need more time to arrive.
             self.timeouts = self.timeouts.saturating_add(core::mem::take(&mut self.is_late).into());
             self.asked.clear();
             return Ok(MapStep::Pause(pause));
@@ -71,7 +75,7 @@ impl MapAttempts {
         })
     }
 
-    /// An attempt has failed. The error is the verdict, if another attempt cannot help.
+    /// Handles a failed attempt. Returns the final error if a retry cannot help.
     pub fn on_failure(&mut self, failure: &Failure) -> Result<(), Error> {
         let error = match failure {
             Failure::NotLeader(_) => return Ok(()),
@@ -91,7 +95,7 @@ impl MapAttempts {
         self.attempts.is_in_doubt()
     }
 
-    /// The verdict if the call ends between two attempts, for example because this node stops.
+    /// The error to return if the call is aborted between two attempts, for example because this node stops.
     pub fn give_up(&self, cause: Cause) -> Error {
         self.attempts.give_up(cause).into()
     }

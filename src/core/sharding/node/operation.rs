@@ -1,4 +1,5 @@
-//! The reads and writes of an application, as they travel to a group and back.
+//! Wraps the application's reads and writes for a group, encodes them for other nodes, and unwraps the
+//! responses.
 
 use alloc::vec::Vec;
 
@@ -7,7 +8,7 @@ use crate::replicated::{Cause, CommandNumber, Data, Encoded, StateMachine};
 use crate::sharding::{GroupAnswer, GroupCommand, GroupQuery, GroupResponse, Key, Keyed, Step};
 use crate::wire::Encoding;
 
-/// What differs between a write and a read.
+/// Abstracts over writes and reads, so that one routing loop serves both.
 pub trait Operation {
     const IS_WRITE: bool;
     const ENCODING: Encoding;
@@ -16,9 +17,9 @@ pub trait Operation {
     type Output;
 
     fn keys(&self) -> Vec<Key>;
-    /// One attempt.
+    /// Builds the request for one attempt.
     fn request(&self, number: Option<CommandNumber>) -> Self::Request;
-    /// The result in the response to an attempt.
+    /// Extracts the application's result from the group's response, or returns why there is none.
     fn output(response: Self::Response) -> Result<Self::Output, Setback>;
 
     /// Encodes an attempt for another node.
@@ -27,7 +28,7 @@ pub trait Operation {
         Ok(if Self::IS_WRITE { GroupCall::Write(encoded) } else { GroupCall::Read(encoded) })
     }
 
-    /// The result in the outcome of a [`call`](Self::call).
+    /// Like `output`, for the outcome of a [`call`](Self::call) to another node.
     fn output_of_call(outcome: Outcome) -> Result<Self::Output, Setback> {
         let Answer::Encoded(response) = outcome? else { return Err(Failure::AnswerNotSent.into()) };
         Self::output(response.decode().ok_or(Failure::AnswerNotSent)?)
@@ -38,7 +39,7 @@ const NOT_ENCODABLE: Failure = Failure::not_applied(Cause::NotEncodable);
 
 pub struct Write<S: StateMachine>(pub S::Command);
 
-/// Linearizable, unless `IS_LOCAL`.
+/// A read. It is linearizable, unless `IS_LOCAL` is set: then the local replica answers from its own state.
 pub struct Read<S: StateMachine, const IS_LOCAL: bool = false>(pub S::Query);
 
 impl<S: Keyed<Command: Clone>> Operation for Write<S> {
@@ -92,7 +93,7 @@ impl<S: Keyed<Query: Data + Clone, Answer: Data>, const IS_LOCAL: bool> Operatio
     }
 }
 
-/// What a callee submits to its replica for a [`GroupCall`].
+/// A decoded [`GroupCall`], which the receiving node submits to its replica.
 pub enum Submission<S: StateMachine> {
     Write(GroupCommand<S::Command>),
     Read(GroupQuery<S::Query>),
@@ -110,12 +111,13 @@ impl<S: Keyed<Query: Data, Answer: Data>> Submission<S> {
         }
     }
 
-    /// A linearizable read of nothing. Its answer shows that a replica has applied its log.
+    /// A linearizable read that asks for nothing. An answer shows that the replica has applied everything
+    /// that was committed before the read.
     pub fn empty_read() -> Option<GroupCall> {
         Encoded::with(S::ENCODING, &GroupQuery::<S::Query>::Measure(Vec::new())).map(GroupCall::Read)
     }
 
-    /// What the caller of a write gets.
+    /// Converts the group's response to a write into the outcome for the calling node.
     pub fn written(response: GroupResponse<S::Response>) -> Outcome {
         match response {
             GroupResponse::Step(reply) => Ok(Answer::Step(reply)),
@@ -123,7 +125,7 @@ impl<S: Keyed<Query: Data, Answer: Data>> Submission<S> {
         }
     }
 
-    /// What the caller of a read gets.
+    /// Converts the group's answer to a read into the outcome for the calling node.
     pub fn answered(answer: GroupAnswer<S::Answer>) -> Outcome {
         match answer {
             GroupAnswer::Step(reply) => Ok(Answer::Step(reply)),

@@ -33,7 +33,9 @@ impl Request {
         !matches!(self, Self::SetRepairDelay(_) | Self::SetMaintenance(..))
     }
 
-    /// Checks that each node could still read the layout after this request.
+    /// Rejects a request that would make the layout undecodable for a node of an earlier release, unless
+    /// every node that is not written off `has_operations`. If the layout already has such a part, there is
+    /// nothing left to protect.
     pub fn check_support(
         &self,
         layout: &Layout,
@@ -46,7 +48,8 @@ impl Request {
         outdated.map_or(Ok(()), |(id, _)| Err(Objection::Outdated(id)))
     }
 
-    /// The changes that carry out the request. There are none if it is fulfilled already, so a request may be repeated.
+    /// Translates the request into changes of the layout. A drain, removal, split or move that has already
+    /// taken effect causes no further change, so that it is safe to retry.
     pub(super) fn resolve(
         self,
         layout: &Layout,
@@ -79,7 +82,9 @@ impl Request {
             Self::SetBalancing(is_on) => vec![Change::SetBalancing(is_on)],
             Self::SetRepairDelay(delay) => vec![Change::SetRepairDelay(delay)],
             Self::SetMaintenance(node, is_on) => {
-                // This ends a repair that has begun, unless an operator has asked for it.
+                // If the node is already marked as down, clear that mark, which stops the replacement of its
+                // replicas. Leave it if the node is draining, because then an operator has asked for the
+                // replacement.
                 let is_spared = is_on && layout.node(node).is_some_and(|it| it.is_down && !it.is_draining);
                 let mut changes = vec![Change::SetMaintenance { node, is_on }];
                 changes.extend(is_spared.then_some(Change::SetDown { node, is_down: false }));
@@ -104,11 +109,13 @@ fn drain(layout: &Layout, node: NodeId, goals: &Goals) -> Result<Change, Objecti
     Ok(Change::SetDraining { node, is_draining: true })
 }
 
-/// The verdict on a request, from the answer of the map. It `is_in_doubt` if an earlier attempt may have run.
+/// Converts the map's answer to an operator's request into the final result. `is_in_doubt` says whether an
+/// earlier attempt may have run.
 pub fn operated(answer: Answer, is_in_doubt: bool) -> Result<Epoch, Error> {
     match answer {
         Answer::Operated(Ok(epoch)) => Ok(epoch),
-        // A refusal concerns only the last attempt. An earlier one may have merged the shards, or removed a node that has since returned.
+        // A rejection says only that the last attempt failed, and an earlier attempt may have succeeded. For
+        // example, it may have merged the shards, or removed a node that has since come back.
         Answer::Operated(Err(_)) if is_in_doubt => Err(Error::Unknown(Cause::TimedOut)),
         Answer::Operated(Err(objection)) => Err(Error::Refused(objection)),
         _ => Err(Error::AnswerNotSent),

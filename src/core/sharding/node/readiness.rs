@@ -1,12 +1,13 @@
-//! The health of a whole node, from that of its replicas: the answer to probes.
+//! Derives the health of a whole node from the health of its replicas, for liveness and readiness probes.
 
 use core::time::Duration;
 
 use super::Timing;
 use crate::replicated::health::Condition;
 
-/// The condition of a running node, from those of its replicas with shards. A group without a leader, or one halted replica,
-/// leaves the node ready: it still serves its other groups.
+/// The condition of a running node, given the conditions of its replicas that hold shards. One group without
+/// a leader, or one halted replica, leaves the node ready as long as another replica is ready, because it
+/// still serves that group.
 pub fn node_condition(replicas: &[Condition], is_member: bool, reaches_map: bool) -> Condition {
     let hangs = |it: &&Condition| matches!(it, Condition::Stalled(_) | Condition::DiskHangs(_));
     let lags = |it: &&Condition| {
@@ -24,10 +25,12 @@ pub fn node_condition(replicas: &[Condition], is_member: bool, reaches_map: bool
     }
 }
 
-/// The condition of a node that is otherwise ready, from those of its replicas with shards or with a vote in the map.
+/// An extra readiness check for a node that has just started. `voters` has the conditions of its replicas
+/// that hold shards or vote in the map.
 ///
-/// A replica learns only from its leader how far it is behind. A rolling restart must not stop the next node before that. The wait
-/// is limited, because a group may have no leader at all.
+/// A replica learns how far it is behind only from its leader, and a rolling restart must not stop the next
+/// node before that. So we are not ready while any of these replicas lacks a leader. We wait at most
+/// `stuck_after`, because a group may have no leader at all.
 pub fn condition_after_start(voters: &[Condition], uptime: Duration, timing: &Timing) -> Condition {
     let is_starting = uptime < timing.stuck_after;
     let lacks_leader = |it: &Condition| matches!(it, Condition::NoLeader | Condition::LeaderUnreachable(_));

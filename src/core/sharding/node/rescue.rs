@@ -1,11 +1,14 @@
-//! Disaster recovery: the shards of a [lost](Layout::is_lost) group leave it by ordinary moves, for which a copy in memory stands
-//! in as the source. The copy comes from a survivor or from a backup, or is empty.
+//! Disaster recovery. A *rescue* moves the shards of a [lost](Layout::is_lost) group to a new group by
+//! ordinary moves, in which a *copy* of the lost group's state in memory stands in as the source. The copy
+//! comes from a surviving replica or a backup, or is empty.
 //!
-//! So the rules of a move hold. A key is unavailable until its whole shard has arrived, values are converted, and a rescue that was
-//! interrupted can be repeated. A cluster that is founded for a restore begins with all keys in one lost group.
+//! So the rules of a move hold: a key is unavailable until its whole shard has arrived, values are converted,
+//! and an interrupted rescue can be retried. A restore into a new cluster works the same way, because that
+//! cluster starts with all keys in one lost group.
 //!
-//! The copy may have missed a shard that was just arriving. The rescue then fetches that shard from its previous owner, and leaves
-//! their move unfinished. That owner retains the shard until it has left the lost group, so a repetition can fetch it again.
+//! The copy may predate a move into the lost group (a *missed move*). We then fetch that shard from its
+//! previous owner, and *bypass* the move: we leave it unfinished, so that the previous owner keeps the shard
+//! until a new group has it, and a retry can fetch it again.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -29,14 +32,16 @@ use crate::sharding::{
 };
 use crate::versions::ARRIVAL_LEVEL;
 
-/// The only member of the first group of a cluster that is founded for a restore. No such node ever runs.
+/// A fake node, which never runs. A cluster founded for a restore starts with one group that has this node as
+/// its only member, so that the group counts as lost.
 pub(super) const PLACEHOLDER: NodeId = NodeId(u64::MAX);
-/// The upper 16 bits of a node id that stands for a predecessor: a cluster from whose backup this one was restored.
+/// The upper 16 bits of a fake node id that records a *predecessor*: a cluster from whose backup this one was
+/// restored.
 const PREDECESSOR_TAG: u64 = 0xFFFE;
 const PREDECESSOR_HASH_BITS: u32 = 48;
-/// A rescue fails after this many moves in a row that have rescued nothing.
+/// A rescue fails after this many consecutive moves that have rescued nothing.
 const RUNS_MAX: u32 = 6;
-/// It also fails after this many such steps of any kind.
+/// A rescue also fails after this many consecutive steps of any kind that have rescued nothing.
 const STEPS_MAX: u32 = 64;
 
 /// Whether the cluster was founded for a restore that has not ended.
@@ -46,8 +51,8 @@ pub fn awaits_restore(layout: &Layout) -> bool {
 
 /// Whether a backup may fill the lost groups of the cluster with this id and `identity`.
 ///
-/// The keys of a stranger would replace those of the survivors. But a cluster that began with a restore may have no other backup than
-/// that of its predecessor.
+/// We reject backups of unrelated clusters, whose keys would replace the surviving data. We accept the backup
+/// of a predecessor, because a restored cluster may have no backup of its own yet.
 pub fn admits_backup(
     layout: &Layout,
     cluster: ClusterId,
@@ -55,7 +60,8 @@ pub fn admits_backup(
     backup: &BackupHeader,
 ) -> bool {
     let is_own = is_own_backup(cluster, identity, backup);
-    // A cluster that was founded for a restore, and gave up all keys instead, knows no predecessor. Any backup may be the right one.
+    // If the cluster was founded for a restore but the operator gave up all keys instead, it has recorded no
+    // predecessor. We cannot tell which backup is the right one, so we accept any.
     let is_unrecorded = layout.is_removed(PLACEHOLDER) && predecessors(layout).next().is_none();
     is_own || awaits_restore(layout) || is_unrecorded || has_predecessor(layout, backup)
 }
@@ -66,7 +72,8 @@ pub fn is_own_backup(cluster: ClusterId, identity: Option<u64>, backup: &BackupH
     backup.cluster == cluster && !is_twin
 }
 
-/// The change that records the origin of `backup` as a predecessor, during the first restore. Submit it before any key of that backup.
+/// During the initial restore, returns the change that records the cluster which wrote `backup` as a
+/// predecessor. Submit it before restoring any key from that backup.
 pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Change> {
     let is_due = awaits_restore(layout) && !has_predecessor(layout, backup);
     is_due.then(|| Change::restored_from(backup))
@@ -75,13 +82,15 @@ pub fn record_predecessor(layout: &Layout, backup: &BackupHeader) -> Option<Chan
 impl Change {
     /// Records that this cluster was restored from `backup`.
     ///
-    /// The record is a node that has left: the steward removes it at once, and the layout retains its id for ever.
+    /// The record is a fake node that is down and draining. The leader of the map soon removes it, and the
+    /// layout remembers the ids of removed nodes for ever.
     fn restored_from(backup: &BackupHeader) -> Self {
         add_absent_node(predecessor_id(backup))
     }
 }
 
-/// A node that may be unable to read the layout after the `change` of a rescue, because it lacks [`SURVIVORS`](crate::versions::SURVIVORS).
+/// If `change` is a bypass, returns a node that may be unable to decode the resulting layout, because it is
+/// not known to have [`SURVIVORS`](crate::versions::SURVIVORS).
 pub fn outdated_reader(
     layout: &Layout,
     change: &Change,
@@ -91,7 +100,7 @@ pub fn outdated_reader(
     layout.nodes().find(|(id, node)| !node.is_written_off() && !supports_survivors(*id)).map(|(id, _)| id)
 }
 
-/// Whether `obstacle` lies in the keys or values of one shard, so that other shards can still move.
+/// Whether `obstacle` is caused by the keys or values of one shard, so that other shards can still move.
 pub const fn is_of_one_shard(obstacle: Obstacle) -> bool {
     matches!(obstacle, Obstacle::TooLarge | Obstacle::Unreadable)
 }
@@ -107,7 +116,7 @@ fn predecessors(layout: &Layout) -> impl Iterator<Item = NodeId> {
     known.filter(|id| id.0 >> PREDECESSOR_HASH_BITS == PREDECESSOR_TAG)
 }
 
-/// Layouts store this id, so its formula must stay.
+/// The fake node id for the cluster that wrote `backup`. Layouts store it, so the formula must not change.
 fn predecessor_id(backup: &BackupHeader) -> NodeId {
     let origin = [backup.cluster.0, backup.identity.unwrap_or(0)].map(u64::to_le_bytes);
     let hash = xxh3_64(origin.as_flattened()) >> (u64::BITS - PREDECESSOR_HASH_BITS);
@@ -118,7 +127,7 @@ fn add_absent_node(id: NodeId) -> Change {
     Change::AddNode { id, node: NodeInfo { is_down: true, is_draining: true, ..NodeInfo::new("") } }
 }
 
-/// The next change toward a layout in which all keys are lost.
+/// The next step in founding a cluster for a restore, which puts all keys into one lost group.
 pub(super) fn found_for_restore(layout: &Layout, partitioning: Partitioning) -> Change {
     if !awaits_restore(layout) {
         return add_absent_node(PLACEHOLDER);
@@ -134,44 +143,46 @@ pub(super) fn found_for_restore(layout: &Layout, partitioning: Partitioning) -> 
 pub struct Rescue<S> {
     copies: Vec<Group<S>>,
     stage: Stage,
-    /// The next one is the last.
+    /// The stages after `stage`, as a stack: the last element runs next.
     later_stages: Vec<Stage>,
-    /// While this exists, it acts in place of the copy.
+    /// The shard of a missed move. While this is set, it is the source instead of the stage's copy.
     arrival: Option<Arrival<S>>,
-    /// The missed moves whose source has dropped its shard, or whose copy an operator has given up.
+    /// Missed moves that we no longer fetch: their source has dropped the shard, or its loss was accepted.
     dropped: Vec<MoveId>,
     may_bypass: bool,
-    /// The size that a new group should have.
+    /// The number of members that a new group should have.
     replicas: usize,
-    /// The ranges that cannot move, and why. The rescue fails at the end of their stage, before it can delete their last copy.
+    /// The ranges that cannot move, and why. We rescue the rest of the stage and then fail, before a later
+    /// stage can delete the last copy of these ranges.
     skipped: Vec<(KeyRange, Obstacle)>,
     unix_time: Duration,
     destination: Option<GroupId>,
-    /// The last move that this rescue has begun. Any other may have delivered chunks of another copy.
+    /// The move that this rescue has started last. We undo any other undecided move of the lost group,
+    /// because it may have delivered chunks from a different copy.
     own: Option<(MoveId, KeyRange)>,
-    /// The range whose size the map has learned last.
+    /// The range whose size we have last reported to the map.
     reported: Option<KeyRange>,
-    /// The steps and the moves since the last rescued shard.
+    /// The number of steps, and of mover runs, since we last rescued a shard.
     steps: u32,
     runs: u32,
     obstacle: Option<Obstacle>,
     rescued: Rescued,
 }
 
-/// The part of a rescue that one copy serves.
+/// One phase of a rescue, which takes its keys from a single copy.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Stage {
     /// The index in `copies`.
     copy: usize,
-    /// The ranges of the copy that may still be lost. The next one is the last.
+    /// The ranges that we still have to rescue from this copy, as a stack: the last element is next.
     wanted: Vec<KeyRange>,
     /// The group to rescue. `None` means any lost one.
     only: Option<GroupId>,
-    /// The copy lacks the shards of all moves from this one on. `None` if they are given up.
+    /// The first move that the copy has missed. `None` if missed shards are given up instead of fetched.
     missed_from: Option<MoveId>,
 }
 
-/// The shard of a missed move, from its previous owner.
+/// The shard of a missed move, which we fetch from its previous owner into `copy`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Arrival<S> {
     task: ShardMove,
@@ -206,9 +217,11 @@ pub struct Rescued {
 }
 
 impl<S: Keyed> Rescue<S> {
-    /// Recovers `group`. `survivors` has the best survivor of each group of `claims`, with its place.
+    /// Creates a rescue of `group` from surviving replicas. For each lost group in `claims`, `survivors` has
+    /// the state of its best replica, and that replica's index among the sources of `claims`.
     ///
-    /// A shard that has just moved between two lost groups is first, if the survivor of its previous owner has the newer copy.
+    /// If a shard has just moved between two lost groups, and the previous owner's survivor has the newer
+    /// copy, we rescue that shard first.
     pub fn of_survivors(
         group: GroupId,
         survivors: BTreeMap<GroupId, (usize, Group<S>)>,
@@ -220,11 +233,13 @@ impl<S: Keyed> Rescue<S> {
         let mut won = claims.settle(Remedy::Recover);
         let mut rescue = Self::new(Group::new(empty), unix_time);
         let mut own = Stage { only: Some(group), ..rescue.stage.clone() };
-        // Previous owners supply what no survivor has, also after a move that the survivor has seen.
+        // The final stage has an empty copy. It fetches from previous owners whatever no survivor has
+        // supplied, even for a move that the survivor has seen.
         let rest = own.clone();
 
-        // No shard leaves a group before its last move has ended, and only that move names the group as a previous owner. So the
-        // shard of the latest move is rescued first.
+        // A shard cannot leave a lost group until that group's current move has ended, and ending it erases
+        // the only record that the group was a previous owner. So we rescue the shard of the latest move
+        // first (stages run from the end of the list).
         let mut survivors = Vec::from_iter(survivors);
         survivors.sort_by_key(|(holder, _)| layout.group(*holder).and_then(|it| it.moving));
         let mut given_away = Vec::new();
@@ -242,14 +257,15 @@ impl<S: Keyed> Rescue<S> {
         rescue
     }
 
-    /// Rescues the `shards` of a section of a backup. The error is a copy that lacks one of them.
+    /// Creates a rescue of `shards` from one section of a backup. Fails if `copy` does not own them all.
     pub fn from_backup(
         shards: Vec<KeyRange>,
         mut copy: Group<S>,
         is_of_this_cluster: bool,
         unix_time: Duration,
     ) -> Result<Self, Obstacle> {
-        // Another cluster issues other ids, which the old sessions could mask or expire.
+        // Session and move ids from another cluster mean nothing here. If we imported the old sessions, our
+        // own commands could be mistaken for duplicates, or our sessions for expired ones.
         if !is_of_this_cluster {
             copy.member.sessions = Sessions::default();
             copy.member.head.last_move = MoveId(0);
@@ -260,13 +276,13 @@ impl<S: Keyed> Rescue<S> {
         is_whole.then_some(rescue).ok_or(Obstacle::Conflict)
     }
 
-    /// Makes the shards of `group` available without their keys.
+    /// Creates a rescue that makes the shards of `group` available again, but empty.
     pub fn giving_up(group: GroupId, empty: S, unix_time: Duration) -> Self {
         let stage = Stage { copy: 0, wanted: vec![KeyRange::all()], only: Some(group), missed_from: None };
         Self { stage, ..Self::new(Group::new(empty), unix_time) }
     }
 
-    /// A rescue that wants no keys yet.
+    /// Creates a rescue with one copy and no ranges to rescue. The caller fills in `stage`.
     fn new(mut copy: Group<S>, unix_time: Duration) -> Self {
         Self {
             stage: Stage::prepare(0, &mut copy, unix_time),
@@ -288,13 +304,15 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// Refuses a new group without a majority of these `replicas`, or of all nodes if the cluster has fewer.
+    /// Sets the desired group size. The rescue fails unless a new group gets a majority of `replicas`, or of
+    /// all nodes if the cluster has fewer.
     #[must_use]
     pub fn with_replicas(self, replicas: usize) -> Self {
         Self { replicas, ..self }
     }
 
-    /// Fetches no shard from a previous owner that has not answered. Call this only if an operator has accepted that loss.
+    /// Gives up the shards of previous owners that have not answered. Call this only if an operator has
+    /// accepted that loss.
     pub fn forgo_silent_sources(&mut self, claims: &Claims) {
         self.dropped.extend(claims.silent_sources().map(|(_, id)| id));
     }
@@ -306,7 +324,8 @@ impl<S: Keyed> Rescue<S> {
         if self.runs >= RUNS_MAX || self.steps > STEPS_MAX {
             return Err(self.obstacle.unwrap_or(Obstacle::NoAnswer));
         }
-        // All chunks of a move come from one copy.
+        // Switch to another source only between our moves, because all chunks of a move must come from one
+        // copy.
         if self.own.is_none() {
             self.choose_arrival(layout);
         }
@@ -314,11 +333,12 @@ impl<S: Keyed> Rescue<S> {
             return Ok(RescueStep::Run(arrival.task.clone()));
         }
         let lost = self.next_lost(layout);
-        // Without a bypass, the end of a move deletes the copy of its source. So a refusal must precede it.
+        // Check now that we can form a new group. Without a bypass, the step below finishes a move and so
+        // deletes its source's copy, and failing after that could lose the shard.
         if lost.is_some() && self.destination.is_none() {
             self.check_members(layout, lightest)?;
         }
-        // A group takes part in one move at a time, so its last move must end first.
+        // A group takes part in one move at a time, so first get the lost group out of its current move.
         let group =
             lost.as_ref().map(|(shard, _)| shard.group).or(self.stage.only).filter(|it| layout.is_lost(*it));
         if let Some(task) = group.and_then(|group| layout.shard_move(layout.group(group)?.moving?)) {
@@ -348,7 +368,8 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// Ends each move into the lost group instead, which every release can follow. Its shard is then only in memory for a while.
+    /// Finishes moves into the lost group instead of bypassing them, because older releases cannot decode a
+    /// bypass. The previous owner then drops the shard, which exists only in our memory for a while.
     pub const fn forgo_bypass(&mut self) {
         self.may_bypass = false;
     }
@@ -358,7 +379,7 @@ impl<S: Keyed> Rescue<S> {
         if self.is_fetching() { Mover::fetching(task.clone()) } else { Mover::new(task.clone()) }
     }
 
-    /// A mover `has_ended`, or was abandoned.
+    /// Records that a mover has finished (`has_ended`) or was abandoned.
     pub fn on_run(&mut self, has_ended: bool, obstacle: Option<Obstacle>) {
         self.runs = self.runs.saturating_add(1);
         self.obstacle = obstacle.or(self.obstacle);
@@ -372,7 +393,8 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// The reply to a call of the mover of `task`, if the call is for a lost group. `layout` is the one from which `task` comes.
+    /// Answers a mover's call on behalf of a lost group. Returns `None` if the call is for the map or a live
+    /// group, and must really be sent. `task` must come from `layout`.
     pub fn answer(&mut self, task: &ShardMove, call: &MoverCall, layout: &Layout) -> Option<StepReply> {
         let is_own = self.is_own(task);
         let reply = match call {
@@ -383,7 +405,7 @@ impl<S: Keyed> Rescue<S> {
             }
             MoverCall::Write(group, step) if Some(*group) == task.from && is_own => self.offer(step.clone()),
             MoverCall::Read(_, export) if is_own => self.source().member.export(export, &self.source().state),
-            // A lost group has nothing to resume or to drop.
+            // Any other step asks the lost group to act on an outcome. It cannot, so pretend that it has.
             _ => Reply::Ended,
         };
         Some(StepReply(reply))
@@ -401,9 +423,11 @@ impl<S: Keyed> Rescue<S> {
         self.arrival.as_ref().map_or(&self.copies[self.stage.copy], |arrival| &arrival.copy)
     }
 
-    /// Turns to the latest move that the copy has missed, and whose source can still deliver the shard.
+    /// Sets `arrival` to the latest move that the copy has missed and whose source can still deliver the
+    /// shard.
     fn choose_arrival(&mut self, layout: &Layout) {
-        // Without a bypass, the move of a fetched shard ends before the shard has left.
+        // Without a bypass, the missed move disappears from the layout before we have rescued its shard. Keep
+        // what we have fetched until then, because the previous owner has dropped it.
         let is_pending = |arrival: &Arrival<S>| {
             arrival.is_whole
                 && layout.shard_move(arrival.task.id).is_none()
@@ -431,7 +455,7 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// Counts the shard of the last move, once that is decided.
+    /// Once our last move is decided, counts its shard as rescued, or notes that the move has failed.
     fn account(&mut self, layout: &Layout) {
         let is_copying = |id| layout.shard_move(id).is_some_and(|it| it.phase == MovePhase::Copying);
         let Some((_, range)) = self.own.take_if(|(id, _)| !is_copying(*id)) else { return };
@@ -454,7 +478,7 @@ impl<S: Keyed> Rescue<S> {
         self.runs = 0;
     }
 
-    /// A lost shard, and the part of it that the copy has.
+    /// The next lost shard to rescue, and the part of it that the current source can supply.
     fn next_lost<'a>(&mut self, layout: &'a Layout) -> Option<(&'a Shard, KeyRange)> {
         if let Some(arrival) = &self.arrival {
             let range = layout.keys_at_destination(&arrival.task).next()?;
@@ -474,19 +498,21 @@ impl<S: Keyed> Rescue<S> {
         None
     }
 
-    /// The next step that frees the lost `group` of its move.
+    /// The next step toward getting the lost `group` out of its current move, `task`.
     fn continue_move(&self, task: &ShardMove, group: Option<GroupId>, layout: &Layout) -> RescueStep {
         if task.phase == MovePhase::Copying && !self.is_own(task) {
             RescueStep::Change(Change::Undo(task.id))
         } else if self.may_bypass && group == Some(task.to) && layout.awaits_rescue(task) {
-            // A mover would let the source drop the shard. The source's own mover does so once a new group has it.
+            // Finishing the move would make its source drop what may be the last copy on disk. After a
+            // bypass, the source's own mover finishes it once a new group has the shard.
             RescueStep::Change(Change::Bypass(task.id))
         } else {
             RescueStep::Run(task.clone())
         }
     }
 
-    /// The next change toward a move of `range`, which lies in `shard`.
+    /// The next change toward moving `range` out of `shard`: split it off, report its size, create a
+    /// destination group, and finally start the move.
     fn prepare_move(
         &mut self,
         layout: &Layout,
@@ -500,9 +526,11 @@ impl<S: Keyed> Rescue<S> {
         if let Some(at) = range.end.clone().filter(|_| range.end != shard.range.end) {
             return Ok(Change::Split { at });
         }
-        // With the sizes, the next new group gets other nodes.
+        // Report the size first, so that the planner counts this load and picks other nodes for the next
+        // group.
         if self.reported.replace(range.clone()).as_ref() != Some(&range) {
-            // The bounds may nearly fill the command. The next owner reports the middle.
+            // Omit the split point, because long bounds may nearly fill the command. The new owner will
+            // report it.
             let measure = Measure { middle: None, ..self.source().state.measure(&range) };
             return Ok(Change::Report { group: shard.group, shards: vec![(range, measure)] });
         }
@@ -525,7 +553,8 @@ impl<S: Keyed> Rescue<S> {
         is_enough.then_some(()).ok_or_else(|| self.obstacle.unwrap_or(Obstacle::NoDestination))
     }
 
-    /// The copy acts as the source. It retains its keys, since a move may be undone.
+    /// Handles a step on behalf of the lost source. The copy never drops its keys, because the move may be
+    /// undone and retried.
     fn offer(&mut self, step: Step) -> Reply {
         let Group { member, state } =
             self.arrival.as_mut().map_or(&mut self.copies[self.stage.copy], |arrival| &mut arrival.copy);
@@ -540,7 +569,7 @@ impl<S: Keyed> Rescue<S> {
         }
     }
 
-    /// The arrival acts as the destination of the missed move.
+    /// Handles a step on behalf of the lost destination of a missed move, by importing into `arrival`.
     fn import(&mut self, step: Step) -> Reply {
         let Some(Arrival { copy, .. }) = &mut self.arrival else { return Reply::Ended };
         if let Action::Import(piece) = &step.action
@@ -554,7 +583,7 @@ impl<S: Keyed> Rescue<S> {
 }
 
 impl Stage {
-    /// Lets the copy at `index` act as a source. The stage wants no keys yet.
+    /// Prepares `copy`, which is `copies[index]`, as a source, and returns a stage for it with no ranges yet.
     fn prepare<S: Keyed>(index: usize, copy: &mut Group<S>, unix_time: Duration) -> Self {
         let last_move = copy.member.head.last_move;
         let has_outcome = matches!(copy.member.head.role, Role::Idle | Role::Dropping(_))
@@ -567,13 +596,15 @@ impl Stage {
 
 /// Lets a copy act as the source of moves.
 fn prepare_source<S: Keyed>(copy: &mut Group<S>, unix_time: Duration) {
-    // A whole import is as good as an owned range. The layout decides whether it is needed.
+    // If the copy has imported a shard completely, treat that shard as owned. We will only use it if the
+    // layout assigns it to the lost group.
     if copy.member.whole_import().is_some() {
         let serve = Step { id: copy.member.head.last_move, action: Action::Serve };
         copy.member.step(serve, &mut copy.state);
     }
     copy.member.head.role = Role::Idle;
-    // The lost writes have used indices, which clients may hold as revisions.
+    // Writes that the copy lacks have used higher indices, which clients may hold as revisions. Jump ahead so
+    // that we do not reuse them.
     let seen = copy.member.head.index;
     copy.index_jumped(seen, next_index(seen, unix_time).unwrap_or(seen));
 }

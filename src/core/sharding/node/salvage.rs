@@ -1,11 +1,17 @@
-//! Which source has the newest copy of each key. Surviving replicas and backups are of different ages, so several may claim a key.
+//! Decides which source has the newest copy of each key in a disaster recovery. A *source* is a surviving
+//! replica, a section of a backup, or a running previous owner. It *claims* the keys that it holds. Sources
+//! are of different ages, so several may claim the same key.
 //!
-//! Suppose that A has given a key to B, directly or not, and an old replica of A still claims it. The key left A in the last move
-//! that this replica has seen, or in a later one. B has seen that move, or a later one. So the higher move wins. If both have seen the
-//! same move last, the replica of A is still its source. Two claims that agree in all this are of one group, and their positions decide.
+//! Log positions of different groups cannot be compared, so we rank claims by the last move that each copy
+//! has seen. Suppose that group A has given a key to B, directly or not, and an old replica of A still claims
+//! it. The key left A in the last move that this replica has seen, or in a later one. B has seen that move,
+//! or a later one. So the higher move id wins. If the ids are equal, the replica of A is still the source of
+//! that move, and ranks lower for that reason. Claims that tie on both counts come from the same group, so
+//! their log positions decide.
 //!
-//! A deposed leader may have seen a move only by an entry that never committed. So a replica ranks below each backup of its own
-//! group that has a later position, except for a shard that it has imported whole.
+//! There is one exception. A deposed leader may have seen a move only through an entry that never committed.
+//! So a replica ranks below any backup of its own group that has a later log position, except for a shard
+//! that the replica has imported completely.
 
 mod holders;
 
@@ -23,35 +29,39 @@ use crate::sharding::{Export, Group, KeyRange, Keyed, Layout, MoveId, Obstacle, 
 use holders::Holder;
 pub use holders::{SILENT_MEMBER, members_left};
 
-/// The sources of a recovery of shards. The *place* of a source is the number of those that were listed before it.
+/// The sources of a recovery, and the keys that each one claims. A source is identified by its *place*, which
+/// is its index in `sources`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Claims {
-    /// The keys in question.
+    /// The keys that are being recovered.
     scope: Vec<KeyRange>,
-    /// The keys that the replicas of each lost group may supply. Empty after the loss of the map.
+    /// For each lost group, the keys that its replicas may supply. Empty in a salvage after the loss of the
+    /// map.
     groups: BTreeMap<GroupId, Vec<KeyRange>>,
     saved: Layout,
     named: Vec<GroupId>,
     retired: BTreeSet<GroupId>,
     sources: Vec<RecoverySource>,
     claims: Vec<Claim>,
-    /// The running groups that have given a shard to a lost one, by their places.
+    /// The groups that are not lost and have moved a shard into a lost group, with that move, keyed by their
+    /// index in `sources`.
     previous_owners: BTreeMap<usize, (GroupId, MoveId)>,
-    /// The lost group in question. `None` means all.
+    /// The lost group that is being recovered. `None` means all lost groups.
     only: Option<GroupId>,
     holders: BTreeSet<Holder>,
-    /// The holders that have not answered, as a refusal describes them.
+    /// The holders (see `holders.rs`) that have not answered, each with its description for the error
+    /// message.
     silent: BTreeMap<Holder, RecoverySource>,
 }
 
-/// The command, which decides on the sources that are used.
+/// The recovery command that the operator runs. It determines which sources may supply keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Remedy {
-    /// All but a backup.
+    /// Uses survivors and previous owners, but no backup.
     Recover,
-    /// All but the survivors.
+    /// Uses the backup and previous owners, but no survivors.
     Restore,
-    /// All.
+    /// Uses every source.
     Salvage,
 }
 
@@ -59,32 +69,37 @@ pub enum Remedy {
 struct Claim {
     place: usize,
     ranges: Vec<KeyRange>,
-    /// `None` for a backup of the cluster from which this one was restored.
+    /// The last move that this copy has seen, and how far it got in it. Claims are ranked by this. `None` for
+    /// a backup of another cluster, whose move ids cannot be compared with ours, so it ranks lowest.
     handover: Option<(MoveId, Handover)>,
-    /// The replica takes part in that move, perhaps by an entry that never committed.
+    /// Whether the replica is still the source or the destination of that move. The entry that made it so may
+    /// never have committed.
     is_in_move: bool,
-    /// The same for all copies of one group. `None` if it is unknown.
+    /// Identifies the group: all copies of one group have the same value. `None` if it is unknown.
     lineage: Option<u64>,
 }
 
-/// How far a copy has come in its last move.
+/// How far a copy has come in its last move. For the same move, a later variant has the newer data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Handover {
     Offered,
-    /// It has every write up to the stop of the source, even if the move was undone later.
+    /// The copy has every write up to the moment when the source stopped serving, even if the move was undone
+    /// later.
     Whole,
     Settled,
 }
 
 impl Claims {
-    /// For all keys, after the loss of the map. A replica claims no key that its group has given away according to the `saved`
-    /// layout, unless the operator has `named` that group.
+    /// Starts a salvage of all keys after the loss of the map. A replica may not claim keys that its group
+    /// has given away according to the `saved` layout, unless the operator has `named` that group as a
+    /// source.
     pub fn of_all_keys(saved: Layout, named: Vec<GroupId>) -> Self {
         Self { scope: [KeyRange::all()].into(), saved, named, ..Self::default() }
     }
 
-    /// For the keys of the lost group `only`, or of all lost groups. They include a shard that has just moved between two lost
-    /// groups: the recovery of either group deletes what may be its last copy.
+    /// Starts a recovery of the lost group `only`, or of all lost groups. This also covers any shard that has
+    /// just moved between two lost groups, because recovering either group deletes what may be the last copy
+    /// of that shard.
     pub fn of_lost_groups(layout: &Layout, only: Option<GroupId>) -> Self {
         let is_meant = |group| only.is_none_or(|only| only == group) && layout.is_lost(group);
         let mut claims = Self { only, ..Self::default() };
@@ -92,14 +107,16 @@ impl Claims {
             claims.groups.insert(group, layout.shards_of(group).map(|shard| shard.range.clone()).collect());
         }
         let arrivals = || layout.moves().filter(|task| layout.awaits_rescue(task));
-        // Taking the shard from its destination ends a later move out of that group, which may lead to another lost one.
+        // To rescue a shard from a group, we must first end that group's move to another lost group, if it
+        // has one. So the recovery also affects that destination, and so on along the chain.
         let mut concerned: BTreeSet<_> = claims.groups.keys().copied().collect();
         for task in arrivals() {
             if task.from.is_some_and(|from| concerned.contains(&from)) {
                 concerned.insert(task.to);
             }
         }
-        // The shard may have left its destination, and returned from a third group. So all moves into that destination count.
+        // Consider every unfinished move into an affected group. A shard may have left that group and come
+        // back from a third one, so it can have several previous owners.
         for task in arrivals().filter(|task| concerned.contains(&task.to)) {
             let Some(from) = task.from else { continue };
             let ranges: Vec<_> = layout.keys_at_destination(task).collect();
@@ -116,11 +133,13 @@ impl Claims {
         claims
     }
 
-    /// Ends the claim of each previous owner that has dropped its shard, so that it hides no other source. `read` returns the reply of
-    /// a group. An owner without a reply retains its claim, and remains [silent](Self::check_answers).
+    /// Asks each previous owner, through `read`, whether it still has the shard that it gave away. If it has
+    /// dropped the shard, we remove its claim, which would otherwise outrank sources that do have the keys.
+    /// An owner that does not reply keeps its claim, and remains [silent](Self::check_answers).
     pub fn ask_previous_owners(&mut self, mut read: impl FnMut(GroupId, Export) -> Option<StepReply>) {
         for (&place, &(owner, id)) in &self.previous_owners {
-            // The cursor is beyond all keys and writes, so the reply has none.
+            // We only want to know whether the group is still the source of this move. A cursor past the end
+            // of the scan and the journal gets a reply without any data.
             let cursor = Cursor { scan: Scan::Done, journal: u64::MAX };
             let Some(reply) = read(owner, Export { id, cursor, max_bytes: 0 }) else { continue };
             self.silent.remove(&Holder::Source(owner, id));
@@ -136,7 +155,7 @@ impl Claims {
         self.groups.keys().copied().collect()
     }
 
-    /// Lists a source that claims no keys yet, and returns its place.
+    /// Adds a source that claims no keys yet, and returns its index in `sources` (its place).
     pub fn list(&mut self, mut source: RecoverySource) -> usize {
         if source.last.is_some() {
             source.verdict = SourceVerdict::NotNewer;
@@ -146,7 +165,7 @@ impl Claims {
         place
     }
 
-    /// The place of the replica of `group` that has come furthest. Among equal ones, it is the first.
+    /// The place of the replica of `group` with the most advanced log. On a tie, the one listed first wins.
     pub fn best_replica(&self, group: GroupId) -> Option<usize> {
         let is_replica = |source: &RecoverySource| source.group == Some(group) && source.last.is_some();
         let replicas = self.sources.iter().enumerate().filter(|(_, source)| is_replica(source));
@@ -155,8 +174,8 @@ impl Claims {
             .map(|(place, _)| place)
     }
 
-    /// Lets the replica at `place` claim its keys, if it is the best one of `group` so far. The error is why its shards could never be
-    /// restored.
+    /// Lets the replica at `place` claim its keys, if it is the best replica of `group` so far. Fails if it
+    /// has keys to recover but its application cannot move shards.
     pub fn add_replica<S: Keyed>(
         &mut self,
         place: usize,
@@ -195,12 +214,13 @@ impl Claims {
         head.obstacle.filter(|_| has_keys).map_or(Ok(()), Err)
     }
 
-    /// The groups whose best replica has keys that it may not claim after the loss of the map.
+    /// In a salvage: the groups whose best replica holds keys that we skip, because the saved layout shows
+    /// that the group has given them away.
     pub fn retired(&self) -> Vec<GroupId> {
         self.retired.iter().copied().collect()
     }
 
-    /// Whether any key of these shards is in question.
+    /// Whether these shards contain any key that is being recovered.
     pub fn concerns(&self, shards: &[KeyRange]) -> bool {
         !common(shards.iter(), &self.scope).is_empty()
     }
@@ -223,14 +243,15 @@ impl Claims {
         });
     }
 
-    /// The keys that `remedy` takes from the source at each place.
+    /// Assigns each key to the newest source that `remedy` may use. Returns the assigned ranges by place.
     pub fn settle(&self, remedy: Remedy) -> BTreeMap<usize, Vec<KeyRange>> {
         let mut ranked = self.ranked(remedy);
         ranked.retain(|claim| self.is_used(claim, remedy));
         share_out(&ranked)
     }
 
-    /// A replica that wins against the backup, although it may be older. A salvage must refuse it.
+    /// Returns a replica that outranks the backup although it may really be older (see `doubtful_rival`). A
+    /// salvage must fail in that case instead of guessing.
     pub fn incomparable(&self) -> Option<&RecoverySource> {
         let replica = self.claims.iter().find_map(|section| self.doubtful_rival(section))?;
         self.sources.get(replica.place)
@@ -295,7 +316,8 @@ impl Claims {
         });
     }
 
-    /// The keys that a replica of `group` may claim.
+    /// The keys that a replica of `group` may claim. In a salvage, these are the keys that the saved layout
+    /// links to the group, unless the replica's `last_move` shows that it is newer than that layout.
     fn scope_of(&self, group: GroupId, last_move: MoveId) -> Vec<KeyRange> {
         if let Some(ranges) = self.groups.get(&group) {
             return ranges.clone();
@@ -312,9 +334,11 @@ impl Claims {
         scope.0.entries().map(|(_, range)| range).collect()
     }
 
-    /// The handover of `claim`, but at most that of a later copy of its group.
+    /// The rank of `claim`. This is its `handover`, capped by that of any copy of the same group with a later
+    /// log position, because the claim may have seen its move only through an entry that never committed.
     fn rank(&self, claim: &Claim) -> Option<(MoveId, Handover)> {
-        // A whole import has the writes of its source, even if its last entry never committed.
+        // A complete import is not capped. It holds all writes of the move's source, whether or not its last
+        // entry committed.
         if matches!(claim.handover, Some((_, Handover::Whole))) {
             return claim.handover;
         }
@@ -325,7 +349,9 @@ impl Claims {
         };
         let mut later = self.claims.iter().filter(is_later_copy);
         if self.sources[claim.place].is_backup {
-            // It must still outrank the source of its last move. The first claim of a replica is for the keys that it owns.
+            // A backup holds only committed entries, and must still outrank the source of its last move, so
+            // we do not lower it to `Offered`. We only cap it at the rank of the later copy's owned keys,
+            // which are the first of a replica's two claims.
             return later.next().map_or(claim.handover, |owned| claim.handover.min(owned.handover));
         }
         later
@@ -333,7 +359,9 @@ impl Claims {
             .fold(claim.handover, Ord::min)
     }
 
-    /// A replica that may be a deposed leader of the group of `section`, which only seems to have seen a later move.
+    /// Finds a replica that outranks the backup's `section` only by a move that may never have committed. It
+    /// has an earlier term, so it may be a deposed leader of the same group, but without a `lineage` on both
+    /// sides we cannot tell.
     fn doubtful_rival(&self, section: &Claim) -> Option<&Claim> {
         if !self.sources[section.place].is_backup || section.handover.is_none() {
             return None;
@@ -356,7 +384,7 @@ impl Claims {
         }
     }
 
-    /// The newest claim is first. Among equal ones, it is one that `remedy` uses.
+    /// All claims, newest first. Among equally new claims, those that `remedy` may use come first.
     fn ranked(&self, remedy: Remedy) -> Vec<&Claim> {
         let is_ahead =
             |one: &Claim, other: &Claim| self.sources[one.place].is_ahead_of(&self.sources[other.place]);
@@ -380,7 +408,7 @@ fn common<'a>(ranges: impl Iterator<Item = &'a KeyRange>, others: &[KeyRange]) -
     ranges.flat_map(|range| others.iter().filter_map(|other| other.intersection(range))).collect()
 }
 
-/// Gives each key to the first claim that has it.
+/// Assigns each key to the first of `claims` that contains it. Returns the assigned ranges by place.
 fn share_out(claims: &[&Claim]) -> BTreeMap<usize, Vec<KeyRange>> {
     let mut taken = Ranges::default();
     let mut won = BTreeMap::<_, Vec<_>>::new();

@@ -12,28 +12,33 @@ use crate::sharding::gate::{Affiliation, Gate};
 use crate::sharding::{Layout, Partitioning};
 use crate::wire;
 
-/// The checksum covers this text, which names the format.
+/// Names the first format of the file. The text is not stored, but is mixed into the checksum, so a file
+/// verifies only under its own format.
 const FORMAT: &[u8] = b"quorate sharding node 1";
-/// The fields of the first format, and then the affiliation.
+/// Names the second format, which has the fields of the first one followed by the `Affiliation`.
 const FORMAT_2: &[u8] = b"quorate sharding node 2";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Saved {
-    /// Drawn at the creation. The map records it, and so recognises an emptied disk under an old id.
+    /// A random id, generated when the directory is created. The map records it, and so recognises a node
+    /// that comes back with an empty disk under its old node id.
     pub disk: u64,
     /// The first voters of the map. Empty for a node that has joined.
     pub founders: Vec<NodeId>,
-    /// The addresses of the setup that a layout has replaced.
+    /// Addresses from the node's configuration that a layout has superseded. We ignore them at the next
+    /// start.
     pub outdated: BTreeMap<NodeId, Arc<str>>,
     /// A committed layout, which may be of any age.
     pub layout: Layout,
-    /// `None` in a file of the first format. It keeps that format until all nodes are upgraded, so that a node can be downgraded.
+    /// The durable state of the gate. `None` in a file of the first format. We keep writing that format until
+    /// all nodes are upgraded, so that this node can still be downgraded.
     #[serde(skip)]
     pub affiliation: Option<Affiliation>,
 }
 
 impl Saved {
-    /// The file of a new node. `random` becomes the id of its disk, where 0 would mean "unknown".
+    /// The content for a new node. `random` becomes its disk id, except that we avoid 0, which means
+    /// "unknown".
     pub fn new(random: u64, founders: Vec<NodeId>) -> Self {
         Self {
             disk: random.max(1),
@@ -62,12 +67,13 @@ impl Saved {
         Ok(bytes)
     }
 
-    /// The gate of node `me` at its start.
+    /// Creates the `Gate` for node `me` from the saved state.
     pub fn gate(&self, me: NodeId) -> Gate {
         Gate::new(me, self.disk, !self.founders.is_empty(), self.affiliation.unwrap_or_default())
     }
 
-    /// Checks that node `me` may start with this file. It `is_lonely` if its setup names no other node.
+    /// Checks that node `me` may start with this file. `is_lonely` means that its configuration lists no
+    /// other node.
     pub fn check(&self, me: NodeId, partitioning: Partitioning, is_lonely: bool) -> Result<(), ConfigError> {
         let layout = &self.layout;
         let found = layout.partitioning();
@@ -80,7 +86,8 @@ impl Saved {
         self.check_contact(is_lonely)
     }
 
-    /// Checks that the node has a way to find its cluster.
+    /// Checks that the node can find its cluster: it is a founder, or knows a node from its configuration or
+    /// its saved layout.
     pub fn check_contact(&self, is_lonely: bool) -> Result<(), ConfigError> {
         let has_contact = !is_lonely || !self.founders.is_empty() || self.layout.nodes().next().is_some();
         require!(
@@ -91,7 +98,8 @@ impl Saved {
         Ok(())
     }
 
-    /// Adopts a layout and an affiliation if they are worth a write of the file. Returns whether they are.
+    /// Adopts `layout` and `affiliation` if they differ enough from the saved ones to justify writing the
+    /// file. Returns whether the caller must write it.
     pub fn update(&mut self, layout: &Layout, affiliation: Affiliation) -> bool {
         let old = &self.layout;
         let affiliation = (affiliation.is_sealed || self.affiliation.is_some()).then_some(affiliation);
@@ -101,7 +109,8 @@ impl Saved {
             && old.voters() == layout.voters()
             && old.moves().all(|it| layout.shard_move(it.id).is_some())
             && old.shards().map(|it| it.epoch).eq(layout.shards().map(|it| it.epoch));
-        // Other changes are mostly reports of sizes, which are frequent and do not affect routing.
+        // We ignore all other differences. They are mostly size reports, which are frequent and do not affect
+        // routing.
         if !is_same {
             self.affiliation = affiliation;
             self.layout = layout.clone();

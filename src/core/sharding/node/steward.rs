@@ -1,4 +1,5 @@
-//! The steward: the leader of the map detects failures from heartbeats, ends stuck moves, and runs the planner.
+//! The steward, which runs on the leader of the map. It detects failed nodes from their heartbeats, ends
+//! stuck moves, and runs the planner.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -21,9 +22,11 @@ use crate::time::Time;
 
 /// A node is silent after this many missed heartbeats.
 const SILENT_AFTER: u32 = 6;
-/// For how long an obstacle is reported, in multiples of `stuck_after`. That outlasts the next attempt, so a report has no gaps.
+/// How long operators see the reason for a failed move, in multiples of `stuck_after`. That lasts until the
+/// next attempt has failed too, so a persistent obstacle is shown without gaps.
 const OBSTACLE_LIFE: u32 = 3;
-/// For how long a shard that cannot move yields to the others of its group, in multiples of `stuck_after`.
+/// How long a shard whose move has failed lets the other shards of its group go first, in multiples of
+/// `stuck_after`.
 const DEFERRAL_LIFE: u32 = 60;
 
 /// What one leader of the map has observed. Each leadership begins with a new steward, which continues from a [`Briefing`].
@@ -34,19 +37,22 @@ pub struct Steward {
     partitioning: Partitioning,
     /// The time since each node's last heartbeat, or since the leadership began.
     silence: BTreeMap<NodeId, Duration>,
-    /// What earlier leaders have counted beyond that, for the nodes without a heartbeat in this leadership.
+    /// The additional silence that earlier leaders have counted for each node that has sent us no heartbeat
+    /// yet.
     inherited: BTreeMap<NodeId, Duration>,
-    /// The briefing from which that comes.
+    /// The stamp of the briefing from which `inherited` was taken.
     adopted: Stamp,
     /// The nodes that have sent their copy of a briefing.
     briefed_by: BTreeSet<NodeId>,
-    /// The number of voters that the map has had.
+    /// The highest number of voters that the map has had, which it tries to regain after losing one.
     voters: usize,
-    /// The nodes with a heartbeat in this leadership, and the store of a replica of the map that waits to be added.
+    /// The nodes that have sent a heartbeat during this leadership. The value is the store id of the node's
+    /// replica of the map, if that replica waits to be added.
     heard: BTreeMap<NodeId, Option<StoreId>>,
     /// Why a group has given up a move, and the time since then.
     obstacles: BTreeMap<GroupId, (Obstacle, Duration)>,
-    /// The shards whose own content was the obstacle, and the time since then. The latest is last.
+    /// The shards whose move has failed because of their own keys or values, with the time since that
+    /// failure. The latest is last.
     deferred: Vec<(KeyRange, Duration)>,
     /// The halted replicas of each node, as of its last heartbeat.
     halted: BTreeMap<NodeId, Vec<GroupId>>,
@@ -62,10 +68,11 @@ pub struct Steward {
 /// What the leader of the map should do next.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Agenda {
-    /// The changes of the steward itself.
+    /// The changes that `Steward::upkeep` wants. They take precedence over the planner's.
     upkeep: Vec<Change>,
     step: Option<VoterStep>,
-    /// Whether a node will get a vote, at the latest after its probation.
+    /// Whether the map has too few voters although a node could become one, at the latest after its
+    /// probation.
     lacks_voter: bool,
     /// The nodes that miss heartbeats, and are not down yet.
     silent: Vec<NodeId>,
@@ -73,7 +80,7 @@ pub struct Agenda {
     halted: Vec<(NodeId, GroupId)>,
     obstacles: Vec<(GroupId, Obstacle)>,
     hindrances: Vec<Hindrance>,
-    /// The next changes toward the first shards. `None` once they exist.
+    /// The next changes that found the cluster. `None` once the first shards exist.
     founding: Option<Vec<Change>>,
     is_paused: bool,
     basis: PlanBasis,
@@ -81,7 +88,7 @@ pub struct Agenda {
     goals: Goals,
 }
 
-/// Everything that a plan depends on.
+/// The inputs of the planner. If they are unchanged, planning again would give the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PlanBasis {
     epoch: Epoch,
@@ -121,8 +128,9 @@ impl Steward {
         self.diagnosis.on_report(node, report);
     }
 
-    /// The leader of `term` has received a node's copy of a briefing. The latest one of an earlier leader replaces all others, since a
-    /// node may have returned in between.
+    /// Handles a node's copy of a briefing (see `briefing.rs`). `term` is our own term. We use only the
+    /// newest briefing from an earlier leader instead of merging them, because a node that is silent in an
+    /// older one may have returned since.
     pub fn on_briefing(&mut self, term: Term, from: NodeId, briefing: Briefing) {
         self.briefed_by.insert(from);
         self.voters = self.voters.max(briefing.voters);
@@ -132,7 +140,8 @@ impl Steward {
         }
         self.adopted = briefing.stamp;
         self.diagnosis.records = briefing.records;
-        // A deposed leader may have counted the same intervals as this one.
+        // The deposed leader may have kept counting while we were already counting too. Subtract our own
+        // count, so that no interval is counted twice.
         let unheard = briefing.silences.into_iter().filter(|(node, _)| !self.heard.contains_key(node));
         self.inherited =
             unheard.map(|(node, silence)| (node, silence.saturating_sub(self.own_silence(node)))).collect();
@@ -150,8 +159,8 @@ impl Steward {
         }
     }
 
-    /// Stops the planner for `node`, which must repeat this in each report interval. A new leader knows nothing of the pause, so
-    /// no caller may rely on it for safety.
+    /// Pauses the planner on behalf of `node`, which must renew the pause in each report interval. A new
+    /// leader of the map knows nothing of the pause, so no caller may rely on it for safety.
     pub fn pause(&mut self, node: NodeId, layout: &Layout) -> Result<Paused, Objection> {
         match self.pause {
             _ if layout.shard_count() == 0 => return Err(Objection::NotFounded),
@@ -166,7 +175,8 @@ impl Steward {
         self.pause.take_if(|(holder, _)| *holder == node);
     }
 
-    /// A heartbeat from another disk than the registered one does not count: the replicas of that node are lost.
+    /// Records a heartbeat. We ignore one whose disk id is not the registered one, because that node has lost
+    /// its replicas, or is telling us that its disk hangs.
     pub fn on_heartbeat(
         &mut self,
         layout: &Layout,
@@ -188,7 +198,8 @@ impl Steward {
         News { update, silent: self.silent(layout), is_invited: self.invited == Some(node) }
     }
 
-    /// One interval has passed. A leader that was paused counts one too, so it does not blame others for its own pause.
+    /// Advances all timers by one heartbeat interval. We count ticks instead of reading a clock, so that a
+    /// leader whose process was suspended does not take its own pause for the silence of other nodes.
     pub fn on_tick(&mut self, layout: &Layout) {
         let interval = self.timing.heartbeat_interval;
         let longer = |node| self.silence.get(&node).copied().unwrap_or_default().saturating_add(interval);
@@ -209,7 +220,8 @@ impl Steward {
         self.diagnosis.on_tick(layout, &self.silent(layout), &self.timing);
     }
 
-    /// The group gets its next move after `stuck_after`. Other groups have their turn meanwhile.
+    /// Records that `group` has given up a move. The planner gives it no other move for `stuck_after`, so
+    /// that other groups get their turn.
     pub fn on_obstacle(&mut self, layout: &Layout, group: GroupId, obstacle: Obstacle) {
         self.obstacles.insert(group, (obstacle, Duration::ZERO));
         let task = layout.group(group).and_then(|group| layout.shard_move(group.moving?));
@@ -228,19 +240,22 @@ impl Steward {
         request.resolve(layout, &self.goals, &self.silent(layout))
     }
 
-    /// Decides on the next steps. The agenda runs the planner, so that heartbeats need not wait for that.
+    /// Decides on the next steps. This does not run the planner: the returned `Agenda` does, so the caller
+    /// can first release the lock that heartbeats need.
     pub fn agenda(&mut self, layout: &Layout, members: &[(NodeId, Status)]) -> Agenda {
         self.voters = self.voters.max(voters::lasting_count(layout, members));
         let joining_store = |node| self.heard.get(&node).copied().flatten();
         let basis = self.basis(layout);
-        // An unreliable voter loses its vote last. It may be this leader.
+        // Take the vote from an unreliable node only after all its replicas have moved away, because that
+        // node may be the current leader of the map.
         let is_empty = |node: &NodeId| layout.groups().all(|(_, group)| !group.members.contains(node));
         let emptied: Vec<_> = basis.unreliable.iter().copied().filter(is_empty).collect();
         let avoided = basis.outlook.avoided.iter().chain(&basis.unreliable).copied().collect();
         let reliable = drained(layout, &emptied);
         let wanted = voters::wanted(&reliable, &self.goals, self.voters);
         let step = voters::next_step(&reliable, members, &self.goals, wanted, &avoided, joining_store);
-        // Until the first shards exist, founders may be missing from the layout.
+        // Don't change the voters until the first shards exist. A founder that has not registered yet is
+        // missing from the layout, and would look like a voter to replace.
         let step = step.filter(|_| layout.shard_count() > 0);
         self.invited = if let Some(VoterStep::Invite(node)) = step { Some(node) } else { None };
         let is_down = |id: &NodeId| layout.node(*id).is_some_and(|node| node.is_down);
@@ -266,12 +281,14 @@ impl Steward {
     fn basis(&self, layout: &Layout) -> PlanBasis {
         let up = layout.nodes().filter(|(_, node)| !node.is_down && !node.is_draining).map(|(id, _)| id);
         let up: BTreeSet<_> = up.collect();
-        // An unreliable replica is better than none.
+        // Drain unreliable nodes only as long as `replicas` nodes remain, because an unreliable replica is
+        // better than none.
         let spare = up.len().saturating_sub(self.goals.replicas);
         let unreliable = self.diagnosis.unreliable(self.timing.repair_delay(layout));
         let unreliable: Vec<_> = unreliable.filter(|node| up.contains(node)).take(spare).collect();
 
-        // A silent node may return, but a new group with it would not form until then.
+        // Give no new shards to a silent node. It may return, but a new group that includes it could not form
+        // until then.
         let mut avoided: BTreeSet<_> = self.diagnosis.on_probation().chain(self.silent(layout)).collect();
         avoided.extend(up.iter().filter(|node| layout.is_in_maintenance(**node)));
         avoided.retain(|node| up.contains(node) && !unreliable.contains(node));
@@ -318,7 +335,8 @@ impl Steward {
         if founders.iter().any(|node| self.is_silent(*node)) {
             return Vec::new();
         }
-        // An earlier leader may have begun either kind of founding.
+        // A cluster is founded either empty or for a restore. If an earlier leader has begun one kind,
+        // continue with that, whatever our own setting is.
         let is_restoring = awaits_restore(layout) || (self.is_restoring && layout.groups().next().is_none());
         if is_restoring && founders.iter().all(|node| layout.node(*node).is_some()) {
             return vec![found_for_restore(layout, self.partitioning)];
@@ -336,7 +354,11 @@ impl Steward {
         self.own_silence(node).saturating_add(self.inherited.get(&node).copied().unwrap_or_default())
     }
 
-    /// A minority may have missed the return of the node. So what it has passed on counts only once a majority could correct it.
+    /// Whether `node` has been silent for longer than `delay`.
+    ///
+    /// A briefing may come from a minority that missed the node's return. So we add the silence counted by
+    /// earlier leaders only once a majority of the voters has sent us their briefings, and could have
+    /// corrected it.
     fn is_overdue(&self, node: NodeId, voters: &[NodeId], delay: Duration) -> bool {
         let is_confirmed =
             voters.iter().filter(|voter| self.briefed_by.contains(voter)).count() > voters.len() / 2;
@@ -357,7 +379,8 @@ impl Steward {
         layout.nodes().filter(|(id, node)| node.is_down || self.is_silent(*id)).map(|(id, _)| id).collect()
     }
 
-    /// Marks nodes as down and up, ends stuck moves, and forgets nodes that have drained.
+    /// The routine changes to the layout: records the map's voters, marks nodes as down or up, removes nodes
+    /// that have finished draining, and ends stuck moves.
     fn upkeep(&self, layout: &Layout, members: &[(NodeId, Status)]) -> Vec<Change> {
         let voters = members.iter().filter(|(_, status)| *status != Status::Learner).map(|(node, _)| *node);
         let voters: Vec<_> = voters.collect();
@@ -367,7 +390,8 @@ impl Steward {
             layout.groups().flat_map(|(_, group)| group.members.iter().copied()).collect();
         let delay = self.timing.repair_delay(layout);
         for (id, node) in layout.nodes() {
-            // The shards of a node that drains move anyway. If it were down too, a recovery would take it for a removed one.
+            // Never mark a draining node as down. Its shards move away anyway, and down plus draining means
+            // that an operator has written the node off, so a recovery would no longer wait for its data.
             let is_spared = node.is_draining || layout.is_in_maintenance(id);
             if node.is_draining && !voters.contains(&id) && !busy.contains(&id) && layout.shard_count() > 0 {
                 changes.push(Change::RemoveNode(id));
@@ -377,7 +401,8 @@ impl Steward {
                 changes.push(Change::SetDown { node: id, is_down: false });
             }
         }
-        // The node that has paused the planner stands in for lost groups.
+        // While a node has paused the planner, it may be rescuing shards and acting as the source for a lost
+        // group. Such a move looks stuck, but we must not undo it.
         let is_rescue = |task: &ShardMove| {
             self.pause.is_some()
                 && task.phase == MovePhase::Copying
@@ -391,8 +416,8 @@ impl Steward {
 }
 
 impl Agenda {
-    /// The changes of the layout, to submit in order. `at_rest` is the basis on which the planner last had nothing to do. It saves
-    /// planning again.
+    /// The changes to submit to the map, in order. `at_rest` caches the inputs for which the planner last had
+    /// nothing to do, so that we skip planning until they change.
     pub fn changes(&self, at_rest: &mut Option<PlanBasis>) -> Vec<Change> {
         if !self.upkeep.is_empty() || self.is_paused || at_rest.as_ref() == Some(&self.basis) {
             return self.upkeep.clone();
@@ -411,7 +436,8 @@ impl Agenda {
     pub fn progress(mut self) -> Progress {
         let (_, unplaced) = self.plan(&self.basis.outlook);
         self.hindrances.extend(unplaced.into_iter().map(Hindrance::NoDestination));
-        // Changes that only wait for a node or a group count as planned, so the cluster is not at rest meanwhile.
+        // Plan again as if no node or group were temporarily unusable. Changes that are merely postponed then
+        // count as planned, so we do not report the cluster as being at rest.
         let lasting =
             Outlook { avoided: BTreeSet::new(), blocked: BTreeSet::new(), ..self.basis.outlook.clone() };
         let (Plan { changes, shortfalls }, _) = self.plan(&lasting);
@@ -447,14 +473,18 @@ impl Agenda {
 fn drained(layout: &Layout, nodes: &[NodeId]) -> Layout {
     let mut layout = layout.clone();
     for &node in nodes {
-        // An unknown node has no replicas to give up.
+        // This fails only for a node that is not in the layout, which has no replicas to give up.
         _ = layout.apply(&Change::SetDraining { node, is_draining: true });
     }
     layout
 }
 
-/// A group without a leader runs no mover. So its move is undone here. If it is empty and alone in a decided move, it is retired:
-/// a group of which one founder has died never elects a leader.
+/// Returns the change that ends `task` if it is stuck. Movers run on the leaders of groups, so nobody else
+/// would finish the move of a group without a leader.
+///
+/// We undo an undecided move if one of its groups cannot work. If a decided move waits only for a group
+/// without shards, we retire that group. It may never get a leader, because a new group cannot form once one
+/// of its founding members has died.
 fn unstick(layout: &Layout, task: &ShardMove, leaderless: &BTreeSet<GroupId>) -> Option<Change> {
     let mut groups = task.from.into_iter().chain([task.to]);
     if task.phase == MovePhase::Copying {
@@ -474,7 +504,8 @@ fn unstick(layout: &Layout, task: &ShardMove, leaderless: &BTreeSet<GroupId>) ->
     (group.shards == 0 && involved.next().is_none()).then_some(Change::RetireGroup(id))
 }
 
-/// The next changes toward the first shards: one group for each founder, which leads it. They wait for all founders.
+/// The next change that founds the cluster. Once all founders have registered, we create one group for each,
+/// with that founder as its preferred leader, and then divide the keys among these groups.
 fn founding(layout: &Layout, founders: &[NodeId], goals: &Goals, partitioning: Partitioning) -> Vec<Change> {
     let nodes: Option<Vec<_>> = founders.iter().map(|id| Some((*id, &layout.node(*id)?.domain))).collect();
     let Some(nodes) = nodes else { return Vec::new() };

@@ -1,4 +1,5 @@
-//! The decisions of a node that affect only delays and reports. The worlds check those that safety rests on.
+//! Unit tests for the decisions of a node that affect only delays and reports. The decisions that safety
+//! depends on are covered by the model checks.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;

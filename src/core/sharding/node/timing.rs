@@ -52,17 +52,19 @@ impl Timing {
         self.heartbeat_interval.saturating_mul(8)
     }
 
-    /// For how long a node must work until its failures are forgotten.
+    /// How long a node must work without failure until the leader of the map forgets its earlier failures.
     pub(super) fn longest_probation(&self, layout: &Layout) -> Duration {
         self.stuck_after.saturating_mul(3).min(self.repair_delay(layout))
     }
 
-    /// For how long a statement holds that is repeated in each report interval. A few repetitions may be lost or late.
+    /// How long we trust something that is renewed in each report interval, such as a node's report or a
+    /// pause of the planner. It allows for a few renewals being lost or late.
     pub(super) fn lease(&self) -> Duration {
         self.report_interval.saturating_add(self.attempt_timeout(0)).saturating_mul(4)
     }
 
-    /// It doubles with each failure, so that retries do not add much to an overload.
+    /// The timeout of one attempt after this many `failures`. It starts at four heartbeat intervals and
+    /// doubles up to three times, so that retries do not add much to an overload.
     pub(super) fn attempt_timeout(&self, failures: u32) -> Duration {
         self.heartbeat_interval.saturating_mul(4 << failures.min(3))
     }

@@ -1,4 +1,5 @@
-//! The voters of the map: its leader replaces those that drain, are down or share a failure domain, by one membership change at a time.
+//! Maintains the voters of the map's own Raft group. Its leader replaces voters that are draining, are down,
+//! or share a failure domain, with one membership change at a time.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -20,18 +21,22 @@ pub(super) enum VoterStep {
     Wait,
 }
 
-/// The number of voters that the map should have, if it once `had` so many.
+/// The number of voters that the map should have. We aim for the number that it `had` before, as far as there
+/// are usable nodes, but never for fewer than `least`.
 pub(super) fn wanted(layout: &Layout, goals: &Goals, had: usize) -> usize {
     let nodes = || layout.nodes().filter(|(_, node)| is_fit(node));
     let possible = had.min(nodes().count());
     let domains: BTreeSet<_> =
         nodes().map(|(id, node)| (&node.domain, node.domain.is_empty().then_some(id))).collect();
-    // Four voters in three domains do not survive the loss of each domain, as three do.
+    // Round an even number down if voters would have to share a failure domain. With four voters in three
+    // domains, losing the domain with two of them loses the majority, whereas three voters survive the loss
+    // of any domain.
     let has_surplus = possible.is_multiple_of(2) && domains.len() < possible;
     (possible - usize::from(has_surplus)).max(least(goals))
 }
 
-/// The voters that the map has. An even number may be a step of a replacement, so it is rounded down.
+/// The number of usable voters, rounded down to an odd number. Replacing a voter briefly adds one, and that
+/// must not raise the number that the map aims for.
 pub(super) fn lasting_count(layout: &Layout, members: &[(NodeId, Status)]) -> usize {
     fit_voters(layout, members).saturating_sub(1) | 1
 }
@@ -41,9 +46,14 @@ pub(super) fn is_short(layout: &Layout, members: &[(NodeId, Status)], wanted: us
     fit_voters(layout, members) < wanted.min(layout.nodes().filter(|(_, node)| is_fit(node)).count())
 }
 
-/// A voter that drains or is down loses its vote after another node has got one, or if enough voters remain and no node can. It
-/// remains a learner until it leaves the layout, so that it can vote again. `joining_store` is the store
-/// of a node's replica that waits to be added. The `avoided` nodes retain their vote, but get no new one.
+/// The next step toward `wanted` voters, or `None` if there is nothing to do.
+///
+/// A voter that is draining or down is demoted after its replacement has been promoted. If no node can
+/// replace it, it is demoted only if enough voters remain. It stays a learner until it is removed from the
+/// layout, so that it can be promoted again.
+///
+/// `joining_store` returns the store id of a node's replica that waits to be added. The `avoided` nodes keep
+/// their vote if they have one, but are not promoted.
 pub(super) fn next_step(
     layout: &Layout,
     members: &[(NodeId, Status)],
@@ -54,7 +64,7 @@ pub(super) fn next_step(
 ) -> Option<VoterStep> {
     let is_usable = |id| layout.node(id).is_some_and(is_fit);
     let change = |change| Some(VoterStep::Change(change));
-    // A change in progress ends first.
+    // Deal with unfinished membership changes before we start a new one.
     for &(node, status) in members {
         match status {
             Status::Learner if layout.is_removed(node) => return change(MemberChange::Remove { node }),
@@ -65,7 +75,8 @@ pub(super) fn next_step(
             _ => return Some(VoterStep::Wait),
         }
     }
-    // The best new voter is in a failure domain without one, and has a replica already.
+    // As a new voter, prefer a node in the failure domain with the fewest voters, and then one that already
+    // has a replica of the map.
     let voters = members.iter().filter(|(_, status)| *status == Status::Voter).map(|(node, _)| *node);
     let (fit, unfit): (Vec<_>, Vec<_>) = voters.partition(|node| is_usable(*node));
     let domains: Vec<_> = fit.iter().filter_map(|id| layout.node(*id)).map(|node| &node.domain).collect();
@@ -80,11 +91,14 @@ pub(super) fn next_step(
         let store = joining_store(node)?;
         change(MemberChange::Add { node, store, address: info.address.as_bytes().to_vec().into() })
     };
-    // After an outage, a domain has returned without its vote. It gets one, and then the domain with the most loses one.
+    // Voters can end up crowded in one failure domain, for example after another domain has returned from an
+    // outage. Once all voters are healthy, we promote a node in an emptier domain, and then demote one in the
+    // most crowded domain.
     let is_settled = unfit.is_empty() && fit.iter().all(|id| !avoided.contains(id));
     let crowded = fit.iter().filter_map(|id| Some((crowd(layout.node(*id)?), *id))).max();
     let crowded = crowded.filter(|(most, _)| is_settled && *most > 1);
-    // An even number of voters survives no more failures than one voter fewer.
+    // This is the demotion. An even number of voters tolerates no more failures than one voter fewer, so it
+    // costs nothing.
     if let Some((_, node)) = crowded.filter(|_| fit.len() > wanted && fit.len().is_multiple_of(2)) {
         return change(MemberChange::Demote { node });
     }
@@ -99,7 +113,8 @@ pub(super) fn next_step(
             if let Some(node) = unfit.into_iter().find(may_go) {
                 return change(MemberChange::Demote { node });
             }
-            // A voter may return after its successor was invited. The new replica becomes a learner, or it would never be ready.
+            // We may have invited a node to replace a voter that has since returned. Add its new replica as a
+            // learner anyway, because it would otherwise wait to join for ever and never become ready.
             layout.nodes().filter(|(id, node)| is_fit(node) && !is_member(*id)).find_map(add)
         }
     }

@@ -1,4 +1,9 @@
-//! The nodes that are up: their loads, their even shares, and their failure domains.
+//! The planner's view of the nodes that are up.
+//!
+//! A node's *load* is the weight of all shards that it stores. Its *share* is the load that it would have in
+//! a perfectly balanced cluster, and its *surplus* is the load minus the share. The *potential* sums, over
+//! all nodes, a penalty for being outside the tolerance. Balancing makes only moves that lower it, and the
+//! *cost* of a move is the change of the potential.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -8,14 +13,14 @@ use super::{Goals, Weight, count};
 use crate::id::NodeId;
 use crate::sharding::Layout;
 
-/// The position of a node among those that are up.
+/// The index of a node in `Loads::nodes`, which lists the nodes that are up by ascending id.
 pub(super) type Seat = usize;
 
 pub(super) struct Loads {
     nodes: Vec<Node>,
     /// The number of nodes in each failure domain.
     domains: Vec<usize>,
-    /// The nodes by their surplus.
+    /// All nodes, sorted by ascending surplus.
     order: BTreeSet<(Weight, Seat)>,
     mean: Weight,
     tolerance: Weight,
@@ -29,7 +34,8 @@ struct Node {
 }
 
 impl Loads {
-    /// Nodes without load. A node that names no domain is a domain of its own.
+    /// Lists the nodes that are up, with no load yet. A node without a failure domain counts as a domain of
+    /// its own.
     pub(super) fn new(layout: &Layout) -> Self {
         let (mut nodes, mut domains, mut named) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (id, node) in layout.nodes().filter(|(_, node)| !node.is_down && !node.is_draining) {
@@ -42,10 +48,11 @@ impl Loads {
         Self { nodes, domains, order: BTreeSet::new(), mean: 0, tolerance: 0 }
     }
 
-    /// Sets the loads, and the even shares for the weight that needs each number of replicas.
+    /// Computes each node's share and surplus. `loads` has the load of each node. `by_replicas` maps a number
+    /// of replicas to the total weight of the shards that need so many.
     ///
-    /// Shares are equal as far as the domains allow. For example, each of three domains holds a third of three replicas,
-    /// however many nodes it has.
+    /// Shares are equal as far as spreading replicas over failure domains allows. For example, with three
+    /// domains and three replicas, each domain holds a third of the total load however many nodes it has.
     pub(super) fn distribute(
         &mut self,
         loads: &[Weight],
@@ -64,7 +71,8 @@ impl Loads {
         let held = |domain: usize, share: Weight| {
             (share * count(self.domains[domain])).clamp(bounds[domain].0, bounds[domain].1)
         };
-        // Binary search for the lowest share at which the domains hold everything.
+        // Binary search for the lowest per-node share at which all domains together hold the `total` load,
+        // with each domain kept within its `bounds`.
         let (mut share, mut enough) = (0, total);
         while share < enough {
             let middle = share.midpoint(enough);
@@ -116,10 +124,12 @@ impl Loads {
         }
     }
 
-    /// How much [`add`](Self::add) would raise the potential.
+    /// How much [`add`](Self::add) with these arguments would raise the potential, which measures the
+    /// imbalance of the cluster. A negative result is an improvement.
     ///
-    /// A load within the tolerance costs nothing, so nothing moves for its sake. Outside, the first byte costs one
-    /// [`unit`](Self::unit), and the last byte that an empty node lacks costs nearly two, so the neediest nodes come first.
+    /// A load within the tolerance has no penalty, so no shard moves on its account. Outside the tolerance
+    /// the penalty is quadratic: the first byte costs one [`unit`](Self::unit), and a byte at a distance of
+    /// the mean load costs two. So the nodes that are farthest from their share are helped first.
     pub(super) fn cost(&self, seats: &[Seat], weight: Weight) -> Weight {
         let potential = |surplus: Weight| {
             let distance = (surplus.abs() - self.tolerance).max(0);
@@ -133,8 +143,9 @@ impl Loads {
         2 * self.mean
     }
 
-    /// The nodes with the lowest surplus that are spread as well as possible, in ascending order of seats. Since the cost is convex,
-    /// no such set is cheaper.
+    /// Picks the `replicas` nodes with the lowest surplus that satisfy `is_free` and are spread over failure
+    /// domains as well as possible. Returns their seats in ascending order. The cost is convex, so no other
+    /// such set is a cheaper destination.
     pub(super) fn lightest(&self, replicas: usize, is_free: impl Fn(Seat) -> bool) -> Option<Vec<Seat>> {
         let mut seats = Vec::with_capacity(replicas);
         for level in 1..=self.spread(replicas).0 + 1 {
@@ -151,7 +162,8 @@ impl Loads {
         (seats.len() == replicas && self.is_spread(&seats)).then_some(seats)
     }
 
-    /// Whether no other set of as many nodes has fewer pairs that share a domain.
+    /// Whether `seats` are spread over failure domains as well as possible: no other set of as many nodes has
+    /// fewer pairs that share a domain.
     pub(super) fn is_spread(&self, seats: &[Seat]) -> bool {
         let pairs: usize =
             seats.iter().zip(0..).map(|(seat, at)| self.in_domain_of(*seat, &seats[..at])).sum();
@@ -166,7 +178,8 @@ impl Loads {
         seats.iter().filter(|other| self.nodes[**other].domain == self.nodes[seat].domain).count()
     }
 
-    /// The best spread: each domain has `level` replicas, or one on each of its nodes, and `left` domains have one more.
+    /// The best way to spread `replicas` over the failure domains, as `(level, left)`. Each domain gets
+    /// `level` replicas, or one per node if it has fewer nodes than that, and `left` domains get one more.
     fn spread(&self, replicas: usize) -> (usize, usize) {
         if replicas < self.domains.len() {
             return (0, replicas);

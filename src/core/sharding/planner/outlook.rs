@@ -1,4 +1,5 @@
-//! What the leader of the map knows beyond the layout, and the planner must respect.
+//! `Outlook`: facts that the planner must respect but that are not in the layout, such as failing nodes and
+//! free disk space. The leader of the map collects them from heartbeats and reports.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,20 +10,22 @@ use crate::sharding::{KeyRange, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::sharding) struct Outlook {
-    /// The nodes that retain their replicas, and receive no new ones. Balancing waits for them, and repairs do not.
+    /// Nodes that keep their replicas but must not receive new ones, for example because they have just
+    /// failed. While there are any, the planner only repairs and does not balance.
     pub(in crate::sharding) avoided: BTreeSet<NodeId>,
-    /// The groups that cannot take part in a move now, although a majority of their members is not down.
+    /// Groups that cannot take part in a move now, because they have no leader or have just given up a move,
+    /// even if the layout shows a majority of their members as up.
     pub(in crate::sharding) blocked: BTreeSet<GroupId>,
-    /// The disks whose space is not ample.
+    /// The disk space of the nodes that may run short. A node that is not listed has enough.
     pub(in crate::sharding) spaces: BTreeMap<NodeId, HostSpace>,
-    /// The shards whose own content has obstructed their move, in the order of those attempts.
+    /// Shards whose last move failed because of their own keys or values, the oldest failure first.
     pub(in crate::sharding) deferred: Vec<KeyRange>,
 }
 
 /// Why a node would receive a shard.
 #[derive(Clone, Copy)]
 pub(super) enum Need {
-    /// It is a member of the source too, so it frees as much as it receives.
+    /// The node is also a member of the source group, so it will free as much space as it receives.
     Rewrite,
     Repair,
     Balance,
@@ -33,13 +36,15 @@ impl Outlook {
         let fits = |space: &HostSpace| match need {
             Need::Rewrite => space.move_room > bytes,
             Need::Repair => !space.is_full && space.room > bytes,
-            // Shards leave a full node. With this gap, they do not return at once.
+            // Balancing must leave a quarter of the capacity free. Shards are moved off a full node, and
+            // without this margin we would move them straight back.
             Need::Balance => !space.is_full && space.room.saturating_sub(bytes) > space.capacity / 4,
         };
         !self.avoided.contains(&node) && self.spaces.get(&node).is_none_or(fits)
     }
 
-    /// Among the shards of a group, only those with the lowest turn may move.
+    /// The position of `shard` in `deferred`. Within a group, only the shards with the lowest value may move.
+    /// `None` sorts first, so shards that have not failed go before those that have, which then take turns.
     pub(super) fn turn(&self, shard: &Shard) -> Option<usize> {
         self.deferred.iter().rposition(|range| *range == shard.range)
     }

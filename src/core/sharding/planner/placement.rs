@@ -1,4 +1,5 @@
-//! The groups: which shard moves where, which groups are created and retired, and who leads them.
+//! Decides which shard moves to which group, which groups are created and retired, and who leads them.
+//! `loads.rs` defines seat, load, share, potential and cost.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -11,7 +12,8 @@ use super::{Goals, Scale, Shortfall, Weight, count};
 use crate::id::{GroupId, NodeId};
 use crate::sharding::{Change, Layout, MovePhase, Shard};
 
-/// Bounds the work of one plan: each attempt to move may examine all groups. While nothing moves, the first one succeeds.
+/// A plan stops after this many attempts that found no free destination, because each attempt may examine all
+/// groups. This cannot stall the planner: while nothing is moving, the first attempt succeeds.
 const FAILURES_MAX: usize = 32;
 
 /// The layout as it will be after the moves in flight and the changes planned so far.
@@ -23,17 +25,17 @@ pub(super) struct Placement<'a> {
     /// In ascending order of ids.
     groups: Vec<Group<'a>>,
     next_group: GroupId,
-    /// The weight that each node leads.
+    /// For each node, the total weight of the groups of which it is the preferred leader.
     led: Vec<Weight>,
     /// The mean of `led`.
     led_share: Weight,
     is_importing: Vec<bool>,
-    /// The moves in flight that can end.
+    /// The number of moves in flight or planned, not counting those that are stuck.
     moves: usize,
-    /// The moves for which no destination was free.
+    /// How many attempts in this plan have found no free destination.
     failures: usize,
     shortfalls: Vec<Shortfall>,
-    /// The misplaced groups whose shards fit nowhere.
+    /// The groups whose shards must move out, but for which no set of nodes can take them.
     unplaced: Vec<GroupId>,
 }
 
@@ -42,24 +44,27 @@ struct Group<'a> {
     id: GroupId,
     /// The members that are up, in ascending order.
     seats: Vec<Seat>,
-    /// `None` if the preferred leader is not up, or is full beside a member with room. Redirects name it.
+    /// The preferred leader. `None` if it must be replaced: it is not up, or its disk is full while another
+    /// member has space. That matters because clients are redirected to the preferred leader.
     leader: Option<Seat>,
-    /// The size of any group that its shards move to.
+    /// How many members a group must have to receive this group's shards.
     replicas: usize,
     down: usize,
     weight: Weight,
     has_shards: bool,
-    /// Its shards must leave.
+    /// Whether the group's shards must move out, because too few of its members are up or they are badly
+    /// spread over failure domains.
     is_misplaced: bool,
-    /// It is part of a move.
+    /// Whether the group takes part in a move, either in flight or in this plan.
     is_busy: bool,
-    /// It cannot be part of another move until a node returns or joins. Nothing waits for it.
+    /// Whether the group cannot take part in a move for now, for example because it has no majority. We plan
+    /// around it instead of waiting for it.
     is_stuck: bool,
     /// The shards that may move.
     shards: Vec<(Weight, &'a Shard)>,
-    /// The bytes of the largest of them. Unlike a weight, this counts no empty slots.
+    /// The size in bytes of the largest shard in `shards`. Unlike a weight, this has no term for hash slots.
     max_bytes: u64,
-    /// The full member that its next shard should leave.
+    /// A member with a full disk, which the destination of this group's next move must not include.
     relieved: Option<Seat>,
 }
 
@@ -71,7 +76,7 @@ enum Destination {
     New(Vec<Seat>),
 }
 
-/// Reading the layout.
+/// Building the placement from the layout.
 impl<'a> Placement<'a> {
     pub(super) fn new(layout: &'a Layout, goals: &'a Goals, outlook: &'a Outlook, scale: Scale) -> Self {
         let loads = Loads::new(layout);
@@ -96,8 +101,11 @@ impl<'a> Placement<'a> {
         placement
     }
 
-    /// The mean load once all groups are repaired. It determines the size of a shard, so it counts lost replicas too: otherwise a
-    /// cluster that waits for a restore would have no load, and would be split into shards of the least weight.
+    /// The mean load that nodes will have once all groups are repaired.
+    ///
+    /// This determines the size at which shards are split, so it counts lost replicas too. Otherwise a
+    /// cluster that waits for a restore would appear to have no load, and we would split it into shards of
+    /// the minimum size.
     pub(super) fn mean_load(&self) -> Weight {
         let up = self.loads.len().max(1);
         let total: Weight =
@@ -113,7 +121,8 @@ impl<'a> Placement<'a> {
         seats.into_iter().map(|seat| self.loads.id(seat)).collect()
     }
 
-    /// Names the shards that may move.
+    /// Records which shards this plan may move. In each group, shards whose move has failed before wait for
+    /// the others (see `Outlook::turn`).
     pub(super) fn offer(&mut self, shards: &[&'a Shard]) {
         let scale = self.scale;
         for run in shards.chunk_by(|shard, next| shard.group == next.group) {
@@ -175,7 +184,8 @@ impl<'a> Placement<'a> {
         for shard_move in layout.moves() {
             let parties = || shard_move.from.into_iter().chain([shard_move.to]);
             if !parties().all(|group| layout.is_available(group) && !self.outlook.blocked.contains(&group)) {
-                // The group that retains the shard may have been freed.
+                // This move cannot proceed, so its groups are stuck. The exception is a group that
+                // `Change::Free` has already released from the move.
                 parties()
                     .filter(|id| layout.takes_part(*id, shard_move.id))
                     .for_each(|id| self.group_mut(id).into_iter().for_each(|group| group.is_stuck = true));
@@ -214,7 +224,8 @@ impl<'a> Placement<'a> {
 
 /// Planning.
 impl<'a> Placement<'a> {
-    /// Appends its changes, and returns what it cannot achieve.
+    /// Plans moves, retirements and leader changes, and appends them to `changes`. Returns the goals that
+    /// cannot be reached, and the groups whose shards have no possible destination.
     pub(super) fn run(
         mut self,
         is_balancing: bool,
@@ -225,7 +236,8 @@ impl<'a> Placement<'a> {
         let (misplaced, placed): (Vec<_>, Vec<_>) = sources.partition(|at| self.groups[*at].is_misplaced);
         let crowded: Vec<_> =
             placed.iter().copied().filter(|at| is_balancing && self.find_relief(*at)).collect();
-        // Repairs also balance, so what remains to be balanced is known only after them.
+        // Repairs come first. They also shift load toward the lightest nodes, so we balance only in a later
+        // plan, when we know what imbalance remains.
         if !misplaced.is_empty() || !crowded.is_empty() {
             self.repair(misplaced, changes);
             self.repair(crowded, changes);
@@ -247,7 +259,8 @@ impl<'a> Placement<'a> {
         (self.shortfalls, self.unplaced)
     }
 
-    /// Chooses a full member of the group that other nodes can relieve. Returns whether there is one.
+    /// Looks for a member of `source` whose disk is full, and without which the group's largest shard could
+    /// be placed. Records that member in `relieved`, and returns whether there is one.
     fn find_relief(&mut self, source: Position) -> bool {
         let Group { ref seats, max_bytes, .. } = self.groups[source];
         let is_full = |seat: &Seat| max_bytes > 0 && self.is_full(*seat);
@@ -263,7 +276,8 @@ impl<'a> Placement<'a> {
         false
     }
 
-    /// Whether a node may receive a shard of `source` with this weight, once it imports no other one.
+    /// Whether the node `seat` may receive a shard of this `weight` from `source`, ignoring any import that
+    /// it is busy with now.
     fn accepts(&self, seat: Seat, source: Position, weight: Weight) -> bool {
         let group = &self.groups[source];
         let need = if group.seats.contains(&seat) {
@@ -277,7 +291,8 @@ impl<'a> Placement<'a> {
         group.relieved != Some(seat) && self.outlook.accepts(self.loads.id(seat), bytes, need)
     }
 
-    /// The groups that have lost the most replicas come first. Heavy shards come first, while there is the most room for them.
+    /// Plans one move out of each group in `sources`. Groups with the most members down go first. From each
+    /// we move the heaviest shard first, because it is the hardest to place once nodes fill up.
     fn repair(&mut self, mut sources: Vec<Position>, changes: &mut Vec<Change>) {
         sources.retain(|at| !self.groups[*at].is_busy);
         sources.sort_by_key(|at| Reverse((self.groups[*at].down, self.groups[*at].weight)));
@@ -286,7 +301,8 @@ impl<'a> Placement<'a> {
                 break;
             }
             let heaviest = self.groups[source].shards.iter().max_by_key(|(weight, _)| *weight);
-            // A group with a full member may have become a destination in this plan.
+            // Skip a group that has become busy since the filter above: a group with a full member can be
+            // chosen as the destination of an earlier move in this plan.
             let Some(&(weight, shard)) = heaviest.filter(|_| !self.groups[source].is_busy) else { continue };
             match self.least_cost(source, weight) {
                 Some(least) => self.try_move(source, shard, least + self.margin(weight), changes),
@@ -295,8 +311,8 @@ impl<'a> Placement<'a> {
         }
     }
 
-    /// Makes the moves that gain nearly as much for each byte as the best one. The others wait, even if the best one must wait
-    /// too: it may make them needless.
+    /// Plans balancing moves. We only make moves whose gain per copied byte is close to the best one. The
+    /// others wait even if the best move cannot start yet, because it may make them unnecessary.
     fn balance(&mut self, sources: Vec<Position>, changes: &mut Vec<Change>) {
         let mut ranked: Vec<_> =
             sources.into_iter().filter_map(|at| Some((self.best_rate(at)?, at))).collect();
@@ -316,13 +332,16 @@ impl<'a> Placement<'a> {
                 && let Some((weight, shard, least)) =
                     self.heaviest_at(source, rate - (rate / 8).min(self.margin(1) / 2))
             {
-                // `least` is negative, and so is this limit: the move lowers the potential.
+                // Accept a destination that is slightly worse than the best one, whose cost is `least`. The
+                // limit stays negative, so the move still reduces the imbalance and balancing terminates.
                 self.try_move(source, shard, least + self.margin(weight).min(-least / 4), changes);
             }
         }
     }
 
-    /// The gain for each byte of the lightest shard, rounded up, if it is positive. No heavier shard gains more for each byte.
+    /// The best gain per copied byte that a move out of `source` can achieve, or `None` if no move reduces
+    /// the imbalance. We only try the lightest shard, because the cost is convex, so a heavier one cannot
+    /// gain more per byte.
     fn best_rate(&mut self, source: Position) -> Option<Weight> {
         let weight = self.groups[source]
             .shards
@@ -333,7 +352,8 @@ impl<'a> Placement<'a> {
         self.least_cost(source, weight).filter(|cost| *cost < 0).map(|cost| rate(cost, weight))
     }
 
-    /// A heavy shard that gains at least `wanted` for each byte, with its weight and its least cost.
+    /// The heaviest shard of `source` whose move gains at least `wanted` per byte, found by binary search.
+    /// Returns its weight, the shard, and the cost of moving it to the best nodes.
     fn heaviest_at(&mut self, source: Position, wanted: Weight) -> Option<(Weight, &'a Shard, Weight)> {
         let mut shards = self.groups[source].shards.clone();
         shards.retain(|(weight, _)| *weight > 0);
@@ -345,7 +365,8 @@ impl<'a> Placement<'a> {
         self.least_cost(source, weight).filter(|cost| *cost < 0).map(|cost| (weight, shard, cost))
     }
 
-    /// The change of the potential if `weight` moved to the best nodes, whether they are free or not.
+    /// The change in imbalance (the potential) if `weight` moved from `source` to the best nodes that accept
+    /// it, even if they are busy with another import. `None` if there are too few such nodes.
     fn least_cost(&mut self, source: Position, weight: Weight) -> Option<Weight> {
         let Group { seats, replicas, .. } = &self.groups[source];
         let release = self.loads.cost(seats, -weight);
@@ -393,7 +414,9 @@ impl<'a> Placement<'a> {
         let Some((best, at)) = suitable.min_by_key(|(group, _)| (group.is_busy, self.pressure(group))) else {
             return Some(Destination::New(lightest));
         };
-        // A group has one leader. So nodes that share much weight need a group for each of them.
+        // A group has only one leader, so nodes that share a lot of weight need several groups to spread the
+        // leading. If the leader of `best` already leads much more than another member, create a second group
+        // on the same nodes with that member as its leader.
         let leader = self.least_leading(&best.seats);
         let is_one_sided = self.led_by(best.leader) - self.led_by(leader) > self.led_share / 2;
         if is_one_sided
@@ -401,7 +424,8 @@ impl<'a> Placement<'a> {
         {
             return Some(Destination::New(best.seats.clone()));
         }
-        // Waiting for a group is cheaper than running another one.
+        // If the best group is busy with another move, wait for it. That is cheaper than running one more
+        // Raft group.
         (!best.is_busy).then_some(Destination::Existing(at))
     }
 
@@ -414,7 +438,8 @@ impl<'a> Placement<'a> {
         self.groups.len() - 1
     }
 
-    /// Replaces a leader that is not up, or that would still lead more than its successor.
+    /// Gives the group a new preferred leader if it lacks a usable one, or if its leader would still lead
+    /// more weight than the new one after the change, by more than the tolerance.
     fn change_leader(&mut self, at: Position) -> Option<Change> {
         let Group { id, ref seats, leader: old, weight, .. } = self.groups[at];
         let new = self.least_leading(seats)?;
@@ -436,7 +461,8 @@ impl<'a> Placement<'a> {
         self.loads.add(&group.seats, weight);
     }
 
-    /// Decides between groups of equal cost: shards leave a high pressure, and go to a low one.
+    /// A tie-breaker between groups of equal cost, which grows with the surplus of the members and the weight
+    /// that the leader leads. Shards move from high pressure to low pressure.
     fn pressure(&self, group: &Group<'_>) -> Weight {
         self.loads.surplus(&group.seats) + self.led_by(group.leader) * count(group.replicas)
     }
@@ -453,7 +479,8 @@ impl<'a> Placement<'a> {
         leader.map_or(0, |seat| self.led[seat])
     }
 
-    /// How much more than the least cost a move may have, in order to use an existing group or to start now.
+    /// By how much a move of `weight` may cost more than the best possible one. This slack lets us reuse an
+    /// existing group, or start now instead of waiting for the best nodes.
     const fn margin(&self, weight: Weight) -> Weight {
         self.loads.unit() * weight / 8
     }
@@ -463,7 +490,7 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// The gain for each byte of a negative cost, rounded up.
+/// Converts the negative `cost` of moving `weight` into a positive gain per byte, rounded up.
 const fn rate(cost: Weight, weight: Weight) -> Weight {
     (weight - 1 - cost) / weight
 }

@@ -1,4 +1,4 @@
-//! Splits heavy shards, and merges light neighbours of one group.
+//! Plans splits of heavy shards, and merges of light adjacent shards that are in the same group.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 use super::{Scale, Weight};
 use crate::sharding::{Change, Key, Layout, Shard, ShardMove};
 
-/// The most splits and merges of one plan.
+/// The maximum number of splits and merges in one plan.
 const CHANGES_MAX: usize = 1024;
 
-/// Returns the splits and merges, and the shards that are free to move: those that neither move nor change their shape.
+/// Splits the shards that are heavier than `limit`, and merges light ones. Returns those changes, and the
+/// shards that this plan may move: those that are not already moving, and are neither split nor merged.
 pub(super) fn reshape(layout: &Layout, scale: Scale, limit: Weight) -> (Vec<Change>, Vec<&Shard>) {
     let is_held = |it: &&ShardMove| {
         layout.shard(&it.range.start).is_some_and(|shard| layout.takes_part(shard.group, it.id))
@@ -22,7 +23,9 @@ pub(super) fn reshape(layout: &Layout, scale: Scale, limit: Weight) -> (Vec<Chan
         if moving.next_if(|start| **start <= shard.range.start).is_some() {
             continue;
         }
-        // Until the next report, the weights of the parts of a split are estimates. Each exceeds a quarter of the limit.
+        // Merge only if the result weighs at most a quarter of the limit. Each half of a split is estimated
+        // at half the old weight until the next report, which is above that threshold, so we do not
+        // immediately undo a split.
         let fits = |(next, more): &(&Shard, Weight)| {
             4 * (weight + more) <= limit
                 && next.group == shard.group
@@ -41,7 +44,9 @@ pub(super) fn reshape(layout: &Layout, scale: Scale, limit: Weight) -> (Vec<Chan
     (changes, settled)
 }
 
-/// The key that halves the data, or else the slots. A single key or slot has none.
+/// The key at which to split `shard`. We use the reported middle of its data, unless there is none or the
+/// weight of its hash slots dominates, in which case we halve the slots. `None` if the shard is a single key
+/// or slot.
 pub(super) fn middle(shard: &Shard, scale: Scale) -> Option<Key> {
     let has_much_data = Weight::from(shard.weight) >= scale.weigh_empty(shard);
     shard.middle.clone().filter(|_| has_much_data).or_else(|| {

@@ -1,8 +1,10 @@
-//! A recovery fails closed: each node that may hold a copy of the lost keys must have answered, or must have been removed.
+//! A recovery fails closed: every *holder*, which is a node or group that may have a copy of the lost keys,
+//! must have answered or have been removed by an operator.
 //!
-//! A rescue ends all other copies. The survivors of an empty group are deleted, and the source of a move drops its shard. A node that
-//! is only off may have every write, and only an operator knows whether it will return. So the holders follow from the layout alone,
-//! and each counts as silent until it answers.
+//! The reason is that a rescue destroys all other copies. The survivors of the emptied group are deleted, and
+//! the source of a move drops its shard. A node that is merely switched off may have every write, and only an
+//! operator knows whether it will return. So we derive the holders from the layout alone, and treat each as
+//! silent until it answers.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -15,15 +17,16 @@ use crate::id::{GroupId, NodeId};
 use crate::replicated::backup::{NewerSource, RecoverySource, SourceVerdict};
 use crate::sharding::{Export, Layout, MoveId, StepReply};
 
-/// The remark on a member that has not answered.
+/// The advice that an operator sees for a member that has not answered.
 pub const SILENT_MEMBER: &str = "it has not answered: start it and run `recover`, or remove it";
 
-/// Where a copy of lost keys may be.
+/// A node or group that may have a copy of the lost keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Holder {
     /// A member of a lost group.
     Member(GroupId, NodeId),
-    /// The source of an unfinished move into a lost group. It is not lost itself, so it answers through its leader.
+    /// The source of an unfinished move into a lost group. This group is not lost itself, so we ask it with a
+    /// linearizable read instead of asking each member.
     Source(GroupId, MoveId),
 }
 
@@ -34,7 +37,8 @@ pub fn members_left(layout: &Layout, group: GroupId) -> Vec<NodeId> {
 }
 
 impl Claims {
-    /// Lists what the member `node` of a lost group has reported, and returns its place. Without a position it remains silent.
+    /// Adds the report of `node`, a member of the lost `group`, as a source, and returns its index. If the
+    /// report has no log position, the member still counts as not having answered.
     pub fn list_member(&mut self, group: GroupId, node: NodeId, source: RecoverySource) -> usize {
         let holder = Holder::Member(group, node);
         if source.last.is_some() {
@@ -45,8 +49,9 @@ impl Claims {
         self.list(source)
     }
 
-    /// [Asks the previous owners](Self::ask_previous_owners) through each member that this node `reaches`. The read is linearizable,
-    /// so one reply suffices. For an owner without a reply, the remark names the nodes to start.
+    /// [Asks the previous owners](Self::ask_previous_owners), trying each member that this node `reaches`.
+    /// The read is linearizable, so one reply is enough. If an owner does not reply, we record which of its
+    /// nodes the operator should start.
     pub fn ask_sources(
         &mut self,
         layout: &Layout,
@@ -76,7 +81,8 @@ impl Claims {
 
     /// Checks that a restore deletes no newer copy. The best survivors and the sections of the backup must have been added.
     pub fn check_restore(&self) -> Result<(), NewerSource> {
-        // An operator who accepts one loss accepts all, and so must first learn of a silent holder.
+        // Report a silent holder before a newer survivor. Accepting the loss overrides both errors, so an
+        // operator who saw only the newer survivor would unknowingly give up the silent holder's data too.
         self.check_answers()?;
         self.plan(Remedy::Restore).check()
     }
@@ -86,20 +92,24 @@ impl Claims {
         self.groups.iter().filter(|(_, ranges)| !ranges.is_empty()).map(|(group, _)| *group).collect()
     }
 
-    /// Ends the claim of each silent previous owner, so that it hides no other source.
+    /// Removes the claims of previous owners that have not answered, so that older sources can supply those
+    /// keys.
     pub fn accept_loss(&mut self) {
         let silent: Vec<_> = self.silent_sources().map(|(place, _)| place).collect();
         self.claims.retain(|claim| !silent.contains(&claim.place));
     }
 
-    /// Checks that a later `layout` has no further holder. The error is the group of one, which nobody has asked.
+    /// Checks that a newer `layout` has no holder that we did not know when the recovery began. Fails with
+    /// the group of such a holder, because nobody has asked it for its copy.
     pub fn check_holders(&self, layout: &Layout) -> Result<(), GroupId> {
         let later = Self::of_lost_groups(layout, self.only);
         let unasked = later.holders.difference(&self.holders).next();
         unasked.map_or(Ok(()), |(Holder::Member(group, _) | Holder::Source(group, _))| Err(*group))
     }
 
-    /// Checks that a recovery of `group` runs at a survivor, if any has answered. The error has those survivors.
+    /// Checks that this node, `me`, may run the recovery of `group`. It must be a survivor of the group,
+    /// unless no survivor has answered and another group may supply keys. The error lists the survivors that
+    /// have answered.
     pub fn check_place(&self, layout: &Layout, group: GroupId, me: NodeId) -> Result<(), Vec<NodeId>> {
         let mut survivors = members_left(layout, group);
         survivors.retain(|id| *id == me || !self.silent.contains_key(&Holder::Member(group, *id)));
@@ -109,14 +119,16 @@ impl Claims {
         if is_suitable { Ok(()) } else { Err(survivors) }
     }
 
-    /// After the loss of the map: the nodes that may have keys according to the saved layout, except for those that were `seen`.
+    /// In a salvage: the nodes that may hold keys according to the saved layout, but are not among those
+    /// whose directories we have `seen`.
     pub fn unseen_members(&self, seen: &[NodeId]) -> Vec<NodeId> {
         let groups = self.saved.groups().filter(|(_, group)| group.shards > 0 || group.moving.is_some());
         let members: BTreeSet<_> = groups.flat_map(|(id, _)| members_left(&self.saved, id)).collect();
         members.into_iter().filter(|node| !seen.contains(node)).collect()
     }
 
-    /// The place and the move of each previous owner that has not answered.
+    /// For each previous owner that has not answered: its index in `sources`, and the move in which it gave
+    /// its shard away.
     pub(in crate::sharding::node) fn silent_sources(&self) -> impl Iterator<Item = (usize, MoveId)> {
         let owners = self.previous_owners.iter();
         owners
@@ -124,7 +136,8 @@ impl Claims {
             .map(|(place, (_, id))| (*place, *id))
     }
 
-    /// Notes all holders as silent. A lost group without any of the keys has none.
+    /// Computes the holders from `layout`, and marks each as not having answered yet. We skip the members of
+    /// a lost group that has none of the keys.
     pub(super) fn add_holders(&mut self, layout: &Layout) {
         for group in self.groups_with_keys() {
             for node in members_left(layout, group) {
