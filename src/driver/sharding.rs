@@ -174,7 +174,8 @@ pub struct Node<S>(Arc<Running>, PhantomData<fn() -> S>);
 
 struct Running {
     shared: Arc<Shared>,
-    /// Whether the tasks run. A clean stop needs them.
+    /// Whether the background tasks were started. A clean stop runs on them, so without them `drop` must stop
+    /// the node abruptly.
     has_started: bool,
 }
 
@@ -213,7 +214,7 @@ impl<S: Sharded> Node<S> {
     }
 }
 
-/// The state and the end of a node.
+/// Inspecting and stopping a node.
 impl<S: Sharded> Node<S> {
     /// The id of this node.
     #[must_use]

@@ -1,5 +1,6 @@
-//! A backup of a running cluster: the node that writes it, and the nodes that lend it their snapshots. [`BackupAttempts`]
-//! decides whom to ask, and whether the snapshots belong together.
+//! Takes a backup of a running cluster. This file has both sides: the node that writes the file, and the
+//! nodes that take snapshots and serve them to it. [`BackupAttempts`] decides whom to ask, and whether the
+//! snapshots are consistent with each other.
 
 use core::future::ready;
 use std::io::Write;
@@ -86,7 +87,8 @@ async fn take_snapshots(
     }
 }
 
-/// A current layout that forms a cut, unless the wait for one times out.
+/// Pauses the planner, and waits for a layout in which no shard is being handed to a new owner (a `Cut`).
+/// After a timeout it returns the latest layout anyway, and the caller reports the group that is in the way.
 async fn await_cut(pause: &Pause) -> Result<Arc<Layout>, RecoveryError> {
     let shared = &pause.shared;
     pause.layout().await?;
@@ -95,7 +97,8 @@ async fn await_cut(pause: &Pause) -> Result<Arc<Layout>, RecoveryError> {
     Ok(layout.transpose()?.unwrap_or_else(|| shared.layout()))
 }
 
-/// The snapshots of one attempt. Their nodes release them when this is dropped.
+/// A handle to the snapshots that other nodes hold for one backup attempt. It keeps renewing them, and tells
+/// those nodes to release them when it is dropped.
 pub(super) struct Snapshots {
     shared: Arc<Shared>,
     pub(super) id: u64,
@@ -150,7 +153,7 @@ fn notify_all(shared: &Shared, id: u64, call: &BackupCall) {
     }
 }
 
-/// Serves the backup with this `id`.
+/// Handles a call from the node that is writing the backup with this `id`.
 pub(super) async fn serve(shared: Arc<Shared>, id: u64, call: BackupCall) -> Outcome {
     let now = || shared.executor.now();
     match call {

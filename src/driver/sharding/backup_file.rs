@@ -24,8 +24,9 @@ pub fn verify_backup(mut input: impl Read) -> Result<ShardBackup, RecoveryError>
     Ok(reader.blocks.finish()?)
 }
 
-/// Adds the sections of the backup in `path` to `claims`, and returns the place of each by its number. `admit` checks the header, and
-/// returns whether the backup is of this cluster.
+/// Adds the relevant sections of the backup in `path` to `claims`. Returns a map from each section's number
+/// in the file to its index in `claims`. `admit` checks the header, and returns whether this cluster wrote
+/// the backup.
 pub(super) fn add_claims<S: Sharded>(
     path: &Path,
     prototype: &S,
@@ -63,7 +64,7 @@ pub(super) struct Section<S> {
     pub(super) cluster: Option<ClusterId>,
 }
 
-/// What the claims of a backup's sections have in common.
+/// Describes a backup file, for the entries that its sections get in a recovery plan.
 pub(super) struct Origin<'a> {
     pub(super) name: &'a str,
     /// The id of this cluster, if it has written the backup.
@@ -75,7 +76,8 @@ pub(super) struct Origin<'a> {
 pub(super) struct Reader<'a> {
     input: &'a mut dyn Read,
     blocks: Blocks,
-    /// The block that has ended the data of a section, or the file.
+    /// One block of lookahead: the block that we read to find the end of a section's data, or the final
+    /// `End`.
     ahead: Option<Block>,
     /// The number of the current section, from 1.
     pub(super) sections: usize,
@@ -122,7 +124,8 @@ impl<'a> Reader<'a> {
         Ok(Some(Section { shards, cluster: loader.cluster(), state: loader.finish()? }))
     }
 
-    /// Loads the next section that concerns `claims`, adds it to them, and returns it with its place.
+    /// Loads the next section that has keys which are being recovered, and adds it to `claims`. Returns its
+    /// index in `claims`, and the section.
     pub(super) fn next_claim<S: Sharded>(
         &mut self,
         origin: &Origin<'_>,
@@ -153,7 +156,7 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    /// `None` at the end of the section.
+    /// The next piece of the current section's data, or `None` at the end of the section.
     pub(super) fn next_data(&mut self) -> Result<Option<Vec<u8>>, RecoveryError> {
         match self.next()? {
             Block::Data(bytes) => Ok(Some(bytes)),
@@ -164,7 +167,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the data of the section.
+    /// Feeds the rest of the current section's data into a new `Loader`.
     pub(super) fn load<S: Sharded>(
         &mut self,
         empty: S,
@@ -224,7 +227,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Lets `write` fill the new file `path`, which appears once it is complete and durable. Only its owner may read it.
+/// Creates the file `path` with the content that `write` produces. We write to a temporary file and fsync it
+/// first, so `path` appears only once it is complete and durable. Only its owner may read it.
 pub(super) fn create(
     path: &Path,
     write: &dyn Fn(&mut dyn Write) -> Result<ShardBackup, RecoveryError>,

@@ -23,7 +23,7 @@ pub(super) async fn serve_calls(shared: Arc<Shared>) {
     shared.stop(None);
 }
 
-/// Sends heartbeats to the leader of the map. Each answer carries what has changed.
+/// Sends heartbeats to the leader of the map, and adopts the layout changes that come back in the answers.
 pub(super) async fn follow(shared: Arc<Shared>) {
     let Shared { executor, link, profile, timing, .. } = &*shared;
     let mut follower = Follower::new(executor.now());
@@ -34,7 +34,8 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let call = MapCall::Follow { epoch: shared.layout().epoch(), disk, joining, halted };
         let answer = shared.call_map(call).await;
         let error = answer.as_ref().err().cloned();
-        // A node without an identity would adopt that of any cluster that answers.
+        // If the map does not answer, also try the nodes that are connected to us. Do that only if we know
+        // our cluster's identity, because otherwise we would adopt the identity of any cluster that answers.
         let is_astray = error.is_some() && link.gate.lock().affiliation().identity.is_some();
         let peers = if is_astray { connected_peers(&shared) } else { Vec::new() };
         lock(&shared.contacts).set_peers(peers);
@@ -66,7 +67,8 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     }
 }
 
-/// Sends the leader of the map what heartbeats lack: the space, the links and the leaderships of this node.
+/// Periodically sends the leader of the map a report with what heartbeats do not carry: this node's disk
+/// space and health, its broken links, and the groups that it leads.
 pub(super) async fn report(shared: Arc<Shared>) {
     let Shared { executor, host, profile, timing, .. } = &*shared;
     while !executor.is_closed() {
@@ -89,7 +91,8 @@ pub(super) async fn report(shared: Arc<Shared>) {
             unreachable,
             led: led.map(|(group, _)| group).collect(),
         };
-        // Heartbeats search for the leader. The next report replaces a lost one.
+        // Make just one attempt, at the last known leader. The heartbeat task finds a new leader, and the
+        // next report makes up for a lost one.
         let leader = lock(&shared.contacts).leader();
         if let Some(leader) = leader {
             send_report(&shared, leader, report).await;
@@ -121,7 +124,8 @@ fn halted_groups(shared: &Shared) -> Vec<GroupId> {
     stopped.filter(|_| !is_stopping).map(|(group, _)| group).collect()
 }
 
-/// Adopts the layout of this node's replica of the map, which works without a leader too.
+/// Adopts each new layout from this node's own replica of the map. Unlike heartbeats, this also works while
+/// the map has no leader.
 pub(super) async fn mirror(shared: Arc<Shared>, map: Service<ShardMap>) {
     loop {
         let seen = map.applied();
@@ -134,7 +138,8 @@ pub(super) async fn mirror(shared: Arc<Shared>, map: Service<ShardMap>) {
 
 pub(super) async fn refresh(shared: &Shared, map: &Service<ShardMap>) {
     if let Ok(update) = map.read_local(shared.layout().epoch()).await {
-        // Until an entry is committed, a leader may replace the identity.
+        // Learn the cluster's identity only once an entry has been applied. Until the first commit, a new
+        // leader may still replace it.
         let health = map.health();
         let identity = health.cluster_identity.filter(|_| health.status.applied.index.0 > 0);
         shared.link.gate.lock().learn(identity);
@@ -142,7 +147,7 @@ pub(super) async fn refresh(shared: &Shared, map: &Service<ShardMap>) {
     }
 }
 
-/// Adds this node to the layout, or updates its description. It does so once for each start.
+/// Adds this node to the layout, or updates its address, domain and label. Runs once after each start.
 pub(super) async fn register(shared: Arc<Shared>) {
     let profile = &shared.profile;
     if !profile.was_member
@@ -158,11 +163,13 @@ pub(super) async fn register(shared: Arc<Shared>) {
             Err(_) => shared.executor.sleep(shared.timing.heartbeat_interval).await,
         }
     }
-    // With a session at hand, writes continue while the map is down.
+    // Open a session now instead of at the first write, so that writes work even if the map goes down before
+    // then.
     route::open_session(&shared).await;
 }
 
-/// Compares a new node with a layout that has the first shards, if the leader of the map knows any.
+/// Checks whether a new node may join, and returns the objection if not. The check needs a founded layout, so
+/// if the leader of the map reports any shards, we first wait until our layout has them too.
 async fn misfit(shared: &Arc<Shared>) -> Option<Objection> {
     let is_founded = loop {
         match shared.call_map(MapCall::Progress).await.map(|(answer, _)| answer.into_progress()) {

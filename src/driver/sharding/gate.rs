@@ -11,7 +11,7 @@ use crate::internal::sharding::{Gate, Standing};
 use crate::machine::Origin;
 use crate::sharding::MAP;
 
-/// The shortest time between two reports about one sender.
+/// We report a rejected sender at most once in this interval.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct SharedGate {
@@ -56,7 +56,8 @@ impl Guard for SharedGate {
         match standing {
             Standing::Member => Admitted::All,
             Standing::Unproven => Admitted::NotesAnd(MAP),
-            // Only an earlier release shows no origin.
+            // A sender without an origin runs an earlier release. Tell the operator to upgrade it, rather
+            // than that it belongs to another cluster.
             Standing::Stranger if origin.is_none() => {
                 self.report_outdated(from);
                 Admitted::Nothing

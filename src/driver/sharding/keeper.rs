@@ -1,6 +1,7 @@
-//! Does the chores of the [`Keeper`]: it changes the peers and the groups of the host, and saves the layout.
+//! Carries out the chores that the [`Keeper`] decides on: adds and removes the host's peers and replicas, and
+//! saves the layout.
 //!
-//! All of this waits for the disk, so it has a thread on either runtime.
+//! All of this blocks on the disk, so it runs on its own thread, even on tokio.
 
 use core::time::Duration;
 use std::io::{self, ErrorKind};
@@ -19,9 +20,10 @@ use crate::id::GroupId;
 use crate::internal::sharding::{Chore, Keeper};
 use crate::sharding::{MAP, ShardMap};
 
-/// The longest time between two rounds.
+/// The maximum time between two rounds of reconciliation. A new layout starts a round immediately.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often the file `layout` is read back. The scrub of the store omits it.
+/// How often we read the file `layout` back to detect corruption. The store's own scrubber does not cover
+/// this file.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts a stored group with the application's state machine.
@@ -45,7 +47,7 @@ impl Chores {
         })
     }
 
-    /// Blocks until the node stops.
+    /// Reconciles the node with each new layout. Blocks until the node stops.
     pub(super) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
         let mut scrubbed = shared.executor.now();
@@ -70,10 +72,12 @@ impl Chores {
             }
             match chores.into_iter().try_for_each(|chore| self.perform(chore)) {
                 Ok(()) => {}
-                // The host knows why.
+                // The host has stopped. Its own `join` reports the reason, so we record none.
                 Err(Trouble::Group(GroupError::Stopped)) => return shared.stop(None),
                 Err(Trouble::Group(error)) => return shared.stop(Some(NodeError::Halted(Arc::new(error)))),
-                // The old file is whole, and the next round has the remaining chores again. Shards leave a full node meanwhile.
+                // The disk is full, so the save has failed. The old file is intact, and the next round will
+                // produce the skipped chores again. Keep running, so that shards can move away and free
+                // space.
                 Err(Trouble::Store(StoreError::Io { cause, .. }))
                     if cause.downcast_ref().is_some_and(is_full) =>
                 {
@@ -90,7 +94,8 @@ impl Chores {
         }
     }
 
-    /// The next start would refuse a damaged file, so it is saved anew from memory.
+    /// Whether the file `layout` is corrupt or missing. The next start would fail on it, so the caller
+    /// rewrites it from memory. A temporary failure to open the file does not count.
     fn is_file_damaged(&self) -> bool {
         let Err(error) = self.file.read() else { return false };
         if error.lacks_descriptor() || error.is_still_in_use() {
@@ -101,14 +106,16 @@ impl Chores {
         true
     }
 
-    /// Blocks for as long as the disk, or the disk thread of the host, hangs.
+    /// Tests the disk with an fsync if that is due, and checks that the host's disk thread responds. If
+    /// either hangs, so does this call, and `Checkup` notices that no success is being recorded.
     fn prove_disk(&self) {
         let Shared { checkup, executor, host, .. } = &*self.shared;
         if !lock(checkup).is_probe_due(executor.now()) {
             return;
         }
         let began = executor.now();
-        // A full disk has answered. The budget deals with it.
+        // A "disk full" error still shows that the disk responds. Lack of space is handled separately, by the
+        // disk budget.
         let has_answered = self.file.probe().err().is_none_or(|error| is_full(&error));
         let is_slow = executor.now().since(began) > host.config().raft.disk_timeout;
         if has_answered && host.with_store(|_| ()).wait().is_ok() {
@@ -130,7 +137,9 @@ impl Chores {
                 shared.host.remove_group(group)?;
             }
             Chore::Create(group, voters) => match shared.host.create_group(group, voters) {
-                // A later layout has retired it. No layout retires the map, so a node without it must not run.
+                // The host has already deleted this group because a later layout retired it, so there is
+                // nothing to create. The map is never retired, so for it this is a real error, and the node
+                // must not run without it.
                 Err(GroupError::Removed(_)) if group != MAP => {}
                 created => created.and_then(|()| self.launch(group))?,
             },

@@ -12,7 +12,7 @@ use crate::internal::sharding::{
 };
 use crate::sharding::{Layout, MoverCall};
 
-/// Runs until the replica stops.
+/// Performs the leader's duties whenever this replica leads its group. Runs until the replica stops.
 pub(super) async fn run(shared: Arc<Shared>, group: GroupId, replica: Arc<dyn Replica>) {
     while let Ok(leadership) = replica.leadership().await {
         let ended = async { _ = leadership.ended().await };
@@ -54,7 +54,8 @@ pub(super) async fn make_call(shared: &Arc<Shared>, run: &mut MoveRun, call: Mov
     }
 }
 
-/// Does what is due between two calls of the mover of `group`.
+/// Runs between two calls of a mover: reports a new obstacle for `group`, undoes the move if it is stuck, and
+/// sleeps for the rate limit or the backoff.
 pub(super) async fn keep_pace(shared: &Arc<Shared>, group: GroupId, run: &mut MoveRun) {
     let has_watch = |node| shared.host.supports_self_repair(node);
     run.skip_silent_source(&shared.layout(), &shared.timing, shared.executor.now(), has_watch);
@@ -92,7 +93,8 @@ async fn tend(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica) {
     let mut watch = OfferWatch::new(group);
     while !shared.executor.is_closed() {
         end_missed_move(shared, &mut watch, replica).await;
-        // The pause precedes a hand-over: a preferred leader that has just handed over is about to stop.
+        // Sleep before we consider a transfer. If the preferred leader has just handed over to us, it is
+        // about to stop, and we must not hand the leadership straight back.
         shared.executor.sleep(shared.timing.report_interval).await;
         let layout = shared.layout();
         report(shared, &mut reporter, &layout, replica).await;
@@ -102,7 +104,8 @@ async fn tend(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica) {
     }
 }
 
-/// After a failure, the next interval tries again.
+/// Resumes serving if our group is still the source of a move that was undone and finished without it (see
+/// `OfferWatch`). Errors are ignored, because the next interval tries again.
 async fn end_missed_move(shared: &Shared, watch: &mut OfferWatch, replica: &dyn Replica) {
     let applied = replica.applied();
     if watch.is_due(applied)
@@ -114,7 +117,8 @@ async fn end_missed_move(shared: &Shared, watch: &mut OfferWatch, replica: &dyn 
     }
 }
 
-/// Stops at the first failure. The next interval then begins again.
+/// Measures the group's shards, and reports changed sizes to the map. We stop at the first failure, and start
+/// over in the next interval.
 async fn report(shared: &Arc<Shared>, reporter: &mut Reporter, layout: &Layout, replica: &dyn Replica) {
     let applied = replica.applied();
     for ranges in reporter.due(layout, applied) {
@@ -128,7 +132,9 @@ async fn report(shared: &Arc<Shared>, reporter: &mut Reporter, layout: &Layout, 
     reporter.on_reported(layout, applied);
 }
 
-/// A transfer to a member that lags would hold up writes. Only a read shows that the member has also applied its log.
+/// Transfers the leadership to `to`, if that member is live and up to date. A transfer to a member that lags
+/// would stall writes. Our own view covers only replication, so we also send it a linearizable read, which
+/// shows that it has applied its log.
 async fn hand_over(shared: &Arc<Shared>, group: GroupId, replica: &dyn Replica, to: NodeId) {
     let members = replica.health().members;
     if members.iter().any(|it| it.node == to && it.is_live == Some(true) && it.waits_for.is_none())

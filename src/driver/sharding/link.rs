@@ -1,4 +1,5 @@
-//! Calls between nodes, as notes on the connections of their hosts. A call is sent once, so it runs at most once.
+//! RPCs between nodes. Calls and answers travel as *notes*: messages that share the hosts' connections but
+//! belong to no Raft group. We never retransmit a call, so it runs at most once.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -17,20 +18,23 @@ pub(super) struct Link {
     notes: Notes,
     pub(super) gate: Arc<SharedGate>,
     pub(super) message_bytes: u32,
-    /// Each with its callee. The requests that make these calls are limited already.
+    /// The calls that await an answer, each with the node that was called. The table needs no limit of its
+    /// own, because the requests that make these calls are already limited.
     calls: Mutex<Callers<(NodeId, Promise<Answer, Failure>)>>,
-    /// The authors of the letters that were relayed since the last report, each with its latest relay.
+    /// For each node whose Raft messages have reached us through a relay since the last report, the latest
+    /// such relay.
     pub(super) relayed: Mutex<BTreeMap<NodeId, NodeId>>,
 }
 
 impl Link {
     pub(super) fn new(notes: Notes, gate: Arc<SharedGate>, message_bytes: u32) -> Self {
-        // The ids begin at random, so that an answer to a call from before a restart matches nothing.
+        // Start the call ids at a random value, so that a late answer to a call from before a restart is not
+        // mistaken for the answer to a new call.
         let calls = Mutex::new(Callers::after(RequestId(random()), usize::MAX));
         Self { notes, gate, message_bytes, calls, relayed: Mutex::default() }
     }
 
-    /// `None` if there was no answer within `timeout`.
+    /// Sends `call` once and waits for the outcome. Returns `None` if there was no answer within `timeout`.
     pub(super) async fn call(
         &self,
         executor: &Arc<Executor>,
@@ -55,7 +59,8 @@ impl Link {
         }
     }
 
-    /// Delivers answers until a call arrives. `None` once the host has stopped.
+    /// Returns the next incoming call, or `None` once the host has stopped. Answers and relayed messages that
+    /// arrive in the meantime are dispatched here too.
     pub(super) async fn next_call(&self) -> Option<(NodeId, Standing, u64, Call)> {
         loop {
             let ((from, origin), bytes) = self.notes.recv().await?;
@@ -64,7 +69,8 @@ impl Link {
                     return Some((from, self.gate.lock().admit(from, origin), id, call));
                 }
                 Ok(Note::Outcome(id, outcome)) => self.complete(from, origin, RequestId(id), outcome),
-                // A relay vouches for the author, so only members may use one, or act as one.
+                // The receiver of a relayed message trusts the relay about who wrote it. So only proven
+                // members of our cluster may use a relay or act as one.
                 Ok(Note::Relay(..) | Note::Relayed(..)) if !self.is_member(from, origin) => {}
                 Ok(Note::Relay(to, parcel)) => self.notes.relay(from, to, parcel, self.message_bytes),
                 Ok(Note::Relayed(author, parcel)) => {
@@ -85,7 +91,8 @@ impl Link {
         let mut calls = lock(&self.calls);
         let is_awaited = calls.get(id).is_some_and(|(callee, _)| *callee == from);
         let Some((_, promise)) = is_awaited.then(|| calls.remove(id)).flatten() else {
-            // Nobody waits for the answer to a probe.
+            // Probes and notifications use id 0 and nobody waits for their answers, so those do not count as
+            // late.
             if id != RequestId(0) {
                 reached("sharding: a late answer");
             }
@@ -96,7 +103,7 @@ impl Link {
         promise.complete(Failure::screen(standing, outcome));
     }
 
-    /// Requests an answer that nobody waits for. It shows the origin of `to`.
+    /// Provokes an answer from `to`, so that the gate sees that node's origin. Nobody waits for the answer.
     pub(super) fn probe(&self, to: NodeId) {
         _ = self.send(to, &Note::probe());
     }

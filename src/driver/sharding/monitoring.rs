@@ -1,4 +1,4 @@
-//! The whole node, for probes and monitors. Nothing here waits for another node.
+//! The health and metrics of the whole node, for probes and monitoring. Nothing here waits for another node.
 
 use super::shared::Shared;
 use super::{Error, Node, Sharded};
@@ -35,7 +35,7 @@ impl<S: Sharded> Node<S> {
     #[must_use]
     pub fn is_available(&self, group: GroupId) -> bool {
         let layout = self.layout();
-        // The shards of a retired group are in other groups.
+        // A retired group counts as available, because its former shards are now served by other groups.
         layout.is_retired(group) || is_available(self.shared(), &layout, group)
     }
 
@@ -51,7 +51,8 @@ fn is_available(shared: &Shared, layout: &Layout, group: GroupId) -> bool {
     if lock(&shared.briefing).is_leaderless(group, &shared.timing, shared.executor.now()) {
         return false;
     }
-    // The map names the silent nodes. Without it, only the links of this node show them.
+    // While the map answers, it tells us which nodes are silent, and `has_majority` takes that into account.
+    // Otherwise we have to go by our own connections.
     let reaches_map = shared.view.read(|view| view.map_error.is_none());
     let is_hung = lock(&shared.checkup).is_disk_hung(&shared.timing, shared.executor.now());
     let may_run =
@@ -86,7 +87,8 @@ fn condition(shared: &Shared, replicas: &[(GroupId, Health)]) -> Condition {
         return Condition::DiskHangs(checkup.since_sync(now));
     }
     if shared.view.read(|view| view.is_stopping) {
-        // A state machine that hangs never finishes the stop, so the liveness probe must still see it.
+        // A state machine that hangs will never finish stopping. Report it as stalled rather than stopping,
+        // so that the liveness probe fails.
         let mut conditions = replicas.iter().map(|(_, replica)| &replica.condition);
         return conditions
             .find(|it| matches!(it, Condition::Stalled(_)))

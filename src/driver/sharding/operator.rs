@@ -125,7 +125,8 @@ async fn progress(shared: Arc<Shared>) -> Result<Progress, Error> {
 
 async fn rest(shared: Arc<Shared>) -> Result<Progress, Error> {
     loop {
-        // The planner must know this node.
+        // Wait until this node has registered. Otherwise the cluster could appear to be at rest only because
+        // the planner does not know about us yet.
         shared.layout_with(|layout| layout.node(shared.profile.id).is_some()).await?;
         match progress(Arc::clone(&shared)).await {
             Ok(progress) if progress.is_at_rest() => return Ok(progress),

@@ -1,4 +1,4 @@
-//! The pause of the planner, for a backup or a rescue.
+//! Pauses the planner during a backup or a recovery, so that it starts no moves that would interfere.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::internal::sharding::{Answer, Call, MapCall};
 use crate::replicated::Cause;
 use crate::sharding::Layout;
 
-/// Repeats a call in each report interval until it is dropped, also while its owner blocks on a file.
+/// Calls a function once per report interval until this value is dropped. It runs as a separate task, so it
+/// continues while the owner is blocked on file I/O.
 pub(super) struct Renewal {
     _owner: Arc<()>,
 }
@@ -36,14 +37,16 @@ impl Renewal {
     }
 }
 
-/// No move, split or merge is planned until this is dropped, unless the map changes its leader.
+/// A guard that keeps the planner from planning moves, splits and merges until it is dropped. This is best
+/// effort: a new leader of the map knows nothing of the pause until our next renewal.
 pub(super) struct Pause {
     pub(super) shared: Arc<Shared>,
     _renewal: Renewal,
 }
 
 impl Pause {
-    /// The pause begins with the first call of [`layout`](Self::layout).
+    /// Fails if this node already holds a pause. The map learns of the pause at the first call to
+    /// [`layout`](Self::layout), or at the first renewal.
     pub(super) fn new(shared: &Arc<Shared>) -> Result<Self, Error> {
         if shared.view.change(|view| core::mem::replace(&mut view.is_pausing, true)) {
             return Err(Error::Refused(Objection::Busy(shared.profile.id)));
@@ -53,10 +56,12 @@ impl Pause {
         Ok(Self { shared: Arc::clone(shared), _renewal: renewal })
     }
 
-    /// A layout with every change that was committed before this call, and the best members for a new group.
+    /// Starts or renews the pause. Returns a layout with every change that was committed before this call,
+    /// and the best members for a new group.
     pub(super) async fn layout(&self) -> Result<(Arc<Layout>, Vec<NodeId>), Error> {
         let shared = &self.shared;
-        // The pause of a backup is short, and that of a node that has died expires.
+        // If another node holds the pause, keep trying for a while. A backup pauses only briefly, and the
+        // pause of a dead node expires.
         let deadline = shared.executor.now().after(shared.timing.request_timeout);
         let paused = loop {
             match shared.call_map(MapCall::Pause).await?.0 {
@@ -76,7 +81,8 @@ impl Pause {
 impl Drop for Pause {
     fn drop(&mut self) {
         let shared = &self.shared;
-        // If this call is lost, the pause expires.
+        // We do not retry this call. If it is lost, the pause expires by itself, because we no longer renew
+        // it.
         let leader = lock(&shared.contacts).leader();
         if let Some(leader) = leader.filter(|leader| shared.has_operations(*leader)) {
             shared.link.notify(leader, Call::Map(MapCall::Resume));

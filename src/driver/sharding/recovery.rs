@@ -1,4 +1,5 @@
-//! Lost groups: reads a copy of their shards, and makes the calls of its [`Rescue`].
+//! Disaster recovery for groups that have lost their majority. Reads a copy of their shards from survivors or
+//! a backup, and carries out the steps that a [`Rescue`] asks for.
 
 use core::iter::from_fn;
 use core::time::Duration;
@@ -23,7 +24,7 @@ use crate::internal::sharding::{
 };
 use crate::sharding::{Group, Layout, ShardMove};
 
-/// How an error names a backup without a path.
+/// The name that error messages use for a backup that is read from a stream.
 const STREAM_NAME: &str = "the backup";
 
 /// Disaster recovery. These calls block, and hold in memory the state of a group, and of those that unfinished moves link to it.
@@ -83,7 +84,8 @@ impl<S: Sharded> Node<S> {
     fn restore_file(&self, path: &Path, doubts: Doubts) -> Result<Rescued, RecoveryError> {
         let restored = files::open(path).map_err(RecoveryError::from).and_then(|mut file| {
             let name = path.display().to_string();
-            // A pipe or a device can be read only once.
+            // We normally read the file several times, to verify it before we change anything. A pipe or a
+            // device cannot be rewound, so restore from it in one pass.
             if file.length()?.is_none() {
                 return self.restore_stream(&mut file, &name, doubts);
             }
@@ -128,7 +130,8 @@ impl<S: Sharded> Node<S> {
         let restore =
             self.admit_restore(&mut reader, header, name, doubts, &mut |section| held.push(section))?;
         if held.is_empty() && reader.has_ended() {
-            // The backup has none of the lost keys. A rescue of nothing still reports which groups are lost.
+            // The backup has none of the lost keys. Add an empty section, so that a rescue still runs and
+            // reports which groups remain lost.
             held.push(Section { shards: Vec::new(), state: Group::new(self.empty_state()), cluster: None });
         }
         self.fill(&restore, held, &mut reader)
@@ -165,7 +168,7 @@ impl<S: Sharded> Node<S> {
         Ok(Restore { pause, layout, header, claims, doubts })
     }
 
-    /// Restores the `held` sections, and those that remain in `reader`.
+    /// Restores the sections that were already read (`held`), and then those that remain in `reader`.
     fn fill(
         &self,
         restore: &Restore,
@@ -180,7 +183,8 @@ impl<S: Sharded> Node<S> {
                 "the map records the restore from {} as a node that has left: {change:?}",
                 header.cluster
             );
-            // The map refuses it only if an earlier attempt has made the record.
+            // Ignore a rejection by the map, which only means that an earlier attempt has already recorded
+            // this.
             drop(block_on(shared.change(change))?);
         }
         let is_own =
@@ -295,7 +299,8 @@ impl<S: Sharded> Node<S> {
             let best = read_best(self.shared(), &layout, lost, &self.empty_state(), &mut claims)?;
             copies.extend(best.map(|best| (lost, best)));
         }
-        // This precedes the check of the place, whose remedy may be a restore.
+        // Check for silent nodes before `check_place`. Its error may advise a restore, which would be the
+        // wrong advice while a silent node may still have the data.
         match doubts {
             Doubts::Refuse => claims.check_answers().map_err(RecoveryError::NewerSource)?,
             Doubts::Accept => claims.accept_loss(),
@@ -311,7 +316,8 @@ impl<S: Sharded> Node<S> {
         block_on(carry_out(&pause, rescue, Some(&claims), doubts))
     }
 
-    /// Reads all sources of the lost group `only`, or of all lost groups.
+    /// Reads every source of the keys of the lost group `only`, or of all lost groups, without changing
+    /// anything.
     fn survey(
         &self,
         layout: &Layout,
@@ -346,7 +352,8 @@ impl<S: Sharded> Node<S> {
     }
 }
 
-/// A restore that may begin. Its claims hold only while its pause lasts.
+/// A restore that has passed its checks. It holds the pause of the planner, because `claims` describes the
+/// layout at the time of those checks, and new moves would invalidate it.
 struct Restore {
     pause: Pause,
     layout: Arc<Layout>,
@@ -355,17 +362,19 @@ struct Restore {
     doubts: Doubts,
 }
 
-/// What a recovery does if it may lose writes that some source has.
+/// What a recovery does if it could lose writes, because some copy is newer than the chosen one or has not
+/// answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Doubts {
     Refuse,
     Accept,
 }
 
-/// Returns whether the backup is of this cluster.
+/// Checks that this backup may be restored into the cluster. Returns whether this cluster wrote it.
 fn check_backup(shared: &Shared, layout: &Layout, header: &BackupHeader) -> Result<bool, RecoveryError> {
     let own = shared.host.config().raft.cluster;
-    // With the old id, the certificate of an old node would be valid.
+    // A cluster that is founded for a restore must have a new cluster id. Otherwise the TLS certificates of
+    // the old cluster's nodes would be valid in it.
     if awaits_restore(layout) && header.cluster == own {
         return Err(RecoveryError::SameCluster(header.cluster));
     }
@@ -380,7 +389,7 @@ fn check_backup(shared: &Shared, layout: &Layout, header: &BackupHeader) -> Resu
 }
 
 fn pause_for_restore(shared: &Arc<Shared>) -> Result<(Pause, Arc<Layout>), RecoveryError> {
-    // The founders may have started only a moment ago.
+    // The founders may have started only a moment ago, so give them time to create the first shards.
     let founded = shared.layout_with(|layout| layout.shard_count() > 0);
     block_on(shared.executor.timeout(shared.timing.request_timeout, founded));
     let pause = Pause::new(shared)?;
@@ -394,7 +403,8 @@ fn pause_for_lost(shared: &Arc<Shared>, group: GroupId) -> Result<(Pause, Arc<La
     layout.is_lost(group).then_some((pause, layout)).ok_or(RecoveryError::NotLost(group))
 }
 
-/// `claims` has the answers of all holders of the keys, unless those keys are given up.
+/// Runs `rescue` to its end. `claims` records which nodes were asked for their copies, and we abort if the
+/// layout shows a further one. It is `None` if the keys are being given up.
 async fn carry_out<S: Sharded>(
     pause: &Pause,
     rescue: Rescue<S>,
@@ -418,7 +428,8 @@ async fn carry_out<S: Sharded>(
                     rescue.forgo_bypass();
                     continue;
                 }
-                // After a refusal, the next layout shows what to do instead.
+                // If the map rejects the change, just continue: the rescue chooses its next step from a fresh
+                // layout.
                 if let Ok(epoch) = pause.shared.change(change.clone()).await? {
                     rescue.on_changed(change, epoch);
                 }
@@ -438,7 +449,8 @@ async fn run_move<S: Sharded>(
     let Shared { executor, host, timing, .. } = &**shared;
     let mut run =
         MoveRun::of(rescue.mover(task), timing, host.config().raft.max_command_bytes, executor.now());
-    // A move is undone after half of this time. A decided one would wait for its other group for ever.
+    // An undecided move is undone after `stuck_after` without progress. A decided move cannot be undone, and
+    // would wait for an unresponsive group for ever, so we abandon the run after twice that time.
     let patience = timing.stuck_after.saturating_mul(2);
     while let Some(call) =
         run.call().filter(|_| !executor.is_closed() && run.idle_time(executor.now()) < patience)

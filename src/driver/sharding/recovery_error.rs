@@ -67,7 +67,7 @@ impl RecoveryError {
         }
     }
 
-    /// Names the file in an error of the operating system.
+    /// Adds `path` to the error if it is an I/O error, so that the message names the file.
     pub(super) fn at(self, path: &Path) -> Self {
         if let Self::Data(error) = self { Self::Data(error.at(path)) } else { self }
     }

@@ -1,4 +1,5 @@
-//! A replica of a data group, without the type of its state machine. So the rest of the adapter is compiled once.
+//! A type-erased handle to a replica of a data group. It keeps the rest of the adapter from being generic
+//! over the state machine, so that code is compiled only once.
 
 use core::any::Any;
 use core::future::ready;
@@ -20,17 +21,20 @@ use crate::sharding::{
 };
 
 pub(super) trait Replica: Any + Send + Sync {
-    /// Submits the call at once.
+    /// Submits the call immediately, even if the returned future is never polled.
     fn serve(&self, call: GroupCall) -> Boxed<Outcome>;
     fn measure(&self, ranges: Vec<KeyRange>) -> Boxed<Option<Vec<(KeyRange, Measure)>>>;
-    /// The move whose outcome the group awaits as its source, as far as this replica knows.
+    /// The move of which the group is the source and whose outcome it has not learned, according to this
+    /// replica's local state.
     fn offer(&self) -> Boxed<Result<Option<(MoveId, KeyRange)>, Failure>>;
     fn set_limits(&self, limits: GroupLimits) -> Boxed<()>;
-    /// A linearizable read of nothing, for another replica.
+    /// Builds a linearizable read that asks for nothing. We send it to another replica to check that it has
+    /// caught up.
     fn empty_read(&self) -> Option<GroupCall>;
     /// A snapshot for a backup, or the reason why its shards could never be restored.
     fn capture(&self) -> Boxed<Result<Result<BackupBytes, Obstacle>, Failure>>;
-    /// The state after the whole log of this replica of `group`. `None` if its store cannot be read.
+    /// For a recovery: applies the whole stored log of this replica of `group` to a new state, including
+    /// uncommitted entries, and encodes the result. `None` if the store cannot be read.
     fn lend(&self, group: GroupId) -> Boxed<Option<Lent>>;
     fn applied(&self) -> Index;
     fn health(&self) -> Health;
@@ -42,11 +46,11 @@ pub(super) trait Replica: Any + Send + Sync {
     fn stop_cleanly(&self) -> Boxed<()>;
 }
 
-/// A replica of `S`.
+/// The implementation of `Replica` for the state machine `S`.
 pub(super) struct Typed<S: Sharded> {
     pub(super) service: Service<Group<S>>,
     pub(super) host: Host,
-    /// The empty state with the arguments of this node.
+    /// An empty state with this node's constructor arguments, from which we create further empty states.
     pub(super) prototype: Mutex<S>,
 }
 
@@ -81,7 +85,9 @@ impl<S: Sharded> Replica for Typed<S> {
                 Some((bytes, space)) if bytes > space.move_room => {
                     Box::pin(ready(Err(Failure::not_applied(Cause::DiskFull(self.host.id())))))
                 }
-                // Otherwise no shard could leave a full node: its other replicas are often on full nodes too.
+                // Let an import use the disk's reserve although the node is full. Otherwise no shard could
+                // leave a full node, because the destination often includes other members of the source,
+                // which are full too.
                 Some((_, space)) if space.is_full => {
                     written(self.service.write_within_reserve(GroupCommand::Step(step)))
                 }
@@ -118,7 +124,8 @@ impl<S: Sharded> Replica for Typed<S> {
         let service = self.service.clone();
         Box::pin(async move {
             let snapshot = service.capture().await?;
-            // An obstacle never goes away, so this answer covers the snapshot.
+            // We ask for the obstacle after taking the snapshot. An obstacle is never cleared, so if there is
+            // none now, there was none in the snapshot.
             match service.read_local(GroupQuery::Obstacle).await? {
                 GroupAnswer::Obstacle(Some(obstacle)) => Ok(Err(obstacle)),
                 _ => Ok(Ok(snapshot)),
@@ -160,7 +167,9 @@ impl<S: Sharded> Replica for Typed<S> {
     }
 }
 
-/// A replica names the fullest disk of its group. A caller that counts the full members must learn about this one too.
+/// Makes a `DiskFull` error name this node if its own disk is full. A replica names the fullest disk of its
+/// group, but the caller counts the full members to decide whether to retry, so it must learn about each of
+/// them.
 fn name_own_disk(host: &Host, error: Error) -> Error {
     match error {
         Error::NotApplied(Cause::DiskFull(_)) if host.space().is_some_and(|space| space.is_full) => {
@@ -172,7 +181,8 @@ fn name_own_disk(host: &Host, error: Error) -> Error {
 
 /// Converts the values of `step` to the active version of the group, and imports them.
 async fn import_converted<S: Sharded>(service: Service<Group<S>>, prototype: S, step: Step) -> Outcome {
-    // A replica that has restarted, or lags, knows only an earlier version.
+    // Do a linearizable read first. A replica that lags or has just restarted may still report an older
+    // version than the group's active one.
     service.read(GroupQuery::Measure(Vec::new())).await?;
     let before = service.status().await?;
     let conversion = Conversion { level: before.level, version: before.version };

@@ -1,4 +1,4 @@
-//! Sends the attempts of one request of a client, and waits between them, as its [`RouteAttempts`] decide.
+//! Sends the attempts of a client's request and waits between them. [`RouteAttempts`] makes the decisions.
 
 use core::future::pending;
 use core::time::Duration;
@@ -23,7 +23,8 @@ use crate::sharding::{Key, MapCommand, MapResponse, Refusal};
 pub(super) trait Submit:
     Operation<Request: Send, Response: Send + 'static, Output: Send + 'static> + Send + 'static
 {
-    /// `None` if the replica has another state machine.
+    /// Submits `request` to a local replica. Returns `None` if that replica runs a different type of state
+    /// machine.
     fn submit(replica: &dyn Replica, request: Self::Request) -> Option<service::Reply<Self::Response>>;
 }
 
@@ -40,7 +41,8 @@ impl<S: Sharded, const IS_LOCAL: bool> Submit for Read<S, IS_LOCAL> {
     }
 }
 
-/// Sends the request to any node, until it has a result.
+/// Spawns a task that routes the request to the group which owns its keys, and retries until it has a final
+/// result.
 pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> Reply<O::Output, Error> {
     let (promise, reply) = Reply::new();
     let mut answer = Answerer {
@@ -64,7 +66,8 @@ pub(super) fn anywhere<O: Submit>(shared: &Arc<Shared>, operation: O) -> Reply<O
     reply
 }
 
-/// Submits the request to this node's replica at once. Only after a refusal does it need a ticket.
+/// Submits the request to this node's replica immediately. As a fast path, we set up the retry state only if
+/// that first attempt fails or cannot be made.
 pub(super) fn here<O: Submit>(
     shared: &Arc<Shared>,
     operation: O,
@@ -88,7 +91,8 @@ pub(super) fn here<O: Submit>(
     }
 }
 
-/// A request to this node's replica. If its caller drops a write, a clean stop reports its failure.
+/// A request that was submitted to a local replica. If the caller drops a write, we keep waiting for it in
+/// the background, so that a clean stop can report it as unfinished if it fails.
 struct Submitted<O: Submit> {
     shared: Arc<Shared>,
     /// `None` once the outcome is known.
@@ -121,7 +125,8 @@ impl<O: Submit> Drop for Submitted<O> {
     fn drop(&mut self) {
         let Some(reply) = self.reply.take().filter(|_| O::IS_WRITE) else { return };
         if self.is_abandoned {
-            // The node stops. The response may have arrived since the executor last ran.
+            // The background task itself is being dropped, so the node is stopping. The response may have
+            // arrived since the task was last polled, so check once more before we count the write as failed.
             let response = reply.wait_timeout(Duration::ZERO).map_err(|_| Failure::SILENCE.into());
             drop(self.conclude(response.and_then(|response| response.map_err(Setback::from))));
             return;
@@ -131,12 +136,14 @@ impl<O: Submit> Drop for Submitted<O> {
     }
 }
 
-/// Ends a routed request, also if the node stops and drops it.
+/// Completes the reply of a routed request. If the node stops and drops the request's task, this guard
+/// completes it with `on_stop`.
 struct Answerer<T> {
     promise: Option<Promise<T, Error>>,
     shared: Arc<Shared>,
     is_write: bool,
-    /// The verdict if the node drops the request. An attempt of a write may be in flight then.
+    /// The error to return if the task is dropped. For a write whose task has started, it is `Unknown`,
+    /// because an attempt may be in flight.
     on_stop: Error,
 }
 
@@ -159,7 +166,7 @@ impl<T> Drop for Answerer<T> {
     }
 }
 
-/// A request in progress. Dropping it finishes the request.
+/// A request in progress. Dropping it releases the request's command number in the router.
 struct Routed {
     shared: Arc<Shared>,
     attempts: RouteAttempts,
@@ -182,12 +189,13 @@ impl Routed {
         }
     }
 
-    /// Continues after the `first` attempt, if there was one.
+    /// Retries the request on local replicas. `first` is the failure of the attempt that `here` has made, if
+    /// it made one.
     async fn run_here<O: Submit>(mut self, operation: O, first: Option<Setback>) -> Result<O::Output, Error> {
         first.map_or(Ok(()), |setback| self.on_setback(setback))?;
         loop {
             let (group, _) = self.next().await?;
-            // The replica may have yet to start.
+            // The layout may assign us a replica that has not been started yet. If so, wait and try again.
             let Some(submitted) = Submitted::new(&self.shared, self.replica(group)?, &operation) else {
                 continue;
             };
@@ -214,7 +222,8 @@ impl Routed {
         Err(self.attempts.give_up(Cause::Stopped))
     }
 
-    /// This node's replica of `group`, or the redirect.
+    /// This node's replica of `group`, or `None` if it has not started yet. Fails with a redirect if another
+    /// node should serve the request.
     fn replica(&self, group: GroupId) -> Result<Option<Arc<dyn Replica>>, Error> {
         let shared = &self.shared;
         if shared.view.read(|view| view.is_stopping) {
@@ -263,7 +272,9 @@ impl Drop for Routed {
     }
 }
 
-/// Ends an attempt as its timeout would, once the open link to `node` has closed. A node that stops drops the calls that are under way.
+/// Returns the same failure as a timeout as soon as our link to `node` closes. A node that stops drops the
+/// calls in flight, so there is no point in waiting for the full timeout. If the link is already closed at
+/// the start, this never returns.
 async fn link_closed(shared: &Shared, node: NodeId) -> Outcome {
     if shared.host.has_closed(node) {
         return pending().await;
@@ -274,7 +285,8 @@ async fn link_closed(shared: &Shared, node: NodeId) -> Outcome {
     Err(Failure::SILENCE)
 }
 
-/// Waits for the end of one attempt to open a session, which all requests share.
+/// Starts an attempt to open a session, unless one is already in progress, and waits until it has succeeded
+/// or failed. Concurrent requests share that one attempt.
 pub(super) async fn open_session(shared: &Arc<Shared>) {
     if !shared.view.change(|view| core::mem::replace(&mut view.is_opening_session, true)) {
         let opener = Arc::clone(shared);

@@ -1,4 +1,5 @@
-//! After the loss of the map: a backup from the stores of stopped nodes. Their [`Claims`] decide which replica supplies each key.
+//! A *salvage* builds a backup from the stores of stopped nodes, for when the map's group is lost. [`Claims`]
+//! decides which replica supplies each key.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -109,7 +110,8 @@ impl Setup {
                 RecoveryError::OnlyRetired(retired)
             });
         }
-        // The winners are read again, since all of them together may not fit into memory.
+        // Load each chosen replica a second time. The survey did not keep their states, because they may not
+        // all fit into memory together.
         let prototype: S = self.service.empty_state().map_err(BackupError::Setup)?;
         let mut writer = Writer::begin(output, stores.header.clone())?;
         for (place, (store, group)) in replicas {
@@ -181,13 +183,15 @@ impl Setup {
         Loaded::new(Group::new(prototype.empty()), &self.service.config, &store.replica(group))
     }
 
-    /// The layout in the store's replica of the map. It is empty without a readable one.
+    /// The layout in this store's replica of the map, or an empty layout if the store has no readable replica
+    /// of it.
     fn layout_of_map(&self, store: &Remains) -> Layout {
         let map = Loaded::new(ShardMap::default(), &self.service.config, &store.replica(MAP));
         map.map(|map| map.into_state().layout().clone()).unwrap_or_default()
     }
 
-    /// Checks that all stores belong to one cluster of `S`.
+    /// Opens the stores in `directories`, and checks that they belong to the same cluster and have the
+    /// partitioning of `S`.
     fn open_stores<S: Sharded>(&self, directories: &[PathBuf]) -> Result<Stores, RecoveryError> {
         let mut opened = Vec::new();
         let mut layout = Layout::default();
@@ -197,7 +201,8 @@ impl Setup {
             let (store, inspection) = Remains::of_host(directory).map_err(BackupError::Store)?;
             let owner = inspection.identity;
             let saved = match LayoutFile::open(directory).and_then(|file| file.read()) {
-                // The store may hold the last copy of a shard, so it is not refused.
+                // The file `layout` is corrupt or missing. The store may still hold the last copy of a shard,
+                // so use it anyway, with the layout from its replica of the map if it has one.
                 Err(StoreError::Damaged { .. } | StoreError::Missing { .. }) => {
                     Saved { layout: self.layout_of_map(&store), ..Saved::new(0, Vec::new()) }
                 }
@@ -228,7 +233,7 @@ impl Setup {
     }
 }
 
-/// The stopped stores of one cluster.
+/// The opened stores of one cluster's stopped nodes.
 struct Stores {
     opened: Vec<(Remains, Inspection)>,
     header: BackupHeader,
@@ -242,16 +247,17 @@ impl Stores {
     }
 }
 
-/// The claims of all sources, and where each source is.
+/// The result of reading all sources: which keys each one claims, and where to read it again.
 struct Survey<'a> {
     claims: Claims,
-    /// By their places.
+    /// The store and the group of each replica, keyed by its index in `claims`.
     replicas: BTreeMap<usize, (&'a Remains, GroupId)>,
-    /// The place of each section of the backup, by its number.
+    /// For each section of the backup, by its number in the file, its index in `claims`.
     sections: BTreeMap<usize, usize>,
 }
 
-/// Copies each section of the backup in `path` for whose number `won` returns keys.
+/// Copies sections from the backup in `path` to `writer`. Given a section's number, `won` returns the keys
+/// that the section supplies, or `None` to skip it.
 fn copy_sections(
     path: &Path,
     won: &mut dyn FnMut(usize) -> Option<Vec<KeyRange>>,
@@ -269,7 +275,7 @@ fn copy_sections(
     Ok(())
 }
 
-/// A replica that is not read yet.
+/// Describes a replica for the recovery plan. The caller adds its log position and age after loading it.
 fn describe(directory: &Path, inspection: &Inspection, group: GroupId) -> RecoverySource {
     let mut flaws = inspection.flaws.iter().filter(|flaw| flaw.group.is_none_or(|damaged| damaged == group));
     let mut source = RecoverySource::default();
@@ -288,7 +294,8 @@ fn describe_unseen(node: NodeId) -> RecoverySource {
     source
 }
 
-/// `None` if the salvage does not need the damaged part.
+/// Describes a corrupt part of a store for the operator. Returns `None` if the salvage loses nothing by it:
+/// the part belongs to the map, or holds entries that a snapshot covers.
 fn describe_loss(flaw: &Flaw) -> Option<String> {
     match (flaw.part, flaw.group) {
         (DamagedPart::CoveredEntries, _) | (_, Some(MAP)) => None,

@@ -46,7 +46,8 @@ impl LayoutFile {
         self.replace(&saved.encode()?).map_err(failed("writing the layout"))
     }
 
-    /// Writes and syncs one byte, in the file that the next layout overwrites.
+    /// Tests the disk by writing and fsyncing one byte. We use the temporary file, which the next save
+    /// truncates anyway.
     pub(super) fn probe(&self) -> io::Result<()> {
         self.claim.as_ref().map_or(Ok(()), check_claim).map_err(io::Error::other)?;
         let mut file = self.directory.open_file(UNFINISHED, Access::Create)?;

@@ -27,10 +27,11 @@ use crate::internal::require;
 use crate::internal::sharding::{BriefingCopy, Checkup, Contacts, Keeper, Profile, Saved, validate_timing};
 use crate::sharding::{Goals, Group, Layout, MAP, NodeInfo, Partitioning};
 
-/// How long a failed start waits for its tasks on tokio.
+/// On tokio, how long a failed start waits for the host's tasks to exit.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The least budget. A store frees its space in files of a few mebibytes.
+/// The minimum for `max_node_bytes`. A store frees space only in whole files of a few mebibytes, so a smaller
+/// budget would not work.
 const NODE_BYTES_MIN: u64 = 16 << 20;
 
 /// Everything that a node of a sharded service needs to start. See the [module](super).
@@ -155,7 +156,9 @@ impl Setup {
         LayoutFile::open(directory).and_then(|file| file.write(&saved)).map_err(StartError::Store)
     }
 
-    /// Whether a creation was interrupted between the store and the layout. No node starts without a layout, so the store has no group.
+    /// Whether an earlier `create` was interrupted after it had created the store, but before it wrote the
+    /// file `layout`. A node cannot start without that file, so such a store has never held a group. If it
+    /// has, the file was lost instead, and we must not replace it.
     fn is_half_created(&self, directory: &Path) -> bool {
         matches!(Self::saved_layout(directory), Err(StoreError::Missing { .. }))
             && GroupStore::open(directory, self.service.options.identity).is_ok_and(|store| store.is_unused())
@@ -191,7 +194,8 @@ impl Setup {
         let is_lonely = nodes.len() == 1;
         let Self { service, goals, timing, max_node_bytes, domain, is_restoring } = self;
         let rules = BudgetRules { max_bytes: max_node_bytes, exempt: Some(MAP) };
-        // A refusal comes before the host runs, so that no task has to end.
+        // Check the saved layout before the host starts its tasks, so that there is nothing to shut down if
+        // the check fails.
         let (host, (file, saved)) = service.start_host_after(directory, rules, || {
             let file = LayoutFile::open(directory).map_err(StartError::Store)?;
             let saved = file.read().map_err(StartError::Store)?;
@@ -260,10 +264,11 @@ impl Setup {
     }
 }
 
-/// Stops the host of a start that has failed, and waits until its directory is free.
+/// Stops the host after a failed start, and waits until it has released its directory.
 fn abandon(host: &service::Host, runtime: &Runtime) {
     host.shutdown_now();
-    // On tokio, the tasks of the host may need this very thread. They then end as soon as the caller yields.
+    // On tokio, the host's tasks may need the thread that we are blocking, so wait only briefly. In that case
+    // they exit as soon as the caller yields.
     let patience = if matches!(runtime, Runtime::Threads) { Duration::MAX } else { ABANDON_TIMEOUT };
     block_for(patience, host.join_async());
 }
@@ -277,7 +282,7 @@ fn spawn_tasks(shared: &Arc<Shared>, runtime: &Runtime, chores: Chores) -> Resul
     spawn(shared, runtime, "sharding", shared.executor.run())
 }
 
-/// Starts a task that the node cannot do without.
+/// Spawns an essential task. The whole node stops when that task ends.
 fn spawn(
     shared: &Arc<Shared>,
     runtime: &Runtime,
@@ -287,7 +292,7 @@ fn spawn(
     shared.view.change(|view| view.tasks += 1);
     let name = format!("{}-{role}", shared.profile.id);
     let node = Arc::clone(shared);
-    // The node stops when the task returns, panics or is cancelled.
+    // Use a drop guard, so that the node also stops if the task panics or is cancelled.
     let vital = OnDrop(move || {
         node.stop(None);
         node.view.change(|view| view.tasks -= 1);

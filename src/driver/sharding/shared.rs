@@ -39,11 +39,12 @@ pub(super) struct Shared {
     pub(super) contacts: Mutex<Contacts>,
     pub(super) replicas: Mutex<BTreeMap<GroupId, Arc<dyn Replica>>>,
     pub(super) map: Mutex<Option<Service<ShardMap>>>,
-    /// Present while this node leads the map.
+    /// The current leadership and its steward. `Some` only while this node leads the map.
     pub(super) office: Mutex<Option<(Leadership, Steward)>>,
-    /// The routed requests that have not ended.
+    /// The number of `write` and `read` requests in progress.
     pub(super) routed: AtomicUsize,
-    /// The writes that have failed during a stop, and whose reply nobody reads.
+    /// The number of writes that have failed during a clean or graceful stop after their caller dropped the
+    /// reply. `join` reports them, because nobody else would notice.
     pub(super) unfinished: AtomicUsize,
     pub(super) stop_timeout: Duration,
     pub(super) copied_bytes: AtomicU64,
@@ -55,26 +56,27 @@ pub(super) struct Shared {
     pub(super) prototype: Mutex<Box<dyn Any + Send>>,
 }
 
-/// What tasks wait for.
+/// The part of the node's state that tasks can wait on. Its `Monitor` wakes them after a change.
 #[derive(Default)]
 pub(super) struct View {
     pub(super) layout: Arc<Layout>,
     pub(super) is_invited: bool,
     pub(super) is_opening_session: bool,
-    /// A backup or a rescue at this node pauses the planner.
+    /// Whether a backup or a recovery on this node holds a pause of the planner.
     pub(super) is_pausing: bool,
-    /// This node leads the map, and checks or submits a drain or a removal.
+    /// Whether this node, as the leader of the map, is handling a drain or a removal. They run one at a time.
     pub(super) is_operating: bool,
     /// Why the last heartbeat has fetched no layout.
     pub(super) map_error: Option<Error>,
     /// The node takes no new requests.
     pub(super) is_stopping: bool,
-    /// The stop is clean or graceful, so it reports unfinished writes.
+    /// Whether a clean or graceful stop has begun, so that failed writes count as `unfinished`. This is
+    /// unrelated to draining a node's replicas.
     pub(super) is_draining: bool,
     pub(super) is_stopped: bool,
     /// Why the node has stopped itself.
     pub(super) failure: Option<NodeError>,
-    /// The executor and the keeper, until they have ended.
+    /// How many of the two essential tasks, the executor and the keeper, are still running.
     pub(super) tasks: usize,
 }
 
@@ -99,7 +101,8 @@ impl Shared {
         followed.or_else(|| lock(&self.contacts).leader())
     }
 
-    /// The leader of the map, if it can decode only basic calls.
+    /// The leader of the map, if it is known to run an earlier release that cannot decode all calls (see
+    /// `Call::is_basic`).
     pub(super) fn outdated_leader(&self) -> Option<NodeId> {
         let leader = lock(&self.contacts).leader();
         leader.filter(|leader| self.host.has_operations(*leader) == Some(false))
@@ -188,7 +191,7 @@ impl Shared {
         });
     }
 
-    /// Returns whether the node took requests until now.
+    /// Makes the node reject new requests. Returns false if it was already doing so.
     fn refuse_requests(&self) -> bool {
         self.view.change(|view| {
             view.is_draining |= !view.is_stopped;
@@ -202,7 +205,8 @@ impl Shared {
         }
     }
 
-    /// Lets the routed requests end, and then each replica.
+    /// The graceful stop: waits for the routed requests to finish, stops each replica gracefully, and then
+    /// stops the node.
     async fn wind_down(self: Arc<Self>) {
         self.await_routed().await;
         let map = lock(&self.map).clone();
@@ -226,7 +230,8 @@ impl Shared {
         }
     }
 
-    /// Whether this node has a replica of `group` that cannot answer. After a restart it must first apply its whole log.
+    /// Whether this node has a replica of `group` that cannot answer promptly, for example because it is
+    /// still applying its log after a restart. Requests then prefer another member.
     pub(super) fn lags(&self, group: GroupId) -> bool {
         let condition = self.replica(group).map(|replica| replica.health().condition);
         !matches!(
@@ -235,7 +240,7 @@ impl Shared {
         )
     }
 
-    /// Submits a call of another node, or of this one.
+    /// Dispatches a call, which may come from another node or from this one.
     pub(super) fn serve(self: &Arc<Self>, from: NodeId, call: Call) -> Boxed<Outcome> {
         match call {
             Call::Group(group, call) => match self.replica(group) {
@@ -255,7 +260,7 @@ impl Shared {
         node == self.profile.id || self.host.reaches(node)
     }
 
-    /// The contacts, with the current links to the members of `group`.
+    /// Locks the contacts, after updating them with the current state of our links to the members of `group`.
     pub(super) fn contacts_of(&self, layout: &Layout, group: GroupId) -> MutexGuard<'_, Contacts> {
         let mut contacts = lock(&self.contacts);
         contacts.on_links(layout, group, |node| !self.host.has_closed(node));
@@ -278,7 +283,7 @@ impl Shared {
             .ok_or(Failure::SILENCE)?
     }
 
-    /// One attempt of a call to the map. It takes a detour around a broken link.
+    /// Makes one attempt at a call to the map. If our link to `to` is broken, we send it through a relay.
     pub(super) async fn ask_for_map(
         self: &Arc<Self>,
         to: NodeId,
@@ -296,7 +301,8 @@ impl Shared {
         outcome.ok_or(Failure::SILENCE)?
     }
 
-    /// One attempt.
+    /// Makes one attempt at a call to `to`, which may be this node. A call that `to` may be unable to decode
+    /// fails without being sent.
     pub(super) async fn call(self: &Arc<Self>, to: NodeId, call: Call, timeout: Duration) -> Outcome {
         let outcome = if to == self.profile.id {
             self.executor.timeout(timeout, self.serve(to, call)).await
@@ -343,12 +349,14 @@ impl Shared {
         }
     }
 
-    /// Each node has registered a valid address of its own.
+    /// Tells the host to connect to `node` at `address`. We ignore an address that does not parse, because
+    /// every node validates its own address before it registers it.
     pub(super) fn set_peer(&self, node: NodeId, address: &str) -> io::Result<()> {
         address.parse().map_or(Ok(()), |address| self.host.set_peer(node, address))
     }
 
-    /// A node that joins, or was down for long, may not know the leader yet.
+    /// Follows a redirect to the leader of the map. If we are new or were down for long, we may not know that
+    /// node, so we first add it as a peer.
     fn meet_leader(&self, leader: NodeId, address: &str) {
         let is_known = self.profile.seeds.contains_key(&leader) || self.layout().node(leader).is_some();
         if is_known || self.set_peer(leader, address).is_ok() {

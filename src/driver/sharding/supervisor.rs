@@ -12,7 +12,7 @@ use crate::internal::sharding::{Agenda, Answer, Failure, MapCall, Outcome, Reque
 use crate::replicated::Cause;
 use crate::sharding::{Change, Epoch, Layout, MapCommand, MapError, MapResponse, ShardMap};
 
-/// Runs until the replica stops.
+/// Runs a steward whenever this replica leads the map. Returns when the replica stops.
 pub(super) async fn run(shared: Arc<Shared>, map: Service<ShardMap>) {
     while let Ok(leadership) = map.leadership().await {
         refresh(&shared, &map).await;
@@ -79,7 +79,7 @@ pub(super) async fn serve(shared: Arc<Shared>, from: NodeId, call: MapCall) -> O
     })
 }
 
-/// One leadership of the map.
+/// The handles that we need to act as the leader of the map, during one leadership.
 struct Office {
     shared: Arc<Shared>,
     map: Service<ShardMap>,
@@ -108,7 +108,7 @@ impl Office {
         }
     }
 
-    /// The layout with every change that has been committed.
+    /// Returns an up-to-date layout, by a linearizable read.
     async fn current(&self) -> Result<Arc<Layout>, Failure> {
         self.shared.adopt(self.map.read(self.shared.layout().epoch()).await?);
         Ok(self.shared.layout())
@@ -142,7 +142,8 @@ impl Office {
     }
 
     async fn operate(&self, request: Request) -> Result<Result<Epoch, Objection>, Failure> {
-        // Two drains that are checked against the same layout could together leave too few nodes.
+        // Handle one drain or removal at a time. Two that were checked against the same layout could each
+        // pass, and together leave too few nodes.
         let is_leaving = matches!(request, Request::Drain(_) | Request::Remove(_));
         let _turn = if is_leaving { Some(Turn::take(&self.shared).await?) } else { None };
         let layout = self.current().await?;
@@ -163,7 +164,8 @@ impl Office {
     }
 }
 
-/// The exclusive right to check a request against the layout, and to submit its changes.
+/// An async lock guard, held while a drain or a removal is checked against the layout and its changes are
+/// submitted.
 struct Turn<'a>(&'a Shared);
 
 impl<'a> Turn<'a> {

@@ -1,4 +1,5 @@
-//! The surviving replicas of a lost group: the node that compares them, and the nodes that lend it theirs.
+//! Reads the surviving replicas (*survivors*) of a group that has lost its majority. This file has both
+//! sides: the node that runs the recovery and compares them, and the nodes that send it their state.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,21 +23,22 @@ use crate::replicated::backup::BackupFault;
 use crate::replicated::{self, Config};
 use crate::sharding::{Group, Layout};
 
-/// A survivor may take this many request timeouts to apply its log.
+/// How long we wait for a survivor to apply its log, in multiples of the request timeout.
 const LOAD_TIMEOUTS: u32 = 6;
 
-/// A replica after its whole log. `T` is its state.
+/// The result of applying a replica's whole log, including uncommitted entries. `T` is the resulting state.
 pub(super) struct Survivor<T> {
     last: Position,
     unchanged_since: Option<Duration>,
-    /// `None` if it has never received an entry.
+    /// `None` if the replica has never received an entry.
     state: Option<T>,
 }
 
 /// A survivor whose state is encoded as a backup.
 pub(super) type Lent = Survivor<VecDeque<Vec<u8>>>;
 
-/// Adds the survivors of `group` to `claims`. Returns the place and the state of the best one, unless none has any entry.
+/// Asks each survivor of `group` for its log position, and adds it to `claims`. Returns the most advanced
+/// survivor's index in `claims` and its state, or `None` if no survivor has any entry.
 pub(super) fn read_best<S: Sharded>(
     shared: &Arc<Shared>,
     layout: &Layout,
@@ -46,7 +48,7 @@ pub(super) fn read_best<S: Sharded>(
 ) -> Result<Option<(usize, Group<S>)>, RecoveryError> {
     let me = shared.profile.id;
     let mut members = members_left(layout, group);
-    // Among equal survivors, this node's needs no transfer.
+    // List this node first, so that it wins a tie. Its replica need not be fetched over the network.
     members.sort_by_key(|node| *node != me);
     let snapshots = Snapshots::new(shared);
     let mut own = None;
@@ -65,7 +67,8 @@ pub(super) fn read_best<S: Sharded>(
         holders.extend(has_entries.then_some((place, node)));
     }
     let all = layout.group(group).into_iter().flat_map(|group| &group.members);
-    // The placeholder of a restore has no address.
+    // Also list the removed members in the plan. Skip the fake member of a cluster that was founded for a
+    // restore, which we recognise by its empty address.
     let is_real = |id: NodeId| layout.node(id).is_some_and(|node| !node.address.is_empty());
     for &node in all.filter(|node| !members.contains(node) && is_real(**node)) {
         let mut source =
@@ -102,7 +105,9 @@ pub(super) fn read_rivals<S: Sharded>(
     for group in claims.groups_with_keys() {
         match read_best(shared, layout, group, prototype, claims) {
             Ok(best) => has_rival |= best.is_some(),
-            // A recovery would fail in the same way. As a source that may be newer, its refusal names the way out.
+            // We could not read the best survivor, and a recovery would fail in the same way. List it as a
+            // source that may be newer, so that the restore is rejected with an error that tells the operator
+            // how to proceed.
             Err(error) => {
                 let mut source = RecoverySource::default();
                 source.name = format!("the best survivor of {group}");
@@ -115,7 +120,8 @@ pub(super) fn read_rivals<S: Sharded>(
     has_rival
 }
 
-/// Lets `claims` learn which previous owners answer, and still have their shards.
+/// Asks each group that has moved a shard into a lost group whether it still has that shard, and records the
+/// answers in `claims`.
 pub(super) fn ask_previous_owners(shared: &Arc<Shared>, layout: &Layout, claims: &mut Claims) {
     let read = |member, owner, export| {
         let call = Call::Group(owner, GroupCall::Export(export));
