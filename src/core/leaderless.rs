@@ -93,15 +93,17 @@ pub const MEMBERSHIP: CellId = CellId(1);
 pub struct Registers<K, V> {
     config: Arc<Config>,
     me: NodeId,
-    /// The position of this node among the members.
+    /// This node's index in the sorted list of members. Members are identified by such *slots* throughout
+    /// this module.
     slot: usize,
     membership: Membership,
     has_identity: bool,
-    /// Whether this run has its number.
+    /// Whether we have handled the first input since recovery, which increments and persists
+    /// `membership.run`.
     has_started: bool,
     joining: Joining<K>,
     table: Table<K, V>,
-    /// The open operations, by their sequence numbers.
+    /// The operations in progress that this node coordinates, by sequence number.
     operations: BTreeMap<u64, Operation<K, V>>,
     next_sequence: u64,
     is_timer_set: bool,
@@ -139,11 +141,14 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if !core::mem::replace(&mut self.has_started, true) {
             let identity = Identity { cluster: self.config.cluster, node: self.me };
             identity.persist(&mut self.has_identity, Cell::Identity, cx);
-            // Every message waits for this record, so no id or tag of this run can appear in another one.
+            // Operation ids and tags contain the run number, so each restart needs a new one. Every message
+            // waits until this record is durable, so a crash cannot make us reuse a number that others have
+            // seen.
             self.membership.run = self.membership.run.wrapping_add(1);
             self.persist_membership(cx);
             if self.membership.standing == Standing::Excluded {
-                // An application that rebuilds on this notice may have crashed before it did.
+                // Report the exclusion again after each restart. An application that reacts to this notice
+                // with a rebuild may have crashed before it requested one.
                 cx.notify(Notice::Status(Status::Excluded));
             }
             self.join(cx);
@@ -211,6 +216,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
 
     fn receive(&mut self, from: NodeId, message: Message<K, V>, cx: &mut impl Context<Self>) {
         let Message { store, body } = message;
+        // Each `notify_immediate` here only reports a dropped message. That says nothing about our durable
+        // state, so it need not wait for an fsync.
         let reject = |reason| Notice::Rejected { from, reason };
         let Some(slot) = self.members().binary_search(&from).ok().filter(|slot| *slot != self.slot) else {
             return cx.notify_immediate(reject(Rejection::NotAMember));
@@ -230,7 +237,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
                 }
             }
             _ if self.store_at(slot) != Some(store) => {
-                // A new store knows no other store yet, which is no fault of the sender.
+                // The sender's store is not the one that we have registered for that member, so drop the
+                // message. Report it only if we have registered another one: if our own store is new, we
+                // simply don't know the sender's yet.
                 if self.store_at(slot).is_some() {
                     cx.notify_immediate(reject(Rejection::OtherStore));
                 }
@@ -271,7 +280,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         matches!(self.membership.standing, Standing::Counting)
     }
 
-    /// The other members, except for `done`.
+    /// The slots of all members except this node and those in `done`.
     fn others(&self, done: SlotSet) -> impl Iterator<Item = usize> + use<K, V> {
         let me = self.slot;
         (0..self.members().len()).filter(move |slot| *slot != me && !done.contains(*slot))
@@ -357,7 +366,8 @@ impl<K: Payload + Ord, V: Payload> Recover for Registers<K, V> {
     }
 }
 
-/// Tags order writers by their ids, so members are not interchangeable, and checks use no symmetry.
+/// Implements `Permute` as a no-op. Tags break ties between writers by node id, so members are not
+/// interchangeable, and the model checks use no symmetry reduction.
 macro_rules! not_renamed {
     ($($name:ident<$($parameter:ident),+>),+) => {
         $(#[cfg(feature = "check")]

@@ -48,7 +48,7 @@ pub use crate::leaderless::{Consistency, Error, Status};
 type Node = Registers<Bytes, Bytes>;
 type Disk = WalStore<Cell, Entry<Bytes, Bytes>>;
 
-/// An upper bound of the bytes in a message beside its keys and values.
+/// An upper bound on the overhead of a message, in addition to its keys and values.
 const HEADER_BYTES: usize = 1024;
 
 /// Everything that a member needs to start.
@@ -119,7 +119,8 @@ impl Setup {
         let quorum = config.quorums.read.max(config.quorums.write);
         let machine = Node::recover(Launch::new(options.identity.node, config, random()), &store, 0)?;
         own.listen(&mut options)?;
-        // `Waiting` bounds the queue instead, so that there is one limit.
+        // Turn off the event loop's limit on queued requests. `Waiting` already limits them to
+        // `max_operations`, and callers should see only that one limit.
         options.limits.requests = usize::MAX;
         let waiting = Arc::new(Mutex::new(Waiting {
             operations: Callers::new(max_operations),
@@ -135,7 +136,8 @@ impl Setup {
     fn validate(&self) -> Result<(), ConfigError> {
         self.own.validate()?;
         self.config.validate()?;
-        // The longest message is a chunk: an entry, and the key before it.
+        // The largest message is a chunk of a rebuild. It has an entry and the previous key, each of which
+        // can take up to `max_entry_bytes`.
         let (entry, frame) = (self.config.max_entry_bytes, self.options.limits.message_bytes);
         let most = (frame as usize).saturating_sub(HEADER_BYTES) / 2;
         require!(
@@ -176,7 +178,8 @@ where
     /// Reads `key`. `None` if it was deleted or never written.
     pub fn get(&self, key: &K) -> Pending<Option<V>, Error> {
         let reply = self.owner.submit(encode(Encoding::Postcard, key).map(|key| (key, None)));
-        // The caller decodes, so that the application's code does not run in the event loop.
+        // Decode in the caller's task, so that the application's `Deserialize` code does not run in the event
+        // loop.
         Pending::lazy(async move {
             reply.await?.map(|bytes| Encoding::decode(&bytes.0).map_err(|_| Error::Unreadable)).transpose()
         })
@@ -307,7 +310,8 @@ struct Owner {
     quorum: usize,
 }
 
-/// A key, and for a write its new content.
+/// An operation on a key. The second field is `None` for a read, `Some(None)` for a deletion, and otherwise
+/// the value to write.
 type Access = (Bytes, Option<Option<Bytes>>);
 
 impl Owner {
@@ -337,7 +341,7 @@ impl Owner {
         })?;
         let (promise, reply) =
             if is_write { Reply::reported(ticket, |_| true) } else { Reply::awaited(ticket) };
-        // The lock has kept the room for this id.
+        // This cannot fail: `next_id` has found a free slot, and we have held the lock since.
         let _ = waiting.operations.insert((promise, at_stop));
         Ok(reply)
     }
@@ -351,7 +355,7 @@ impl Drop for Owner {
 
 /// The state that handles share with the event loop.
 struct Waiting {
-    /// Each open operation, with its error if the node stops.
+    /// Each open operation, with the error that its caller gets if the node stops first.
     operations: Callers<(Promise<Option<Bytes>, Error>, Error)>,
     rebuilds: Vec<Promise<(), Error>>,
     status: Status,

@@ -1,7 +1,10 @@
-//! Backpressure for a slow disk. The other members do not wait for this one, so its records and replies could pile up without limit.
+//! Backpressure for a slow disk. The other members can form quorums without this one, so nothing slows them
+//! down, and our unwritten records and held-back replies could pile up without limit.
 //!
-//! The node adds up the bytes of what waits for the disk. At half of the limit it sends itself a marker, which returns once all before
-//! it is durable. At the limit it ignores messages, as if they were lost, and refuses operations.
+//! We add up the bytes that wait for the disk. A machine is not told when a record becomes durable, so at
+//! half of the limit we send ourselves a *marker* (`Body::Synced`), which is delivered only once everything
+//! before it is durable. At the limit we ignore incoming messages, as if they were lost, and reject new
+//! operations.
 
 use super::table::{HEADER_BYTES, entry_bytes};
 use super::{Body, Entry, Registers};
@@ -10,14 +13,15 @@ use crate::machine::{Effect, EffectOf, Release};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Backlog {
-    /// The bytes before the marker that is on its way; 0 if there is none.
+    /// The bytes that were emitted before the marker in flight, and are durable once it arrives. 0 if no
+    /// marker is in flight.
     marked: u64,
-    /// The bytes since the last marker.
+    /// The bytes that were emitted after the last marker.
     unmarked: u64,
 }
 
 impl Backlog {
-    /// Adds the bytes of a step. Returns whether a marker must follow them.
+    /// Adds the bytes that one step has emitted. Returns whether the caller must now send a marker.
     pub(super) const fn add(&mut self, bytes: u64, limit: u64) -> bool {
         if limit == u64::MAX {
             return false;

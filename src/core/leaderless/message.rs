@@ -76,7 +76,7 @@ pub struct Entry<K, V> {
 pub enum Cell {
     /// The owner of the store.
     Identity(Identity),
-    /// The place of the store in its cluster.
+    /// The store's id and standing, and the ids of the other members' stores.
     Membership(#[cfg_attr(feature = "check", permute(skip))] Membership),
 }
 
@@ -180,9 +180,11 @@ pub enum Body<K, V> {
     Join {
         /// The sender's settings.
         quorums: Quorums,
-        /// The receiver's store, if known. It proves that the request is not older than that store.
+        /// The id of the receiver's store, if the sender knows it. It proves that this request was sent after
+        /// that store was created, and is not a delayed one.
         receiver: Option<StoreId>,
-        /// The store that must be registered for the sender now (compare-and-swap).
+        /// The store id that the receiver must currently have registered for the sender. The registration is
+        /// a compare-and-swap.
         replaces: Option<StoreId>,
     },
     /// The reply to `Join`.
@@ -191,7 +193,8 @@ pub enum Body<K, V> {
         quorums: Quorums,
         /// The store that asked.
         asker: StoreId,
-        /// The store that is durably registered for the receiver. It is the asker only if the request has named the sender's store.
+        /// The store id that the sender has durably registered for the receiver's node. It equals `asker`
+        /// only if the `Join` has named the sender's store.
         registered: Option<StoreId>,
     },
     /// Asks for the next entries of a rebuild.
@@ -210,6 +213,6 @@ pub enum Body<K, V> {
         /// Whether no key follows.
         is_last: bool,
     },
-    /// From a node to itself: the records before it are durable.
+    /// A node sends this to itself. Its arrival shows that all earlier records are durable.
     Synced,
 }

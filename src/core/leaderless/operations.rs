@@ -1,7 +1,9 @@
-//! The coordinator of reads and writes: a first phase on a read quorum, a second on a write quorum, and read repair.
+//! Coordinates reads and writes. The first phase queries a read quorum, and the second stores a version on a
+//! write quorum. Reads also repair stale copies.
 //!
-//! The coordinator consults and updates its own copy within the step. That copy may not be durable yet. But every message and
-//! every successful answer waits for the records before it, so nothing that rests on the copy leaves earlier.
+//! The coordinator reads and updates its own copy directly, without a message, although that copy may not be
+//! durable yet. This is safe because every message and every successful answer is held back until the records
+//! before it are fsynced, so nobody learns of a version that a crash could lose.
 
 use alloc::vec::Vec;
 
@@ -12,7 +14,8 @@ use crate::id::RequestId;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
 
-/// The bytes of open operations that members are expected to answer in one retry interval.
+/// How many bytes of open operations we expect the members to get through in one retry interval. `retry` uses
+/// this to tell a slow reply from a lost one.
 const BYTES_PER_INTERVAL: u64 = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,9 +27,9 @@ pub(super) enum Intent<V> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// Collects a read quorum.
+    /// The first phase, which waits for replies from a read quorum.
     Query,
-    /// Collects a write quorum. A write has its final tag.
+    /// The second phase, which waits until a write quorum has the version. A write has its final tag by now.
     Store,
 }
 
@@ -36,18 +39,20 @@ pub(super) struct Operation<K, V> {
     key: K,
     is_read: bool,
     phase: Phase,
-    /// For a read, the newest version so far. For a write, its value, with the highest tag so far and then with its own.
+    /// For a read, the newest version seen so far. For a write, the value to write. Its tag is the highest
+    /// one seen during the first phase, and the write's own tag in the second.
     version: Version<V>,
     /// The members that have replied in the first phase.
     replied: SlotSet,
     /// The members that have `version`, or a newer one.
     holders: SlotSet,
-    /// The expiries of the timer since the request.
+    /// How often the retry timer has fired since the operation began.
     age: u32,
 }
 
 impl<K, V> Operation<K, V> {
-    /// Forgets the replies of a store that was lost.
+    /// Stops counting the member at `slot` toward this operation's quorums. A new store has replaced the one
+    /// that replied, and does not have its data.
     pub(super) fn uncount(&mut self, slot: usize) {
         for set in [&mut self.replied, &mut self.holders] {
             *set = set
@@ -58,7 +63,7 @@ impl<K, V> Operation<K, V> {
         }
     }
 
-    /// Counts a reply of the first phase.
+    /// Records the reply of the member at `slot` in the first phase.
     fn count(&mut self, slot: usize, version: Version<V>) {
         self.replied.insert(slot);
         if !self.is_read {
@@ -104,7 +109,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             age: 0,
         };
         if let Err(error) = self.admit(&operation, cx) {
-            // Immediate: a refusal depends on no record.
+            // `notify_immediate` is safe: a rejected operation has changed nothing, so the answer need not
+            // wait for an fsync.
             return cx.notify_immediate(operation.answer(Err(error)));
         }
         let sequence = self.next_sequence;
@@ -129,11 +135,12 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if reads_back { Ok(()) } else { Err(Error::Unencodable) }
     }
 
-    /// Begins the first phase, with this member's own copy.
+    /// Starts the first phase, and counts this member's own copy as the first reply.
     pub(super) fn query(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
         let Some(operation) = self.operations.get_mut(&sequence) else { return };
         operation.count(self.slot, self.table.version(&operation.key));
-        // A read asks the others even if it needs no reply, because the replies drive read repair.
+        // With R = 1 our own copy is a quorum. A read asks the other members anyway, because their replies
+        // trigger read repair.
         if operation.is_read || self.membership.quorums.read > 1 {
             self.send_phase(sequence, cx);
         }
@@ -159,7 +166,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             operation.count(slot, version);
             self.advance(id.sequence, cx);
         } else if version.tag < self.table.tag(&key) && !self.is_open(id) {
-            // Read repair of a member that replied after the end of the read.
+            // This reply has arrived after the read finished, and shows that the member has an older version
+            // than we do. Send it ours (read repair).
             let version = self.table.version(&key);
             self.send(slot, Body::Write { id: None, key, version }, cx);
         } else {
@@ -179,7 +187,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.operations.get_mut(&id.sequence).filter(|it| is_open && it.phase == phase)
     }
 
-    /// Ends each phase that has its quorum.
+    /// Moves the operation to its second phase, or finishes it, if the current phase has reached its quorum.
     fn advance(&mut self, sequence: u64, cx: &mut impl Context<Self>) {
         let Some(operation) = self.operations.get(&sequence) else { return };
         let quorums = &self.membership.quorums;
@@ -187,7 +195,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             if operation.replied.len() < quorums.read {
                 return;
             }
-            // A key that was never written needs no repair and no tombstone.
+            // No member of the read quorum has ever seen this key. A read then has nothing to repair. A
+            // deletion needs no tombstone either, provided that quorums intersect, so that we cannot have
+            // missed an acknowledged write.
             let is_absent = operation.version.tag == Tag::default() && operation.version.value.is_none();
             if is_absent && (operation.is_read || quorums.intersect()) {
                 return self.end(sequence, Ok(()), cx);
@@ -200,13 +210,17 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
         let Some(operation) = self.operations.get(&sequence) else { return };
         let quorums = &self.membership.quorums;
+        // A linearizable read must wait until W members have the value that it returns. Otherwise a later
+        // read could ask other members, and return an older value.
         let waits = !operation.is_read || quorums.consistency == Consistency::Linearizable;
         if !waits || operation.holders.len() >= quorums.write {
             self.end(sequence, Ok(()), cx);
         }
     }
 
-    /// Only the coordinator of a write applies the limits, before the write has a tag.
+    /// Whether the operation stays within `max_keys` and `max_stored_bytes`. Only the coordinator checks
+    /// this, before the write gets its tag, so a rejected write has no effect. Other members store whatever
+    /// they are sent.
     fn has_room(&self, Operation { key, version, is_read, .. }: &Operation<K, V>) -> bool {
         let old = self.table.get(key);
         let is_new = version.tag == Tag::default() && old.is_none();
@@ -226,7 +240,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             let counter = operation.version.tag.counter.saturating_add(1);
             operation.version.tag = Tag { counter, node: self.me, write };
         }
-        // A read whose quorum agrees has nothing to repair, and may have its write quorum already.
+        // If all replies to a read agree, there is nothing to repair. We can then skip the write-back, unless
+        // the read must be linearizable and fewer than W members are known to have the version.
         let is_settled = operation.is_read
             && operation.holders == operation.replied
             && (operation.holders.len() >= self.membership.quorums.write
@@ -235,7 +250,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if !is_settled {
             operation.holders.insert(self.slot);
             let (key, version) = (operation.key.clone(), operation.version.clone());
-            // The messages precede the record, so that all members write to their disks at the same time.
+            // Send before we persist our own copy. In the other order the messages would wait for our fsync,
+            // whereas now all members write to their disks in parallel.
             self.send_phase(sequence, cx);
             self.store(key, version, cx);
         }
@@ -260,22 +276,26 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
     fn end(&mut self, sequence: u64, result: Result<(), Error>, cx: &mut impl Context<Self>) {
         match self.operations.remove(&sequence) {
             Some(operation) if result.is_ok() => cx.notify(operation.answer(result)),
-            // Immediate: a failure depends on no record, and must be reported even if the disk hangs.
+            // `notify_immediate` is safe: a failure promises nothing about durability. It must also reach the
+            // caller if our disk hangs.
             Some(operation) => cx.notify_immediate(operation.answer(result)),
             None => {}
         }
     }
 
-    /// Repeats the current phase of each operation, with exponential backoff, and ends those that have timed out.
+    /// Retransmits the current phase of each operation with exponential backoff, and fails the operations
+    /// that have timed out.
     ///
-    /// A message that waits behind large values is late, not lost. Repeating it would lengthen the queue until every operation times
-    /// out (congestion collapse). So the first repetition waits for the open bytes, or for half of the timeout.
+    /// A message that is queued behind large values is late, not lost. Retransmitting it would lengthen the
+    /// queue until every operation times out (congestion collapse). So we delay the first retransmission in
+    /// proportion to the bytes of all open operations, but not beyond half of the timeout.
     pub(super) fn retry(&mut self, cx: &mut impl Context<Self>) {
         let sizes = self.operations.values().map(|it| entry_bytes(&it.key, &it.version));
         let patience = sizes.fold(0, u64::saturating_add) / BYTES_PER_INTERVAL;
         for sequence in Vec::from_iter(self.operations.keys().copied()) {
             let Some(operation) = self.operations.get_mut(&sequence) else { continue };
-            // The first expiry may directly follow the request, so it does not count.
+            // All operations share one timer, which may fire right after an operation began. So we use the
+            // age from before this tick, which counts only whole intervals.
             let waited = operation.age;
             operation.age = waited.saturating_add(1);
             let is_in_doubt = operation.phase == Phase::Store && !operation.is_read;

@@ -1,6 +1,7 @@
-//! Keys and values must fit into the messages of the transport.
+//! Checks that keys and values fit into the messages of the transport.
 //!
-//! The longest message is a chunk of a rebuild: an entry, and the key before it. So entries and keys share the room.
+//! The largest message is a chunk of a rebuild, which carries at least one entry and also the previous key as
+//! a cursor. So the largest entry and the largest key must fit into one message together.
 
 use super::table::size_bytes;
 use super::{Body, Error, Message, Registers, StoreId, Version};
@@ -8,7 +9,7 @@ use crate::Payload;
 use crate::machine::Context;
 use crate::machine::room::{HEADER_BYTES, payload_bytes, payload_room};
 
-/// Keys get at least this fraction of the room.
+/// We reserve one part in this many of a message's payload for the cursor key. An entry may use the rest.
 const KEY_SHARE: usize = 8;
 
 impl<K: Payload + Ord, V: Payload> Registers<K, V> {
@@ -20,7 +21,7 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         is_read: bool,
         cx: &impl Context<Self>,
     ) -> Result<(), Error> {
-        // A single member sends nothing.
+        // A cluster of one member sends no entries over the network, so the message size does not limit them.
         let room = if self.members().len() > 1 { payload_room(HEADER_BYTES, cx) } else { usize::MAX };
         let entry_room = room - room / KEY_SHARE;
         let limit = self.config.max_entry_bytes.min(entry_room);
@@ -29,6 +30,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if declared > self.config.max_entry_bytes || bytes > entry_room {
             return Err(Error::TooLarge { bytes: bytes.max(declared), limit });
         }
+        // A new key may later be the cursor beside an entry of the maximum size, so it must fit into what
+        // such an entry leaves of a message.
         let limit = room - limit;
         if bytes <= limit || is_read || self.table.get(key).is_some() {
             return Ok(());
@@ -43,7 +46,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         payload_bytes(size_bytes(key, version.value.as_ref()), &trial, cx)
     }
 
-    /// The next chunk for the store `asker`: as many entries as a message holds, but at least one.
+    /// Builds the chunk that follows the key `after`, for the rebuilding store `asker`. It has as many
+    /// entries as fit into a message, but at least one if any is left.
     pub(super) fn chunk(&self, asker: StoreId, after: Option<&K>, cx: &impl Context<Self>) -> Body<K, V> {
         let mut max_bytes = self.config.max_entry_bytes.min(payload_room(0, cx));
         loop {

@@ -1,22 +1,29 @@
-//! Which store counts for each member: the founding of a cluster, emptied disks, and rebuilds.
+//! Tracks which store represents each member. A member that has lost its disk has forgotten the writes that
+//! it acknowledged, so its new, empty store must not *count* toward quorums until it has been rebuilt.
 //!
-//! **Founding.** A new store counts once all other members have durably registered its id. A member registers only the first store
-//! of each node. An emptied disk has another id, so every member that knew the lost store excludes it.
+//! **Founding.** A new store counts once all other members have durably *registered* its random id and have
+//! confirmed that. A member registers only the first store that it sees for each node. An emptied disk has
+//! another id, so every member that knew the lost store answers with the old id, which *excludes* the new
+//! store.
 //!
-//! **Exclusion.** A rebuilt member never knew the lost store, and would take its successor for a founder. So an exclusion is durable,
-//! and a new store confirms no other until it is excluded or all members have answered it. No rebuild ends before that. With fewer
-//! than W disks lost, a member that knew the lost store remains, and its answer excludes the successor.
+//! **Exclusion.** A member that was itself rebuilt may never have known the lost store, and would mistake the
+//! new one for a founder. Two rules prevent that. An exclusion is durable. And a new store confirms no other
+//! store until it is excluded itself or all members have answered it, so no rebuild can finish before that.
+//! With fewer than W disks lost, some member that knew the lost store remains, and its answer excludes the
+//! new one.
 //!
 //! **A rebuild has two phases.**
 //! 1. All other members replace the lost store's id. From then on they reject its messages, and open operations forget its replies.
 //! 2. The new store copies the data of N - W + 1 members that count.
 //!
-//! An operation that counted the lost store has ended before the second phase begins. So W - 1 of the N - 1 other members have its
-//! value by then, and one of them is copied. If the phases overlapped, a member could receive the value after it was copied.
+//! Any operation that counted the lost store toward its quorum has finished before the second phase begins.
+//! By then, W - 1 of the other N - 1 members have its value, so we copy from at least one of them. If the
+//! phases overlapped, a member could receive the value only after we had copied its data.
 //!
-//! **Late messages.** A store registers and confirms only a sender that names it. So no message from before its creation has an
-//! effect, and a store that it confirms knows it already. A replacement is a compare-and-swap, so a late request of an abandoned
-//! rebuild cannot undo a later one.
+//! **Late messages.** A store registers and confirms a sender only if the request names that store's id. So a
+//! message from before the store was created has no effect, and any store that it confirms already knows it.
+//! Replacing a registration is a compare-and-swap, so a delayed request from an abandoned rebuild cannot undo
+//! a later rebuild.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -27,17 +34,20 @@ use crate::Payload;
 use crate::machine::Context;
 use crate::quorum::SlotSet;
 
-/// The progress of a store that does not count yet. After a crash it begins again.
+/// The progress of a store that does not count toward quorums yet. This is not durable, so it starts over
+/// after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Joining<K> {
-    /// Whether the operator has requested a rebuild before any member has named an earlier store.
+    /// Whether the operator has requested a rebuild while we were still `New`. If a member then reports an
+    /// earlier store of ours, we start rebuilding instead of becoming `Excluded`.
     may_replace: bool,
     /// The members that have registered this store.
     confirmed: SlotSet,
-    /// The last key received from each member, and the members whose data has arrived completely.
+    /// The last key that we have received from each member. `copied` has the members whose data has arrived
+    /// completely.
     cursors: BTreeMap<usize, K>,
     copied: SlotSet,
-    /// The members that have been asked for their data.
+    /// The retransmission state for each member that we have asked for its data.
     paces: BTreeMap<usize, Pace>,
 }
 
@@ -59,7 +69,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.membership.stores.get(slot).copied().flatten()
     }
 
-    /// Registers `store` for the member at `slot`, if `expected` is registered now.
+    /// A compare-and-swap: registers `store` for the member at `slot`, if `expected` is what we have
+    /// registered now.
     pub(super) fn register(
         &mut self,
         slot: usize,
@@ -83,7 +94,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.join(cx);
     }
 
-    /// Sends the requests that this store still needs answers to, or makes it count.
+    /// Advances a store that does not count yet. It first asks all members to register it, then copies their
+    /// data if it is rebuilding, and finally starts to count toward quorums.
     pub(super) fn join(&mut self, cx: &mut impl Context<Self>) {
         if matches!(self.membership.standing, Standing::Counting | Standing::Excluded) {
             return;
@@ -101,7 +113,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
-    /// The store `asker` of the member at `slot` asks to be registered. It takes this node's store for `receiver`.
+    /// Handles a request from the member at `slot` to register its store `asker`. `receiver` is the id that
+    /// the sender believes our own store to have.
     pub(super) fn on_join(
         &mut self,
         slot: usize,
@@ -118,12 +131,14 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
-    /// Tells `asker` the id of this store, and of an earlier store of its own node. That confirms nothing.
+    /// Answers a `Join` without confirming the registration. The answer tells `asker` the id of our store,
+    /// and the id of an earlier store of the asker's node if we know one.
     pub(super) fn introduce(&self, slot: usize, asker: StoreId, cx: &mut impl Context<Self>) {
         self.send_known(slot, asker, self.store_at(slot).filter(|it| *it != asker), cx);
     }
 
-    /// The store `store` of the member at `slot` has `registered` for this node.
+    /// Handles an answer to our `Join`. `store` is the store of the member at `slot`, and `registered` is the
+    /// id that it has registered for our node.
     pub(super) fn on_known(
         &mut self,
         slot: usize,
@@ -135,13 +150,16 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         if self.membership.standing == Standing::New
             && registered.is_some_and(|it| it != self.membership.store)
         {
-            // Durable before the answer is registered: after a crash, the store would otherwise look like a founder.
+            // The member knows an earlier store of this node, so we have lost data. Persist that before we
+            // register the member below. Otherwise, after a crash, we could find all members registered and
+            // no exclusion, and take ourselves for a founder.
             let standing = if self.joining.may_replace { Standing::Rebuilding } else { Standing::Excluded };
             self.set_standing(standing, cx);
         }
         self.register(slot, None, store, cx);
         if has_awaited && !self.awaits_answers() {
-            // The members repeat at once the requests that this store has ignored.
+            // We have ignored the other members' `Join` requests while we were waiting for answers. Send each
+            // an answer now, which makes it retry immediately instead of at its next timeout.
             for other in self.others(SlotSet::EMPTY) {
                 if let Some(asker) = self.store_at(other) {
                     self.introduce(other, asker, cx);
@@ -189,7 +207,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         }
     }
 
-    /// Whether a member that has not answered yet may know an earlier store of this node.
+    /// Whether our store is new and some member has not answered yet. That member may know an earlier store
+    /// of this node, so we confirm no other store until then (see the module header).
     fn awaits_answers(&self) -> bool {
         self.membership.standing == Standing::New
             && self.others(SlotSet::EMPTY).any(|slot| self.store_at(slot).is_none())
@@ -199,7 +218,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.others(self.joining.confirmed).next().is_none()
     }
 
-    /// With W = 1, which promises nothing about lost disks, all other members are enough.
+    /// Whether we have copied from N - W + 1 members, which must include one that has each acknowledged
+    /// write. With W = 1 that would be N, so we settle for all the others; that setting promises nothing
+    /// about lost disks.
     fn has_copied_enough(&self) -> bool {
         let needed = (self.members().len() + 1).saturating_sub(self.membership.quorums.write.max(2));
         self.joining.copied.len() >= needed
@@ -226,7 +247,8 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
         self.send(slot, Body::Known { quorums: self.membership.quorums.clone(), asker, registered }, cx);
     }
 
-    /// Asks the member at `slot` for the first time, or again if its chunk is overdue.
+    /// Requests the next chunk from the member at `slot`, if we have not asked it yet or its answer is
+    /// overdue.
     fn ask_for_data(&mut self, slot: usize, cx: &mut impl Context<Self>) {
         let is_first = !self.joining.paces.contains_key(&slot);
         let pace = self.joining.paces.entry(slot).or_insert(Pace::FIRST);

@@ -1,10 +1,12 @@
 //! This member's copy of each register, and the write-ahead log that stores them, with log compaction.
 //!
-//! Compaction works as in [`journal`](crate::durable::journal): it appends the oldest live entry again, and discards the head. But
-//! it measures bytes. A count of entries would let one large, busy value among many small ones fill the disk.
+//! An entry is *live* if it is the latest one of its key. Compaction works as in
+//! [`journal`](crate::durable::journal): it appends the oldest live entry again, and discards the head of the
+//! log. But it measures bytes instead of entries, because otherwise one large, frequently written value among
+//! many small ones could fill the disk.
 //!
-//! Compaction begins at twice the live bytes plus a slack. Each new byte pays for two copied ones, so the log stays near 2½ times
-//! the live bytes plus that slack.
+//! Compaction starts when the log exceeds twice the live bytes plus a slack. We then copy about two bytes for
+//! each newly written one, which keeps the log near 2½ times the live bytes plus that slack.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,21 +16,21 @@ use super::{Cell, Entry, Tag, Version};
 use crate::Payload;
 use crate::durable::{DurableState, JOURNAL, Record, RecoverError, replay};
 
-/// An upper bound of the bytes of an entry beside its key and value.
+/// An upper bound on the overhead of an entry, in addition to its key and value.
 pub(super) const HEADER_BYTES: u64 = 64;
-/// Recovery refuses indices above this one, so that a node never runs out of indices.
+/// Recovery rejects a log with indices above this, so that a running node can never exhaust them.
 const MAX_INDEX: u64 = u64::MAX / 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Table<K, V> {
-    /// Each key's version, and the index of its last entry.
+    /// For each key, its current version and the log index of the entry that holds it.
     registers: BTreeMap<K, (Version<V>, u64)>,
-    /// The last entries by their indices: the key, and the byte offset in the log.
+    /// The latest entry of each key, by log index: its key, and its byte offset in the log.
     live: BTreeMap<u64, (K, u64)>,
     /// The size of all keys and values.
     bytes: u64,
     next_index: u64,
-    /// The byte offsets of the first entry of the log, and of the next one.
+    /// The byte offsets at which the log starts and ends.
     start: u64,
     end: u64,
 }
@@ -84,7 +86,8 @@ impl<K: Payload + Ord, V: Payload> Table<K, V> {
         self.bytes
     }
 
-    /// Stores `version`, if it is newer than the key's.
+    /// Stores and persists `version` if its tag is higher than the key's current one, and then does some
+    /// compaction if the log is too long.
     pub(super) fn store(
         &mut self,
         key: K,
@@ -127,7 +130,7 @@ impl<K: Payload + Ord, V: Payload> Table<K, V> {
         self.insert(key, version);
     }
 
-    /// Makes the next entry of the log the last one of `key`.
+    /// Updates the in-memory state for a new entry of `key` at the end of the log.
     fn insert(&mut self, key: K, version: Version<V>) {
         let (index, offset) = (self.next_index, self.end);
         self.next_index = index.saturating_add(1);
@@ -140,7 +143,8 @@ impl<K: Payload + Ord, V: Payload> Table<K, V> {
         self.live.insert(index, (key, offset));
     }
 
-    /// The entries after the key `after`: the first, and further ones up to `max_bytes`. Also returns whether none follows.
+    /// The entries after the key `after`, up to `max_bytes` but at least one. Also returns whether they reach
+    /// the end of the table.
     pub(super) fn chunk(&self, after: Option<&K>, max_bytes: usize) -> (Vec<Entry<K, V>>, bool) {
         let (mut entries, mut bytes) = (Vec::new(), 0_u64);
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -154,7 +158,7 @@ impl<K: Payload + Ord, V: Payload> Table<K, V> {
         (entries, true)
     }
 
-    /// Offsets are not compared: they begin at 0 after each recovery.
+    /// Compares two tables, ignoring byte offsets, because those restart at 0 after each recovery.
     pub(super) fn has_same_entries(&self, other: &Self) -> bool {
         self.registers == other.registers && self.next_index == other.next_index
     }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Payload;
 
-/// Clones share the bytes. Serde copies them at once, whereas it would visit each byte of a bare slice.
+/// Reference-counted bytes. They are serialized as one byte string, because serde would otherwise handle each
+/// byte separately.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct Bytes(#[serde(with = "crate::internal::bytes")] pub(super) Arc<[u8]>);
