@@ -1,4 +1,5 @@
-//! The decisions of a node that serves an application. `driver::coordination` makes their calls, and the models check them.
+//! The client-side logic of a keyspace node, without I/O: lease renewals, watches, locks, jobs and ids.
+//! `driver::coordination` makes the calls that these types ask for, and the models check the same code.
 #![allow(
     clippy::missing_errors_doc,
     clippy::exhaustive_enums,
@@ -37,5 +38,5 @@ pub use renewals::{RenewalBatch, RenewalQueue, is_alive, keep_alive_interval, re
 pub use runs::{ClaimedRun, JobAbsence, JobClaim, JobStep, pause_of_runner};
 pub use watchers::{Unread, WatchId, Watchers};
 
-/// The error of a request that a stopped node has not sent.
+/// The error for a request that was never sent, because the node has stopped.
 pub const STOPPED: Error = Error::NotApplied(Cause::Stopped);

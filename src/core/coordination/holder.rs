@@ -1,8 +1,9 @@
 //! The client's side of a lease: when to renew it, and until when to rely on it.
 //!
-//! The keyspace starts a TTL after it has received the request, so the holder counts from the time of *sending*. Its clock
-//! may be `d` ahead of the leader's when it sends, and `d` behind when the lease expires.
-//! So the deadline is the time of sending + TTL − 2d. After Gray and Cheriton, "Leases", 1989.
+//! The keyspace starts a TTL only after it has received the request, so it is safe for the holder to count
+//! from the time of *sending*. The holder's clock may be `d` ahead of the leader's when it sends, and `d`
+//! behind when the lease expires. So the deadline is the time of sending + TTL − 2d. After Gray and Cheriton,
+//! "Leases", 1989.
 
 use core::time::Duration;
 
@@ -41,7 +42,8 @@ impl LeaseTerms {
         Ok(())
     }
 
-    /// The time from sending a request to the deadline that it yields.
+    /// How long after sending a successful grant or renewal the holder may rely on the lease: the TTL minus
+    /// twice the clock error.
     fn window(&self) -> Duration {
         self.ttl.saturating_sub(self.max_clock_error.saturating_mul(2))
     }
@@ -123,7 +125,8 @@ impl Holder {
         }
     }
 
-    /// As [`poll`](Self::poll), but it never gives up.
+    /// Like [`poll`](Self::poll), but keeps renewing after the deadline instead of returning `Duty::Lost`.
+    /// The service registry uses this, because an instance excludes nobody.
     pub(super) fn poll_without_deadline(&mut self, now: Time) -> Duty {
         if now < self.renew_at {
             return Duty::Sleep(self.renew_at);
@@ -139,7 +142,7 @@ impl Holder {
         }
     }
 
-    /// As [`renewed`](Self::renewed), also after the deadline.
+    /// Like [`renewed`](Self::renewed), but also accepts a renewal whose answer arrives after the deadline.
     pub(super) fn extend(&mut self, sent: Time) {
         if sent > self.confirmed {
             self.confirmed = sent;

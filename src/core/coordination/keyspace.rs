@@ -45,7 +45,7 @@
 // | `validate.rs`, `txn.rs` | checks and execution of writes |
 // | `store.rs`, `history.rs` | the versions of keys; events and compaction |
 // | `leases.rs` | deadlines |
-// | `sequence.rs`, `snapshot.rs` | the copy-on-write tree that all state is in; its parts in a snapshot |
+// | `sequence.rs`, `snapshot.rs` | the copy-on-write tree that holds all state (in the crate root); the parts of a snapshot |
 
 mod error;
 mod history;
@@ -81,9 +81,11 @@ pub use response::{
 };
 pub use snapshot::{KeyspacePart, KeyspaceSnapshot};
 
-/// The memory of a key, an event or a lease, besides the bytes of keys and values.
+/// The memory overhead that we count for each key, event or lease, in addition to the bytes of keys and
+/// values.
 const OVERHEAD_BYTES: u64 = 128;
-/// An advance starts so many leases, ends so many leases and keys, and frees so many events. Further advances do the rest.
+/// Bounds the work of one `advance` of log time: about this many leases are started, this many leases and
+/// keys are removed, and this many extra events are freed. Later advances do the rest.
 const WORK_PER_ADVANCE: usize = 4096;
 
 /// The state of a keyspace. See the [module](self). A clone takes constant time, and shares the memory.
@@ -165,7 +167,7 @@ impl Keyspace {
     }
 }
 
-/// Writes. Those of keys are in `txn.rs`.
+/// Writes. Puts, deletions and transactions are in `txn.rs`.
 impl Keyspace {
     fn execute(&mut self, command: Command) -> Result<Outcome, KeyspaceError> {
         match command {
@@ -208,7 +210,7 @@ impl Keyspace {
         Some(ttl)
     }
 
-    /// Returns the number of deleted keys.
+    /// Removes the lease and deletes its keys. Returns the number of deleted keys.
     fn end_lease(&mut self, id: LeaseId) -> usize {
         self.leases.remove(id);
         self.store.delete_attached(id)
@@ -229,13 +231,15 @@ impl Keyspace {
         if growth > 0 && bytes > max { Err(KeyspaceError::NoSpace { bytes, max }) } else { Ok(()) }
     }
 
-    /// Compacts automatically, and frees at least as much as an entry can add, counted in events.
+    /// Compacts the history if it exceeds its limit, and frees up to `max_events` compacted events. Callers
+    /// pass at least the number of events that they have just added, so that freeing keeps up with writing.
     fn bound_history(&mut self, max_events: usize) {
         self.store.history.compact_to_fit(self.limits.max_history_bytes);
         self.store.sweep(max_events);
     }
 
-    /// Records `index` if its entry has moved the `oldest` retained revision.
+    /// If the log entry at `index` has compacted the history, records that index for the watchers. `oldest`
+    /// is the oldest retained revision from before that entry.
     fn note_compaction(&mut self, index: Index, oldest: Revision) {
         if self.store.history.oldest() != oldest {
             self.store.history.compacted_by = index;
@@ -317,9 +321,12 @@ impl StateMachine for Keyspace {
 
     fn index_jumped(&mut self, from: Index, to: Index) {
         let entries = to.0.saturating_sub(from.0);
-        // One advance can end many leases, each in a revision. The lost grants have entries, but those of the backup have none.
+        // Skip past every revision that the old cluster may have issued after the backup. Each lost entry
+        // accounts for at most one, except for an advance, which uses one for each lease that it expires. A
+        // lease granted in a lost entry is covered by that entry, so we only add the backup's leases.
         let lost = entries.saturating_add(self.leases.by_id.len() as u64);
-        // `to` grows with the time of the restore, so the jump also passes the revisions of an earlier restore of another backup.
+        // Also jump to at least `to`, which is derived from the time of the restore. That keeps us above the
+        // revisions issued after an earlier restore from a different backup.
         let revision = Revision(self.revision().0.saturating_add(lost)).next().max(Revision(to.0));
         self.store.history.revision = revision;
         self.store.history.compact(revision);
@@ -336,7 +343,7 @@ impl StateMachine for Keyspace {
     }
 }
 
-/// Equality and the hash ignore the shape of the trees, and compacted events that are not freed yet.
+/// Equality and hashing ignore the shape of the trees, and compacted events that have not been freed yet.
 impl Keyspace {
     const fn identity(&self) -> (KeyspaceStatus, Duration, u64, &History) {
         (self.status(), self.leases.now, self.leases.issued, &self.store.history)

@@ -6,14 +6,20 @@
 //! order of the revisions that created them. A contender holds once fewer keys than permits are older than its own. This is
 //! the layout of etcd's recipes, so `etcdctl lock NAME` waits in the same queue.
 //!
-//! - **Each acquisition has its own lease.** To release or cancel, the contender revokes it. So a delayed request cannot
-//!   create a key that nobody owns, and a lost revocation delays the successor by at most one TTL.
-//! - **Nobody holds behind a key with another number of permits.** A contender fails if that key is the oldest. Otherwise it waits.
-//! - **Reads are local.** No older key can appear later. So a replica of any age that shows the own key at the front shows a
-//!   moment at which the contender held. The [`Holder`] decides whether it still does.
-//! - **A [lease of the caller](Claim::lease) has no deadline here**, so the log confirms the hold.
-//! - **A transaction has one condition**, so the lowest `max_txn_ops` suffices. Only the deletion of a shared key needs more.
-//! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one waiter of a lock.
+//! - **Each acquisition has its own lease.** To release or cancel, the contender revokes it. So a delayed
+//!   request cannot create a key that nobody owns, and a lost revocation delays the successor by at most one
+//!   TTL.
+//! - **All contenders must agree on the number of permits.** A contender never holds while an older key has
+//!   another number. It fails if that key is the oldest, and otherwise waits for it to go away.
+//! - **Reads are local.** A key that is older than ours cannot appear later. So if any replica, however
+//!   stale, shows our key at the front of the queue, we held the lock at that moment. The [`Holder`] decides
+//!   whether we still do.
+//! - **With a [lease of the caller](Claim::lease), we do not know its deadline.** So we confirm through the
+//!   log that our key still exists before we report that we hold.
+//! - **Each transaction has only one condition**, so locks work with the lowest `max_txn_ops`. Only the
+//!   deletion of a key that several calls share needs more.
+//! - **A waiter watches only its own key and those just before it.** A hand-over is one write, and wakes one
+//!   waiter of a lock.
 //!
 //! ```
 //! use quorate::coordination::keyspace::Keyspace;
@@ -77,58 +83,66 @@ pub struct Contender {
     standing: Standing,
     attempt: Attempt,
     pending: Option<Pending>,
-    /// The end of the pause after a failure.
+    /// After a failure, we send no write or read before this time.
     not_before: Time,
     has_held: bool,
     is_released: bool,
 }
 
-/// Everything that belongs to one lease.
+/// The state of one attempt to acquire the claim. A contender that starts over gets a new `Attempt` with a
+/// new lease, unless the lease is the caller's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Attempt {
     lease: Option<LeaseId>,
-    /// `None` if the lease is the caller's.
+    /// Tracks our lease's renewals and deadline. `None` before the grant, or if the caller provides the
+    /// lease.
     holder: Option<Holder>,
-    /// The creation revision of the own key.
+    /// Our position in the queue: the revision at which our key was created.
     place: Option<Revision>,
-    /// `None` unless the key is under the caller's lease, and this attempt may have to delete it.
+    /// Set if our key is under the caller's lease, so that other calls may share it (see `shared.rs`), and
+    /// this attempt may have to delete it.
     sharing: Option<Sharing>,
     entrance: Entrance,
-    /// The write that a read of the queue has made necessary.
+    /// A write that our last read of the queue has called for, and that we have not sent yet.
     write: Option<LeasedWrite>,
     confirmed_at: Option<Revision>,
-    /// Whether another call with the caller's lease has deleted the first key of this contender.
+    /// Whether this attempt re-enters the queue, because another call with the same lease has deleted our
+    /// shared key.
     is_repeated: bool,
-    /// The own key, as the latest read that showed it at the front.
+    /// Our key, from the latest read that showed us as holding.
     entry: Option<KeyValue>,
-    /// The value of the latest write.
+    /// The value that we last sent for our key. If `claim.value` differs, an update is due.
     value: Vec<u8>,
     publication: Publication,
     watch: Option<Vigil>,
     is_over: bool,
-    /// The result of the clean-up.
+    /// The result of removing our key from the queue, once that has finished.
     left: Option<Result<(), RecipeError>>,
 }
 
-/// What a contender without a place knows about its key.
+/// What we know about our key while we have no position in the queue. `Present` means that creating the key
+/// has failed because it already exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Entrance {
     #[default]
     Absent,
     Present,
-    /// The write of the key has an unknown outcome.
+    /// The write that should have created the key has an unknown outcome.
     Unknown,
 }
 
-/// A write of a call under the caller's lease.
+/// An extra write that is needed only if the caller provides the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LeasedWrite {
-    /// Reads the key through the log, after a replica has shown it at the front.
+    /// A replica has shown our key at the front of the queue, but may be stale. Read the key through the log
+    /// to check that it still exists.
     Confirm,
-    /// Answers the challenge with this revision.
+    /// A cancelled call has rewritten our shared key at this revision, to ask whether anyone still waits for
+    /// it. Rewrite the key to say that we do (see `challenge.rs`).
     Answer(Revision),
 }
 
+/// The write or read that is in flight. There is at most one, apart from renewals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Pending {
     Grant { sent: Time },
@@ -347,7 +361,8 @@ impl Contender {
         attempt.entrance = if is_present { Entrance::Present } else { Entrance::Absent };
     }
 
-    /// Receives the result of a write of an attempt that is over.
+    /// Handles the result of a write that removes our key, or prepares its removal, after the attempt has
+    /// failed or was released.
     fn cleaned_up(&mut self, pending: Pending, result: Result<Outcome, RecipeError>, now: Time) {
         let attempt = &mut self.attempt;
         match (pending, result) {
@@ -365,12 +380,14 @@ impl Contender {
             (_, Ok(_) | Err(RecipeError::Refused(KeyspaceError::LeaseNotFound(_)))) => {
                 attempt.left = Some(Ok(()));
             }
-            // Without that transaction the call cannot rule out the success of another one, so the key rightly remains.
+            // The conditional deletion exceeds `max_txn_ops`. Without it we cannot rule out that another call
+            // with this lease has acquired the lock, so we must leave the key.
             (Pending::Withdraw, Err(RecipeError::Refused(KeyspaceError::TooManyOps { .. }))) => {
                 attempt.left = Some(Ok(()));
             }
-            // A caller renews its own lease, so only a deletion frees the lock. And a new attempt would forget this one's key,
-            // which a later release must not leave behind.
+            // Retry the removal in two cases. If the lease is the caller's, it may be renewed for ever, so
+            // only deleting the key frees the lock. And if we are about to start over, the new attempt would
+            // forget this key, and a later release would leave it behind.
             (_, Err(RecipeError::Unavailable(_))) if attempt.holder.is_none() || !self.is_released => {
                 self.pause(now);
             }
@@ -439,16 +456,19 @@ impl Contender {
         Some(next)
     }
 
-    /// Finds the own key and the older ones in one read, and chooses the keys to watch.
+    /// Handles a read of the queue up to our own key. Decides whether we hold, and which keys to watch next.
+    /// An error ends the attempt.
     fn look(&mut self, found: &Found, lease: LeaseId, place: Revision) -> Result<(), RecipeError> {
         let Self { claim, attempt, .. } = self;
         let key = claim.key(lease);
         if found.revision < place {
-            // The replica lags. The creation of the own key is the event to wait for.
+            // This replica has not applied the creation of our key yet. Watch for that event, and then read
+            // again.
             attempt.watch = Some(Vigil::of_key(key, place));
             return Ok(());
         }
-        // A key without a lease would block for ever. It is data that shares the prefix, and no contender.
+        // Ignore keys without a lease. They are ordinary data that happens to share the prefix, and would
+        // block the queue for ever, because they never expire.
         let queue = || children(&claim.prefix, &found.entries).filter(|entry| entry.lease().is_some());
         let own = queue().find(|entry| {
             (entry.key(), entry.create_revision(), entry.lease()) == (&key, place, Some(lease))
@@ -488,9 +508,11 @@ impl Contender {
         Ok(())
     }
 
-    /// Removes the key of an attempt that is over, and then finishes or starts again.
+    /// Removes our key after the attempt has failed or was released. Then either finishes, or starts a new
+    /// attempt.
     fn leave(&mut self, now: Time) -> Move {
-        // After a loss the application has time until the deadline. A revocation would admit the successor before that.
+        // If we have lost the lock, don't revoke the lease until the application releases it. The application
+        // may keep working until the lease's deadline, and revoking would let the successor in before that.
         if !self.is_released && matches!(self.standing, Standing::Ended(_)) {
             return Move::Wait(None);
         }
@@ -508,11 +530,13 @@ impl Contender {
                     self.pending = Some(pending);
                     return next;
                 }
-                // A later call with the same lease has written the key again, and relies on it.
+                // Delete the key only if it is unchanged since we created it. Otherwise a later call with the
+                // same lease has written it, and relies on it.
                 let key = self.claim.key(lease);
                 Command::Txn(Txn::new().when(Compare::modified_at(key.clone(), place)).then(Delete::new(key)))
             }
-            // The key may exist. After a rewrite this call is one more that shares it.
+            // We do not know whether our write has created the key. Rewrite it if it exists under our lease.
+            // That tells us its position, and we can then withdraw like any other call that shares it.
             Attempt { left: None, lease: Some(lease), entrance: Entrance::Unknown, .. }
                 if self.claim.has_challenges() =>
             {
@@ -531,7 +555,9 @@ impl Contender {
         Move::Write(command)
     }
 
-    /// Ends the attempt. A waiter starts again after a loss. An instance that has been registered does so after any failure.
+    /// Ends the current attempt. We start over if we were still waiting and have lost our lease or key, or if
+    /// we are a service instance that had been registered. In all other cases, and always with a lease of the
+    /// caller, the contender ends.
     fn fail(&mut self, reason: RecipeError) {
         if core::mem::replace(&mut self.attempt.is_over, true) {
             return;
@@ -564,8 +590,11 @@ impl LeasedWrite {
     }
 }
 
-/// Writes the key of a contender. An older key without a lease is deleted instead: others have passed it, so at its old place
-/// it would overtake the holder.
+/// The transaction that puts our key into the queue. Normally it creates the key if that is absent.
+///
+/// If the key already exists with a lease, we overwrite it and keep its position. If it exists without one,
+/// we delete it, and create it anew on the next try. Other contenders have ignored that key, so at its old
+/// position we would overtake the current holder.
 fn enter(put: Put, entrance: Entrance) -> Command {
     let key = put.key.clone();
     if entrance == Entrance::Absent {

@@ -2,9 +2,10 @@
 //!
 //! Applications call `register` and `discover` of `driver::coordination::KeyspaceNode`. This module is for an event loop of your own.
 //!
-//! An instance is a [`Contender`](super::locks::Contender) that waits for nobody. It lasts as long as the keyspace retains its lease
-//! and its key, and then starts again. Its key is `services/SERVICE/LEASE`. So a delayed request of a former registration cannot touch
-//! the key of its successor. A client follows the keys with a [`Mirror`], and reads them as a [`Roster`].
+//! An instance is a [`Contender`](super::locks::Contender) that waits for nobody. It stays registered as long
+//! as the keyspace has its lease and its key, and registers again if it loses either. Its key is
+//! `services/SERVICE/LEASE`, so a delayed request from an earlier registration cannot touch the key of a
+//! later one. A client follows the keys with a [`Mirror`], and reads them as a [`Roster`].
 //!
 //! The value is text, so that any client of the keyspace can register an instance:
 //!
@@ -92,7 +93,8 @@ impl Instance {
         let is_line = |text: &str| !text.contains(['\n', '\r']);
         let is_word =
             |text: &str| !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c == '\u{feff}');
-        // JSON, as the naming of etcd stores it, would pass for a word.
+        // Reject JSON explicitly. etcd's naming package stores endpoints as JSON without spaces, which would
+        // otherwise pass as a one-word address.
         let is_address = is_word(address) && !address.contains(['{', '"']);
         require!(is_address, "address", "is {address:?}: it must be one word, such as \"10.0.0.7:80\"");
         require!(is_line(domain), "domain", "is {domain:?}: remove the line break");
@@ -157,7 +159,9 @@ impl Roster {
     /// Reads a copy from [`Mirror::of_service`].
     #[must_use]
     pub fn new(mirror: &Mirror) -> Self {
-        // The ids of leases grow. Revisions would not do: the delayed put of a former registration has the highest one.
+        // If an address is registered twice, the later registration should win. We order by lease id, because
+        // those ascend. Revisions would not work: a delayed put from the earlier registration could have the
+        // highest one.
         let mut entries: Vec<_> = mirror.entries().collect();
         entries.sort_by_key(|entry| entry.lease());
         let (mut latest, mut unreadable) = (BTreeMap::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! Wall-clock time, and the stored form of the records of ids and jobs.
+//! Wall-clock time, and the encoding of the records that id generators and jobs store.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -36,12 +36,12 @@ pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The first byte of each record. The rest is postcard.
+/// The format version, which is the first byte of each record. The rest is postcard.
 const FORMAT: u8 = 1;
 
-/// The bytes of `record`, after the number of their format.
+/// Encodes `record`, preceded by the `FORMAT` byte.
 pub(super) fn encode(record: &impl Serialize) -> Vec<u8> {
-    // Numbers and strings always encode.
+    // This cannot fail, because our records contain only numbers and strings.
     postcard::to_allocvec(&(FORMAT, record)).unwrap_or_default()
 }
 
@@ -51,7 +51,8 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     rest.is_empty().then_some(record)
 }
 
-/// The key of `name`. With a slash in it, one name could reach the keys below another.
+/// The key for `name` under `prefix`. We reject a slash, because the name could then collide with the keys
+/// that are stored below another name.
 pub(super) fn key_of(prefix: &str, name: &str) -> Result<String, ConfigError> {
     require!(
         !name.is_empty() && !name.contains('/'),

@@ -1,10 +1,13 @@
-//! What a node checks and chooses before it sends a command.
+//! Prepares a command before the node sends it: limits the nesting of transactions, and picks a lease id if
+//! the keyspace cannot.
 
 use crate::coordination::keyspace::{Command, KeyspaceError, LeaseId, Txn, TxnOp};
 
-/// Encoding recurses into nested transactions, so their depth is limited before it.
+/// The maximum nesting of transactions. Encoding is recursive, so we check this first to avoid a stack
+/// overflow.
 const MAX_DEPTH: u32 = 128;
-/// Random lease ids are between this one and its double, where those of the keyspace begin.
+/// The node picks random lease ids from this value up to twice this value, where the ids chosen by the
+/// keyspace begin.
 const FIRST_RANDOM_LEASE: u64 = 1 << 55;
 
 /// Refuses a transaction whose encoding could overflow the stack.
@@ -20,8 +23,9 @@ fn check_levels(txn: &Txn, left: u32) -> Result<(), KeyspaceError> {
     })
 }
 
-/// Whether the node must choose the id of a new lease. Below level 2 the keyspace chooses the same ids in every cluster, so a
-/// client of an earlier cluster could renew the lease.
+/// Whether the node must choose the id of a new lease itself. Until the cluster reaches level 2 (see
+/// `versions.rs`), the keyspace issues the same sequence of ids in every cluster. A client left over from an
+/// earlier cluster could then renew somebody else's lease.
 #[must_use]
 pub fn needs_lease_id(command: &Command, level: impl FnOnce() -> u32) -> bool {
     matches!(command, Command::Grant { id: None | Some(LeaseId(0)), .. }) && level() < 2

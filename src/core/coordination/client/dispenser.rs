@@ -1,4 +1,5 @@
-//! A [`Minter`] with the callers that wait for it: when it reserves a range, and whom it answers.
+//! Wraps a [`Minter`] with a queue of callers that wait for an id, and decides when to reserve the next range
+//! of ids.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -10,7 +11,7 @@ use crate::coordination::{CoordinationError, UnixMillis};
 /// The pause after a failed reservation.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Gives ids to callers `C` in the order of their calls.
+/// Hands out ids to callers of type `C`, in the order in which they asked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Dispenser<C> {
     minter: Minter,
@@ -26,20 +27,20 @@ impl<C> Dispenser<C> {
         Self { minter, waiting: VecDeque::new(), is_reserving: false, is_closed: false }
     }
 
-    /// The minter, which plans the reservations.
+    /// The underlying minter, which computes the next range to reserve.
     #[must_use]
     pub const fn minter(&self) -> &Minter {
         &self.minter
     }
 
-    /// The id for a new caller. After `None` the caller must [wait](Self::wait).
+    /// Returns an id if one is available immediately. After `None`, the caller must [wait](Self::wait).
     #[inline]
     pub fn mint(&mut self, now: UnixMillis) -> Option<Snowflake> {
-        // Earlier callers go first, so ids ascend in the order of the calls.
+        // Don't overtake callers that are waiting, so that ids ascend in the order of the calls.
         if self.waiting.is_empty() { self.minter.mint(now) } else { None }
     }
 
-    /// Queues a caller. A closed dispenser returns it.
+    /// Queues a caller until the next range arrives. Hands it back if the dispenser is closed.
     pub fn wait(&mut self, caller: C) -> Result<(), C> {
         if self.is_closed {
             return Err(caller);
@@ -48,7 +49,8 @@ impl<C> Dispenser<C> {
         Ok(())
     }
 
-    /// Call it after each [`mint`](Self::mint). Returns whether a reservation has become necessary.
+    /// Call this after each [`mint`](Self::mint). Returns true if a new range is needed and no reservation is
+    /// in progress, in which case the caller must start one.
     #[inline]
     pub fn start_reserving(&mut self, now: UnixMillis) -> bool {
         let starts = !self.is_reserving && self.minter.wants_range(now);
@@ -56,15 +58,17 @@ impl<C> Dispenser<C> {
         starts
     }
 
-    /// Whether a reservation is necessary, or under way.
+    /// Whether a reservation is needed or in progress.
     #[must_use]
     pub const fn is_reserving(&self) -> bool {
         self.is_reserving
     }
 
-    /// Receives the result of a reservation, answers the callers that it can, and returns the pause before the next one.
+    /// Handles the result of a reservation, and answers as many waiting callers as it can. Returns how long
+    /// to pause before the next reservation.
     ///
-    /// Their ids have the time at which the reservation `began`, since a slow one may outlast its own range.
+    /// We mint their ids with the time at which the reservation `began`. A slow reservation may take longer
+    /// than its range lasts, and with the current time we could then never use any range.
     pub fn on_reserved(
         &mut self,
         result: Result<Option<IdRange>, IdError>,
@@ -93,7 +97,7 @@ impl<C> Dispenser<C> {
         }
     }
 
-    /// No further range will be reserved. Returns the callers that wait.
+    /// Closes the dispenser, so that no more callers can wait. Returns those that were waiting.
     pub fn close(&mut self) -> VecDeque<C> {
         self.is_closed = true;
         core::mem::take(&mut self.waiting)
@@ -106,15 +110,16 @@ impl<C> Dispenser<C> {
     }
 }
 
-/// The range that the transaction of a [`Reservation`](crate::coordination::ids::Reservation) has granted, given whether it has
-/// `succeeded`. `None` asks for another reservation.
+/// Interprets the outcome of a [`Reservation`](crate::coordination::ids::Reservation)'s transaction. Returns
+/// the `planned` range if the transaction has `succeeded`, or `None` if the caller should reserve again.
 pub fn granted_range(
     planned: Option<IdRange>,
     succeeded: Result<bool, CoordinationError>,
 ) -> Result<Option<IdRange>, IdError> {
     match succeeded {
         Ok(succeeded) => Ok(planned.filter(|_| succeeded)),
-        // The view was older than a compaction or a restore.
+        // We planned from a view of the keyspace that predates a compaction or a restore. Try again with a
+        // fresh view.
         Err(CoordinationError::Refused(KeyspaceError::Compacted { .. })) => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -1,4 +1,5 @@
-//! Observers and settings: a [`Mirror`], and which of its changes the application sees.
+//! The logic of observers and settings. A [`Mirror`] keeps a local copy of some keys, and a `Follower`
+//! decides which of its changes to report to the application.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -13,13 +14,15 @@ use crate::coordination::registry::Mirror;
 use crate::coordination::{CoordinationError, RecipeError};
 use crate::wire::{DecodeError, Encoding};
 
-/// Follows a value in the keyspace. List or watch as its [`mirror`](Self::mirror) asks, and pass it the results.
+/// Tracks a value that is derived from keys in the keyspace. The driver lists or watches as the
+/// [`mirror`](Self::mirror) asks, and passes the results back.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     mirror: Mirror,
-    /// Whether the value depends only on the leader, and not on every entry.
+    /// Whether we follow only the leader of an election, so that changes to other contenders' keys are not
+    /// reported.
     is_of_leader: bool,
-    /// The entries of the value that the application has.
+    /// The entries behind the value that the application last received, to detect whether it has changed.
     returned: Option<Vec<KeyValue>>,
 }
 
@@ -36,19 +39,20 @@ impl Follower {
         Self { mirror: Mirror::of_election(name), is_of_leader: true, returned: None }
     }
 
-    /// The copy.
+    /// The local copy of the followed keys.
     #[must_use]
     pub const fn mirror(&self) -> &Mirror {
         &self.mirror
     }
 
-    /// Receives a list, and returns whether the application gets a new value.
+    /// Applies the result of a read of all followed keys. Returns whether the application should get a new
+    /// value.
     pub fn on_listed(&mut self, found: &Found) -> bool {
         self.mirror.listed(found);
         self.take_news()
     }
 
-    /// Receives the result of a watch, and returns whether the application gets a new value.
+    /// Applies the result of a watch. Returns whether the application should get a new value.
     pub fn on_page(&mut self, page: Result<EventPage, CoordinationError>) -> Result<bool, RecipeError> {
         match page {
             Ok(page) => self.mirror.apply(&page),
@@ -70,13 +74,13 @@ impl Follower {
     }
 }
 
-/// The stored bytes of a setting, unless the value would not read back as written.
+/// Encodes the value of a setting. Fails if the bytes would not decode to the same value.
 pub fn encode_setting<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, ConfigError> {
     let invalid = |error| ConfigError { field: "value", problem: format!("cannot be stored: {error}") };
     Encoding::SelfDescribing.encode(value).map_err(invalid)
 }
 
-/// The setting in the mirror of its key.
+/// Decodes a setting from a mirror of its key. `None` if the key does not exist.
 pub fn decode_setting<T: Serialize + DeserializeOwned>(mirror: &Mirror) -> Result<Option<T>, RecipeError> {
     let Some(entry) = mirror.entries().next() else { return Ok(None) };
     Encoding::decode(entry.value()).map(Some).map_err(|error| RecipeError::Unreadable {

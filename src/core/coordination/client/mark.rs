@@ -1,4 +1,5 @@
-//! The mark of one worker, as a local store holds it.
+//! The record that an id generator keeps in a local store. A worker's *mark* is the end of the last range of
+//! milliseconds that it has reserved (see `ids.rs`).
 
 use alloc::vec::Vec;
 
@@ -9,7 +10,8 @@ use crate::coordination::UnixMillis;
 use crate::coordination::ids::{IdConfig, IdError, IdLayout, IdRange, Minter};
 use crate::coordination::wall::{decode, encode};
 
-/// The end of a worker's latest range, with everything that must stay the same. Store it after each change, before any id.
+/// A worker's mark, together with the settings that must not change once ids exist. Persist it after each
+/// change, before minting any id from the new range. Otherwise a restart could reuse that range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WorkerMark {
     layout: IdLayout,
@@ -19,7 +21,7 @@ pub struct WorkerMark {
 }
 
 impl WorkerMark {
-    /// The mark of a new store.
+    /// The record for a new store, which has reserved nothing yet.
     pub fn new(config: &IdConfig, worker: u64) -> Result<Self, ConfigError> {
         config.validate_worker(worker)?;
         Ok(Self { layout: config.layout, datacenter: config.datacenter, worker, mark: None })
@@ -37,7 +39,7 @@ impl WorkerMark {
         decode(bytes)
     }
 
-    /// Refuses a stored mark that belongs to another generator than `expected`.
+    /// Checks that this stored record has the same layout, datacenter and worker as `expected`.
     pub fn check_same(&self, expected: &Self) -> Result<(), IdError> {
         if self.layout != expected.layout {
             return Err(IdError::OtherLayout(self.layout));
@@ -47,14 +49,15 @@ impl WorkerMark {
         Ok(())
     }
 
-    /// Skips every range that a restored backup may lack.
+    /// Call this after the store was restored from a backup. Raises the mark past every range that may have
+    /// been reserved since that backup was taken.
     pub fn raise_to_floor(&mut self, config: &IdConfig, now: UnixMillis) -> Result<(), IdError> {
         config.check_clock(self.mark, now)?;
         self.raise(config.floor_after_restore(now));
         Ok(())
     }
 
-    /// Reserves the next range of `minter`.
+    /// Picks the next range for `minter`, and raises the mark to its end.
     pub fn reserve(&mut self, minter: &Minter, now: UnixMillis) -> Result<IdRange, IdError> {
         let range = minter.next_range(self.worker, self.mark, now)?;
         self.raise(range.end);

@@ -1,4 +1,5 @@
-//! A [`Contender`] between its node and the application: what the results of calls mean, and what the application learns.
+//! Connects a [`Contender`] to its node and to the application. It translates the results of the node's calls
+//! for the contender, and the contender's state into results for the application.
 
 use core::time::Duration;
 
@@ -9,50 +10,50 @@ use crate::coordination::locks::{Claim, Contender, Move, Standing};
 use crate::coordination::{CoordinationError, RecipeError};
 use crate::time::Time;
 
-/// One lock, permit, leadership or registration, until its node has released it or has stopped.
+/// One lock, permit, leadership or registration, from its acquisition until it is released or the node stops.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Ownership {
-    /// The application changes it directly.
+    /// The state machine of the lock. The application calls it directly to set a value or to release.
     pub contender: Contender,
-    /// The result of the release, once the node makes no further calls.
+    /// The result of the release. Set once the node will make no further calls for this contender.
     done: Option<Result<(), RecipeError>>,
     caller: Caller,
 }
 
-/// The state of the call that acquires.
+/// The state of the application's call that acquires the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Caller {
     Waiting,
-    /// It has succeeded, so the application may rely on the key.
+    /// The call has returned success, so the application may be relying on the lock.
     Served,
-    /// A clean stop has cancelled it.
+    /// A clean stop of the node has cancelled the call before it returned.
     Cancelled,
 }
 
-/// The result of a [`Move`], or an event.
+/// An input for the contender: the result of a [`Move`] that it asked for, or an event on a watched key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
-    /// Of [`Move::Write`].
+    /// The result of [`Move::Write`].
     Written(Result<Outcome, CoordinationError>),
-    /// Of [`Move::Read`].
+    /// The result of [`Move::Read`].
     Read(Result<Found, CoordinationError>),
-    /// Of the [`Move::Renew`] for this lease that was polled at this time.
+    /// The result of [`Move::Renew`], with the lease and the time at which the renewal was sent.
     Renewed(LeaseId, Time, Result<Duration, CoordinationError>),
     /// The first page of the [watch](Contender::watched) of these keys from this revision.
     Events(KeyRange, Revision, EventPage),
-    /// A watch has failed.
+    /// A watch has failed, so the contender must read its keys again.
     Changed,
 }
 
 /// The interface to the node.
 impl Ownership {
-    /// An ownership that has not sent anything yet.
+    /// Creates an ownership that has not sent anything yet.
     pub fn new(claim: Claim) -> Result<Self, ConfigError> {
         Ok(Self { contender: Contender::new(claim)?, done: None, caller: Caller::Waiting })
     }
 
-    /// The next move.
+    /// The next thing that the node must do for the contender.
     pub fn poll(&mut self, now: Time) -> Move {
         let next = self.contender.poll(now);
         if let Move::Done(result) = &next {
@@ -67,7 +68,8 @@ impl Ownership {
             Report::Written(result) => self.contender.written(result.map_err(RecipeError::from), now),
             Report::Read(result) => self.contender.read(result.map_err(RecipeError::from), now),
             Report::Renewed(lease, sent, result) => {
-                // The contender repeats a renewal that has failed.
+                // A failed renewal says nothing about the lease, so ignore it. The contender retries on its
+                // own schedule.
                 let Some(is_alive) = is_alive(&result) else { return };
                 self.contender.renewed(lease, sent, is_alive, now);
             }
@@ -76,7 +78,8 @@ impl Ownership {
         }
     }
 
-    /// A clean stop begins. Cancels the acquisition, unless the application has received it. Returns whether it is cancelled.
+    /// Called when a clean stop begins. Cancels the acquisition, unless the application has already been told
+    /// that it holds the lock. Returns whether it was cancelled.
     pub fn cancel_waiter(&mut self) -> bool {
         if self.caller == Caller::Served {
             return false;
@@ -86,7 +89,8 @@ impl Ownership {
         true
     }
 
-    /// The node makes no further calls.
+    /// Records that the node will make no further calls. If the release has not finished, it fails with
+    /// `STOPPED`.
     pub fn stop(&mut self) {
         self.done.get_or_insert(Err(RecipeError::Unavailable(STOPPED)));
     }
@@ -94,7 +98,8 @@ impl Ownership {
 
 /// The interface to the application. A method returns `None` while its caller must wait.
 impl Ownership {
-    /// Whether the contender holds, or why it has ended.
+    /// `Some(Ok)` while the contender holds the lock, `Some(Err)` once it has ended or the node has stopped,
+    /// and `None` while it is still waiting or retrying.
     pub fn verdict(&mut self, now: Time) -> Option<Result<(), RecipeError>> {
         match (self.contender.standing(now), &self.done) {
             (Standing::Ended(reason), _) => Some(Err(reason.clone())),
@@ -114,10 +119,11 @@ impl Ownership {
         deadline.map_or(Duration::ZERO, |deadline| deadline.since(now))
     }
 
-    /// The result of the acquisition: the own key.
+    /// The result of the acquisition. On success, this is the contender's own key.
     pub fn acquired(&mut self, now: Time) -> Option<Result<KeyValue, RecipeError>> {
         if self.caller == Caller::Cancelled {
-            // A process may exit at this error, so the key is deleted first.
+            // Report the cancellation only after the clean-up has finished. The process may exit as soon as
+            // it sees this error, and our key would then block other contenders until its lease expires.
             return self.done.is_some().then_some(Err(RecipeError::Unavailable(STOPPED)));
         }
         match self.verdict(now)? {
@@ -138,7 +144,7 @@ impl Ownership {
         }
     }
 
-    /// Why the contender does not hold, if it has failed. It may be trying again.
+    /// The latest failure that keeps the contender from holding, if any. The contender may be retrying.
     pub fn trouble(&mut self, now: Time) -> Option<RecipeError> {
         match self.contender.standing(now) {
             Standing::Retrying(reason) => Some(reason.clone()),

@@ -1,4 +1,6 @@
-//! Finds the watchers of a key with one look-up for each length of a watched prefix, however many watchers there are.
+//! An index from keys to the watchers that may be interested in them. We file each watched range under the
+//! prefix that all its keys share. A query then needs one look-up per distinct prefix length, however many
+//! watchers there are.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,7 +11,7 @@ use crate::coordination::keyspace::KeyRange;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RangeIndex {
     keys: Buckets,
-    /// The watchers of ranges, by the length of the prefix that all keys of the range share.
+    /// The watchers of key ranges, by the length of the range's common prefix and then by that prefix.
     ranges: BTreeMap<usize, Buckets>,
 }
 
@@ -27,13 +29,15 @@ impl RangeIndex {
         if buckets.get_mut(prefix).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
             buckets.remove(prefix);
         }
-        // Each length costs a look-up for each event.
+        // Remove a prefix length that has no watchers left, because `candidates` does one look-up per length
+        // for every event.
         if self.ranges.get(&prefix.len()).is_some_and(BTreeMap::is_empty) {
             self.ranges.remove(&prefix.len());
         }
     }
 
-    /// The watchers of `key`, and those of other ranges whose common prefix `key` has.
+    /// The watchers that may be interested in `key`: those of exactly this key, and those of ranges whose
+    /// common prefix matches it. The caller must still check that a range contains the key.
     pub(super) fn candidates(&self, key: &[u8]) -> impl Iterator<Item = WatchId> {
         let lengths = self.ranges.range(..=key.len());
         let ranges = lengths.filter_map(|(length, buckets)| buckets.get(key.get(..*length)?));

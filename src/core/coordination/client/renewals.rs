@@ -1,6 +1,6 @@
-//! Renewals of leases. Those that wait at the same time share one entry of the log.
+//! Batches lease renewals, so that all those that are waiting at the same time share one log entry.
 //!
-//! A renewal that runs twice only lengthens its lease, so a batch needs no session.
+//! Applying a renewal twice only makes its lease last longer, so a batch needs no session for deduplication.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -11,9 +11,10 @@ use crate::coordination::CoordinationError;
 use crate::coordination::keyspace::{Command, KeyspaceError, LeaseId, Outcome};
 use crate::replicated::{Cause, Error};
 
-/// One batch is in flight at a time, so this bounds the leases that a node can renew in one round trip.
+/// The maximum number of renewals in one command. Only one batch is in flight at a time, so this is also how
+/// many leases a node can renew per round trip.
 const MAX_BATCH: usize = 8192;
-/// The most renewals that wait for a batch. Further ones are retried.
+/// The maximum number of queued renewals. Further ones are rejected, and their callers retry.
 const MAX_WAITING: usize = 8 * MAX_BATCH;
 
 /// The renewals that wait for a batch, each with its caller `C`.
@@ -23,7 +24,7 @@ pub struct RenewalQueue<C> {
     is_closed: bool,
 }
 
-/// The callers of the renewals in one command, in its order.
+/// The callers of the renewals in one `Command::Renew`, in the same order as its leases.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RenewalBatch<C>(Vec<C>);
 
@@ -34,7 +35,7 @@ impl<C> Default for RenewalQueue<C> {
 }
 
 impl<C> RenewalQueue<C> {
-    /// Adds a renewal. A refusal returns the caller.
+    /// Queues a renewal. If the queue is closed or full, hands the caller back with the error.
     pub fn push(&mut self, lease: LeaseId, caller: C) -> Result<(), (C, Error)> {
         if self.is_closed {
             return Err((caller, STOPPED));
@@ -60,7 +61,8 @@ impl<C> RenewalQueue<C> {
 }
 
 impl<C> RenewalBatch<C> {
-    /// Gives each caller the TTL of its lease, or `None` if that has ended. The batch is empty afterwards.
+    /// Answers each caller with the TTL of its lease, or `None` if that lease no longer exists, or with the
+    /// error if the command has failed. The batch is empty afterwards.
     pub fn answer(
         &mut self,
         response: &Result<Result<Outcome, KeyspaceError>, Error>,
@@ -77,7 +79,8 @@ impl<C> RenewalBatch<C> {
     }
 }
 
-/// The result for the application, from the last answer to its renewal of `lease`.
+/// Converts the final answer to a renewal of `lease` into the application's result. `None` becomes
+/// `LeaseNotFound`.
 pub fn renewal_result(
     lease: LeaseId,
     answer: Result<Option<Duration>, Error>,
@@ -85,7 +88,8 @@ pub fn renewal_result(
     Ok(answer?.ok_or(KeyspaceError::LeaseNotFound(lease))?)
 }
 
-/// What the result of a renewal says about its lease. `None` after a failure, which says nothing.
+/// Whether the result of a renewal shows that the lease still exists. `None` if the cluster did not answer,
+/// which proves nothing either way.
 #[must_use]
 pub fn is_alive(renewal: &Result<Duration, CoordinationError>) -> Option<bool> {
     match renewal {
@@ -95,7 +99,8 @@ pub fn is_alive(renewal: &Result<Duration, CoordinationError>) -> Option<bool> {
     }
 }
 
-/// The pause between two renewals of a lease without a [`Holder`](crate::coordination::Holder). It lets one renewal fail.
+/// The interval between renewals of a lease that has no [`Holder`](crate::coordination::Holder). At a third
+/// of the TTL, the lease survives one failed renewal.
 #[must_use]
 pub fn keep_alive_interval(ttl: Duration) -> Duration {
     ttl / 3

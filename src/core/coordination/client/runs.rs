@@ -1,4 +1,5 @@
-//! The steps of a job's runner: read, wait or lock, read again, claim, and finish.
+//! The steps of a job runner. It reads the job, and waits if no occurrence is due. Otherwise it takes the
+//! job's lock, reads the job again, claims the occurrence, and marks it as finished after the work.
 
 use core::time::Duration;
 
@@ -7,27 +8,32 @@ use crate::coordination::keyspace::{Compare, Found, Get, KeyspaceError, Revision
 use crate::coordination::{RecipeError, UnixMillis};
 use crate::time::Time;
 
-/// Timers are monotonic, so a runner looks at the wall clock at least this often.
+/// The longest that a runner sleeps. Timers use the monotonic clock, but jobs are due by the wall clock,
+/// which can jump, so we check that at least this often.
 const LONGEST_SLEEP: Duration = Duration::from_secs(10);
-/// The pause after the cluster has failed to answer, or has had no space.
+/// The pause before a retry, after the cluster was unavailable or full, or the lock was lost.
 const BACKOFF: Duration = Duration::from_millis(250);
-/// A runner ends once its job has been missing for this time. So a removal and a new declaration reset a job, and retain its runners.
+/// A runner exits only after its job has been missing for this long. That lets an operator reset a job by
+/// removing it and declaring it again, without losing its runners.
 const REMOVAL_GRACE: Duration = Duration::from_secs(5);
 
-/// What a runner does after a read of its job. Unless the step ends the search, the runner then reads again.
+/// What a runner does after it has read its job. It then reads the job again, unless the job has ended or a
+/// run has begun.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum JobStep {
     /// The job has no further occurrence.
     End,
-    /// Release the lock. Wait for an event of the job's key from this revision on, at most for this time.
+    /// Release the lock if we hold it. Then wait until the job's key changes at this revision or later, but
+    /// no longer than this time.
     Wait(Revision, Duration),
-    /// Acquire the lock. Its previous holder may finish the occurrence meanwhile.
+    /// Acquire the job's lock. We read again afterwards, because the previous holder may have finished the
+    /// occurrence in the meantime.
     Lock,
-    /// Send the claim. Release the lock, unless a run begins.
+    /// Send the claim's transaction. If no run begins, release the lock.
     Claim(JobClaim),
 }
 
-/// An occurrence that the holder of the lock claims.
+/// A due occurrence that we want to claim, with the condition that proves that we still hold the job's lock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct JobClaim {
     occurrence: Occurrence,
@@ -41,12 +47,13 @@ pub struct ClaimedRun {
     claimed: Revision,
 }
 
-/// Since when the reads of a runner have not found its job.
+/// The time since which a runner's reads have found no job. `None` if the last read found it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct JobAbsence(Option<Time>);
 
 impl JobAbsence {
-    /// Receives each read. Returns the step that replaces [`JobStep::End`] while the job may still be declared again.
+    /// Call this after each read. While the job has been missing for less than `REMOVAL_GRACE`, returns a
+    /// `Wait` to use instead of [`JobStep::End`], because the job may be declared again.
     pub fn after_read(&mut self, found: &Found, now: Time) -> Option<JobStep> {
         self.0 = found.entries.is_empty().then(|| self.0.unwrap_or(now));
         let end = self.0?.after(REMOVAL_GRACE);
@@ -55,7 +62,8 @@ impl JobAbsence {
 }
 
 impl JobStep {
-    /// The step after a read of the job's key. `held` is the condition of the lock, if the runner had it before the read.
+    /// Chooses the next step from a read of the job's key. If the runner held the lock before that read,
+    /// `held` is the condition that checks in a transaction that it still does.
     pub fn after_read(
         job: &Job,
         found: &Found,
@@ -107,7 +115,8 @@ impl ClaimedRun {
         occurrence.finish(self.claimed, held.clone()).otherwise(Get::new(occurrence.key()))
     }
 
-    /// The run to finish instead, if [`finish`](Self::finish) has met a new schedule.
+    /// Handles a [`finish`](Self::finish) that has failed only because the job's schedule was changed during
+    /// the run. Returns the same run under the new schedule, to finish instead. `None` in every other case.
     #[must_use]
     pub fn rescheduled(self, outcome: &TxnOutcome) -> Option<Self> {
         let entry = outcome.found(0)?.entries.first()?;
@@ -115,13 +124,14 @@ impl ClaimedRun {
         Some(Self { claim: JobClaim { occurrence, ..self.claim }, claimed: entry.mod_revision() })
     }
 
-    /// What the outcome of the last [`finish`](Self::finish) means to the application.
+    /// The result for the application, from the outcome of the final [`finish`](Self::finish) transaction.
     pub fn on_finished(outcome: &TxnOutcome) -> Result<(), JobError> {
         outcome.succeeded.then_some(()).ok_or(JobError::Superseded)
     }
 }
 
-/// The pause after which a runner begins again. `None` if the application gets the error.
+/// How long a runner pauses before it retries after `error`. `None` if the error should be returned to the
+/// application instead.
 #[must_use]
 pub fn pause_of_runner(error: &JobError) -> Option<Duration> {
     use RecipeError::{KeyLost, LeaseLost, Refused, Unavailable};

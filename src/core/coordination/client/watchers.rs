@@ -1,8 +1,9 @@
-//! The cursors of the watches at one replica.
+//! Tracks the position of each watch at one replica.
 //!
-//! After entries were applied, the node [publishes](Watchers::publish) a copy of the replica's [`History`]. That marks the new
-//! revisions at the watchers of the changed keys. Each watcher then reads its events from the copy. It has no queue, so a slow
-//! watcher retains nothing. Watchers that are far behind [share](Watchers::share) an index of the copy.
+//! After applying entries, the node [publishes](Watchers::publish) a cheap copy of the replica's [`History`].
+//! Publishing *marks* the new revisions as unread at each watcher of a changed key. Each watcher then reads
+//! its events from that copy. There is no queue per watcher, so a slow one uses no extra memory. Watchers
+//! that are far behind [share](Watchers::share) an index of the copy.
 
 mod compaction;
 
@@ -13,20 +14,23 @@ use super::range_index::RangeIndex;
 use crate::coordination::keyspace::{Block, EventPage, History, KeyOrder, KeyRange, KeyspaceError, Revision};
 use crate::raft::Index;
 
-/// A watcher of one node.
+/// Identifies a watcher within its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub(super) u64);
 
 /// The watchers of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Watchers {
-    /// The latest copy, and an index that it contains. All its events are marked at their watchers.
+    /// The latest published history, and a log index that it is known to include. Its events have been marked
+    /// as unread at their watchers.
     latest: Option<(History, Index)>,
     all: BTreeMap<WatchId, Watcher>,
-    /// The watchers that wait for a copy with the index that was applied at their creation.
+    /// New watchers for which `latest` is too old, each with the replica's applied index at its creation.
+    /// They start once a history that includes this index is published.
     starting: BTreeMap<WatchId, Index>,
     index: RangeIndex,
-    /// The blocks that were sorted since the last compaction. A retained event is in at most one of each size.
+    /// The blocks of events that watchers have sorted by key since the last compaction (see
+    /// `history/blocks.rs`). Memory is bounded, because an event is in at most one block of each size.
     sorted: BTreeMap<Block, KeyOrder>,
     last_id: WatchId,
 }
@@ -35,22 +39,25 @@ pub struct Watchers {
 struct Watcher {
     keys: KeyRange,
     from: Revision,
-    /// The revisions that may have unread events. Others have none, so their compaction does not end the watch.
+    /// The revisions that may contain events which this watcher has not read. Other revisions have none, so
+    /// compacting them does not end the watch.
     unread: Option<RangeInclusive<Revision>>,
 }
 
-/// Revisions that a watcher has taken. Reading them needs no access to the [`Watchers`].
+/// The unread revisions of one watcher, with a copy of the history. The watcher can read them without holding
+/// the lock on the [`Watchers`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Unread {
     history: History,
     revisions: RangeInclusive<Revision>,
-    /// The block in which they begin, if they have many events.
+    /// The block of the history in which `revisions` begin. `None` if there are so few events that a plain
+    /// scan is cheaper.
     block: Option<Block>,
     order: Option<KeyOrder>,
 }
 
 impl Watchers {
-    /// Adds a watcher, while the replica has `applied` this index.
+    /// Adds a watcher of `keys` from revision `from` on. `applied` is the replica's current applied index.
     pub fn add(&mut self, keys: KeyRange, from: Revision, applied: Index) -> WatchId {
         self.last_id.0 += 1;
         self.index.insert(&keys, self.last_id);
@@ -71,13 +78,14 @@ impl Watchers {
         }
     }
 
-    /// Whether there is no watcher, so that no copy is needed.
+    /// Whether there are no watchers, in which case the node need not publish the history.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Adopts a copy that contains the index `applied`, and returns the old one. Calls `wake` for the watchers that it concerns.
+    /// Installs a new copy of the history, which includes the log index `applied`, and returns the previous
+    /// copy. Calls `wake` for each watcher that has new events.
     pub fn publish(
         &mut self,
         history: History,
@@ -97,7 +105,9 @@ impl Watchers {
         };
 
         if history.check_retained(first).is_err() {
-            // Events were compacted before this node saw them, so each watcher that has not passed the compaction ends.
+            // Some of the new events were compacted before we saw them, so we mark all new revisions as
+            // unread at every watcher. Unless `pass_compaction` has moved a watcher past the gap, its next
+            // read fails with `Compacted`.
             self.all.iter_mut().for_each(|(id, watcher)| mark(*id, watcher, first..=last));
         } else {
             for event in history.since(first) {
@@ -110,7 +120,8 @@ impl Watchers {
             }
         }
 
-        // No earlier copy has marked the events of a new watcher.
+        // Start the new watchers for which this copy is recent enough. Nothing has been marked for them yet,
+        // so every revision from their start on may have events.
         for (id, index) in core::mem::take(&mut self.starting) {
             match self.all.get_mut(&id) {
                 Some(watcher) if index <= applied => mark(id, watcher, watcher.from..=last),
@@ -120,7 +131,8 @@ impl Watchers {
         self.latest.replace((history, applied)).map(|(old, _)| old)
     }
 
-    /// Gives up the copy if there is no watcher. It would grow old, and retain compacted events.
+    /// Removes the copy of the history if there are no watchers. Nobody would refresh it, and it would keep
+    /// compacted events in memory.
     pub fn take_unused_copy(&mut self) -> Option<History> {
         let (history, _) = self.latest.take_if(|_| self.all.is_empty())?;
         self.sorted.clear();
@@ -136,15 +148,16 @@ impl Watchers {
         Some(Unread { history: history.clone(), revisions, block, order })
     }
 
-    /// Retains the result of [`Unread::sort`] for the other watchers.
+    /// Caches the index that [`Unread::sort`] has built, so that other watchers can reuse it.
     pub fn share(&mut self, unread: &Unread) {
         self.sorted.extend(unread.block.zip(unread.order.clone()));
     }
 
-    /// Returns the revisions that [`Unread::read`] has left.
+    /// Marks `revisions` as unread again, because [`Unread::read`] did not get to them.
     pub fn put_back(&mut self, id: WatchId, revisions: RangeInclusive<Revision>) {
         if let Some(watcher) = self.all.get_mut(&id) {
-            // The watcher may have passed a compaction during its read. That did not examine these revisions.
+            // While the watcher was reading, `pass_compaction` may have moved `from` forward without knowing
+            // about these revisions. Move it back, so that we do not skip them silently.
             watcher.from = watcher.from.min(*revisions.start());
             watcher.mark(revisions);
         }
@@ -162,7 +175,8 @@ impl Watchers {
 }
 
 impl Watcher {
-    /// Returns whether the watcher has unread revisions.
+    /// Adds `revisions` to the unread range, except for those before `from`. Returns whether anything is
+    /// unread now.
     fn mark(&mut self, revisions: RangeInclusive<Revision>) -> bool {
         let first = self.from.max(*revisions.start());
         let last = *revisions.end();
@@ -175,21 +189,23 @@ impl Watcher {
 }
 
 impl Unread {
-    /// Whether the next block of the history is sorted.
+    /// Whether another watcher has already sorted the block that we are about to read.
     #[must_use]
     pub const fn is_sorted(&self) -> bool {
         self.order.is_some()
     }
 
-    /// Sorts the next block of the history, if this watcher is the first that needs it. After `true`, call [`Watchers::share`].
+    /// Sorts the block that we are about to read by key, unless there is none or it is sorted already. If
+    /// this returns `true`, call [`Watchers::share`].
     pub fn sort(&mut self) -> bool {
         let Some(block) = self.block.filter(|_| self.order.is_none()) else { return false };
         self.order = Some(self.history.sort(block));
         true
     }
 
-    /// The next page, which may be empty, and the revisions to [put back](Watchers::put_back). After an error all of them are left,
-    /// so the watcher never continues behind a gap.
+    /// Reads the next page of events, which may be empty. Also returns the remaining revisions, to [put
+    /// back](Watchers::put_back). After an error all of them remain, so the next read fails too and the
+    /// watcher never skips a gap.
     pub fn read(
         self,
         keys: &KeyRange,
@@ -200,7 +216,8 @@ impl Unread {
             None => self.history.events_until(keys, first, last),
         };
         match page {
-            // The later revisions of the copy have no event of these keys.
+            // We have read all unread revisions. The later ones in this copy have no events for these keys,
+            // so move the cursor to the end of the copy.
             Ok(page) if page.next > last => {
                 (Ok(EventPage { next: self.history.revision().next(), ..page }), None)
             }

@@ -1,4 +1,4 @@
-//! The bits of an id, and its forms as text and in JSON.
+//! The bit layout of an id, and how an id is written as text and in JSON.
 
 use core::fmt;
 use core::num::ParseIntError;
@@ -89,7 +89,8 @@ impl IdLayout {
         Ok(())
     }
 
-    /// The first time that no longer fits. The layout must be valid.
+    /// The first time that is too late for the layout's `time_bits`. The layout must be valid, or the shift
+    /// can overflow.
     pub(super) const fn end(&self) -> UnixMillis {
         UnixMillis(self.epoch.0.saturating_add(1 << self.time_bits))
     }

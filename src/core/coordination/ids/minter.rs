@@ -74,12 +74,14 @@ impl IdConfig {
         now.after(self.max_ahead).after(self.max_clock_error)
     }
 
-    /// A generator waits this long for its clock. That covers the floor of a restore.
+    /// The longest that a generator waits for its clock to catch up with a mark before it reports an error.
+    /// That is long enough to wait out `floor_after_restore`.
     pub(crate) const fn longest_wait(&self) -> Duration {
         self.max_ahead.saturating_add(self.max_clock_error)
     }
 
-    /// Refuses a clock that would spoil the marks, of which `latest` is the highest.
+    /// Rejects a clock reading that is outside the layout, or implausibly far after the `latest` mark. Marks
+    /// never go back, so one reservation with a clock in the future would block the worker until that time.
     pub(crate) fn check_clock(&self, latest: Option<UnixMillis>, now: UnixMillis) -> Result<(), IdError> {
         if now < self.layout.epoch || now >= self.layout.end() {
             return Err(IdError::OutsideLayout(now));
@@ -107,11 +109,12 @@ pub struct Minter {
     pub(super) config: IdConfig,
     /// The latest range.
     pub(super) range: Option<IdRange>,
-    /// The time and the sequence of the next id as one number, so that a full sequence carries into the next millisecond.
+    /// The timestamp and the sequence number of the next id, packed into one number. When the sequence
+    /// overflows, it carries into the next millisecond.
     cursor: u64,
-    /// The cursor at the end of the range.
+    /// The value of `cursor` at which the current range is used up.
     limit: u64,
-    /// The datacenter and the worker, at their place in an id.
+    /// The datacenter and worker fields, already shifted to their position in an id.
     origin: u64,
 }
 
@@ -145,8 +148,9 @@ impl Minter {
         Some(Snowflake((cursor - sequence) << (datacenter_bits + worker_bits) | self.origin | sequence))
     }
 
-    /// Moves the first cursor of a millisecond forward within that millisecond. A hash needs no state, so it also spreads the ids of
-    /// processes that mint only one.
+    /// For `spread`: if `cursor` is at sequence 0, moves it to a pseudo-random sequence in the same
+    /// millisecond. We use a hash instead of a counter, so that this also works for processes that mint only
+    /// one id.
     fn scatter(&self, cursor: u64) -> u64 {
         let sequence_mask = (1 << self.config.layout.sequence_bits) - 1;
         if cursor & sequence_mask != 0 {
@@ -155,7 +159,8 @@ impl Minter {
         cursor | (xxh3_64_with_seed(&cursor.to_le_bytes(), self.origin) & sequence_mask)
     }
 
-    /// The first cursor of the millisecond `time`, within the layout.
+    /// The cursor for sequence 0 of the millisecond `time`, clamped to the times that the layout can
+    /// represent.
     #[inline]
     fn cursor_at(&self, time: UnixMillis) -> u64 {
         let layout = &self.config.layout;
@@ -190,7 +195,8 @@ impl Minter {
         }
     }
 
-    /// No new range begins before this time, so that ids ascend.
+    /// The earliest start for a new range. It is never before the end of the current range, so that ids keep
+    /// ascending.
     pub(super) fn earliest(&self, now: UnixMillis) -> UnixMillis {
         self.range.map_or(now, |range| range.end.max(now))
     }

@@ -1,7 +1,8 @@
-//! Reserves ranges in a keyspace, which also chooses the worker.
+//! Reserves ranges of ids through a keyspace, and picks a free worker number for each. `ids.rs` defines
+//! range, mark and floor.
 //!
-//! The key `quorate/ids/NAME` holds the layout and the floor, and `quorate/ids/NAME/DATACENTER/WORKER` a mark. No key has a lease.
-//! A worker is free again once its mark has passed.
+//! The key `quorate/ids/NAME` holds the layout and the floor, and `quorate/ids/NAME/DATACENTER/WORKER` holds
+//! that worker's mark. No key has a lease. A worker number is free again once the clock has passed its mark.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -19,9 +20,11 @@ use crate::coordination::wall::{decode, encode, key_of};
 #[derive(Serialize, Deserialize)]
 struct Header {
     layout: IdLayout,
-    /// No range begins earlier, also for workers that a restored backup lacks.
+    /// No range may begin before this time. After a restore, this also protects the workers whose marks are
+    /// missing from the backup.
     floor: UnixMillis,
-    /// The restore for which the floor was set.
+    /// The revision of the restore for which `floor` was computed. If the keyspace reports another one, we
+    /// must raise the floor.
     restored: Option<Revision>,
 }
 
@@ -78,7 +81,8 @@ impl Minter {
             |worker| marks.get(mark_key(worker).as_bytes()).map_or(earliest, |mark| earliest.max(*mark));
         let (first, workers) =
             (self.range.map_or(seed, |range| range.worker), 1_u64 << config.layout.worker_bits);
-        // Among more candidates than marks, one has no mark.
+        // We need not try every worker number. If we try one more than there are marks, at least one of them
+        // has no mark, and so is free.
         let candidates =
             (0..workers.min(marks.len() as u64 + 1)).map(|step| first.wrapping_add(step) % workers);
         let worker = candidates.min_by_key(|worker| start(*worker)).unwrap_or_default();
@@ -91,13 +95,15 @@ fn read<T: DeserializeOwned>(entry: &KeyValue) -> Result<T, IdError> {
     decode(entry.value()).ok_or_else(|| IdError::Unreadable(String::from_utf8_lossy(entry.key()).into()))
 }
 
-/// Stores `value`, unless the key has changed since `view`, or a backup was restored since then.
+/// A transaction that stores `value` under `key`. It fails if the key has changed since `view`, or if the
+/// keyspace was restored from a backup since then.
 fn replace(view: &Keyspace, key: &str, value: &impl Serialize) -> Txn {
     let unchanged = match view.get(key.as_bytes()) {
         Some(entry) => Compare::modified_at(key, entry.mod_revision()),
         None => Compare::absent(key),
     };
-    // A restore compacts all history, so this read makes the keyspace refuse the whole transaction.
+    // Read at the revision of `view`, only to detect a restore. A restore compacts all history, so this read
+    // would then fail with `Compacted`, and the whole transaction with it.
     let same_history = Get::new(key).at(view.revision()).count_only();
     Txn::new().when(unchanged).then(same_history).then(Put::new(key, encode(value)))
 }

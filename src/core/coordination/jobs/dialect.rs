@@ -1,4 +1,4 @@
-//! Translates the dialects of cron into croner's strict syntax.
+//! Translates cron expressions from other dialects into the strict syntax of the `croner` crate.
 //!
 //! Croner has options for these dialects. But a job stores only its expression, and runners of every release must read the same dates
 //! from it. So the expression is rewritten before it is stored, and croner still parses and checks it.
@@ -9,12 +9,12 @@ use alloc::vec::Vec;
 
 use crate::config::{ConfigError, require};
 
-/// The highest second, minute, hour, day, month, weekday and year.
+/// The maximum value of each field: second, minute, hour, day, month, weekday and year.
 const HIGHEST: [i32; 7] = [59, 59, 23, 31, 12, 7, croner::YEAR_UPPER_LIMIT];
 const DAY: usize = 3;
 const WEEKDAY: usize = 5;
 const YEAR: usize = 6;
-/// The last weekday of Quartz, as croner numbers it.
+/// Saturday in croner's numbering. It is the last day of the week in Quartz.
 const SATURDAY: i32 = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,8 @@ impl Dialect {
         let first_position = match fields.len() {
             5 => 1,
             6 | 7 => 0,
-            // A name such as `@daily`, or a mistake that croner reports.
+            // Pass anything else through unchanged. It is a name such as `@daily`, or a mistake that croner
+            // will report.
             _ => return Ok(expression.into()),
         };
         require!(
@@ -47,21 +48,24 @@ impl Dialect {
             has_starred_day |= matches!(position, DAY | WEEKDAY) && field.starts_with('*');
             translated.push(match (self, position) {
                 (Self::Quartz, WEEKDAY) => close_steps(&from_quartz_weekdays(field)?, SATURDAY),
-                // Quartz counts a step over all years from 1970, and croner from 0.
+                // For `*/n` in the year field, Quartz counts from 1970 and croner from 0, so we spell out the
+                // range.
                 (Self::Quartz, YEAR) => {
                     close_steps(field, highest).replace("*/", &format!("1970-{highest}/"))
                 }
-                // To croner, a plus means that the day and the weekday must both match.
+                // In Debian's cron, if the day or the weekday starts with `*`, both must match. Croner
+                // expresses that with a `+` before the weekday.
                 (Self::Crontab, WEEKDAY) if has_starred_day => format!("+{}", close_steps(field, highest)),
                 _ => close_steps(field, highest),
             });
         }
-        // Other spacing would count as a change of a stored schedule.
+        // If no field has changed, keep the original text. Normalising its whitespace would make it differ
+        // from a stored schedule, which would count as a change of that schedule.
         Ok(if translated == fields { expression.into() } else { translated.join(" ") })
     }
 }
 
-/// Gives each step that begins at one value its end: `5/15` becomes `5-59/15`. One without a start covers the whole field.
+/// Gives each step an explicit range, as croner requires: `5/15` becomes `5-59/15`, and `/15` becomes `*/15`.
 fn close_steps(field: &str, highest: i32) -> String {
     let close = |item: &str| match item.split_once('/') {
         Some(("", step)) => format!("*/{step}"),
@@ -73,7 +77,8 @@ fn close_steps(field: &str, highest: i32) -> String {
     field.split(',').map(close).collect::<Vec<_>>().join(",")
 }
 
-/// Lowers each weekday by one. The numbers after `/` and `#` are no weekdays.
+/// Converts Quartz's weekday numbers (Sunday is 1) to croner's (Sunday is 0). Numbers after `/` or `#` are
+/// steps or ordinals, and stay as they are.
 fn from_quartz_weekdays(field: &str) -> Result<String, ConfigError> {
     if field.eq_ignore_ascii_case("L") {
         return Ok(SATURDAY.to_string());

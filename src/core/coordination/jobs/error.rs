@@ -26,7 +26,8 @@ pub enum JobError {
     Keyspace(RecipeError),
 }
 
-/// As for a [`RecipeError`], every valid request may have run.
+/// As with a [`RecipeError`], a job operation consists of several writes, so any request that was not invalid
+/// may have had an effect.
 impl Retryable for JobError {
     fn may_have_run(&self) -> bool {
         !matches!(self, Self::Invalid(_))

@@ -37,11 +37,12 @@ struct Record {
     rule: Rule,
     /// The oldest unfinished occurrence.
     next: Option<UnixMillis>,
-    /// The latest finished occurrence. It stays after the last one, so that a new declaration repeats nothing.
+    /// The latest finished occurrence. We keep it even when no occurrence is left, so that declaring the job
+    /// again does not repeat a run.
     finished: Option<UnixMillis>,
     /// How often `next` was claimed.
     attempts: u32,
-    /// The clock of the last declaration or claim.
+    /// The wall-clock time of the last declaration or claim, according to the process that made it.
     changed: UnixMillis,
 }
 
@@ -69,7 +70,8 @@ pub struct Occurrence {
     pub following: Option<UnixMillis>,
     key: String,
     read: Revision,
-    /// The run stands for the occurrences up to this time.
+    /// Occurrences of a recurring job up to this time count as missed. This run stands in for them, so
+    /// `following` is later.
     missed: UnixMillis,
     claimed: Vec<u8>,
     finished: Vec<u8>,
@@ -114,7 +116,8 @@ impl Job {
         let finished = old.as_ref().and_then(|old| old.finished);
         let record = match old {
             Some(old) if old.rule == rule => return Ok(None),
-            // An occurrence that is due or has begun survives the change.
+            // The schedule has changed, but the next occurrence is already due or has been claimed. Keep it,
+            // and use the new schedule only for the ones after it.
             Some(old) if old.attempts > 0 || old.next.is_some_and(|next| next <= now) => {
                 Record { rule, ..old }
             }

@@ -87,7 +87,8 @@ impl Schedule {
 }
 
 impl Rule {
-    /// The first occurrence after the one that is `finished`. A recurring rule also skips those up to `missed`.
+    /// The first occurrence after `finished`. A recurring rule also skips all occurrences up to the time
+    /// `missed`.
     pub(super) fn next(
         &self,
         finished: Option<UnixMillis>,
@@ -115,7 +116,8 @@ fn next_match(expression: &str, after: UnixMillis) -> Result<Option<UnixMillis>,
     Ok(next.and_then(|next| u64::try_from(next.and_utc().timestamp_millis()).ok()).map(UnixMillis))
 }
 
-/// Another process has declared the job with a cron expression.
+/// Without the feature `cron`, we can still meet a cron schedule that another process has stored. We cannot
+/// evaluate it, so we report an error.
 #[cfg(not(feature = "cron"))]
 fn next_match(expression: &str, _after: UnixMillis) -> Result<Option<UnixMillis>, ConfigError> {
     Err(ConfigError {

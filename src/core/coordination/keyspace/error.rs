@@ -1,4 +1,4 @@
-//! Refusals of the keyspace.
+//! The reasons why the keyspace rejects a request.
 
 use alloc::vec::Vec;
 use core::fmt;

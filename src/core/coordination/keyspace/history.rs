@@ -1,4 +1,7 @@
 //! The events since the last compaction. A watch is a cursor over them.
+//!
+//! Compaction only moves the oldest readable revision forward. The memory of the compacted events is freed
+//! later, a few at a time, which we call *sweeping*.
 
 mod blocks;
 mod trail;
@@ -14,7 +17,8 @@ use trail::Trail;
 
 pub(crate) use blocks::{Block, KeyOrder};
 
-/// A page ends with the revision in which it has examined so many events, or has collected so many bytes.
+/// Once a page has examined this many events or collected this many bytes, it ends after the current
+/// revision. A revision is never split across pages.
 const PAGE_EVENTS: usize = 4096;
 const PAGE_BYTES: usize = 1 << 20;
 
@@ -59,16 +63,17 @@ pub struct EventPage {
 /// The retained events of a keyspace. Clones share them.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// Each event with the value of `bytes` before it. Compacted events remain until they are swept, and no result depends
-    /// on them.
+    /// Each event, with the value that `bytes` had before it was added. Compacted events stay here until they
+    /// are freed, but no result depends on them.
     log: Sequence<(u64, KeyEvent)>,
     pub(super) revision: Revision,
     pub(super) compacted: Option<Revision>,
-    /// The size of all events so far, and of the compacted ones.
+    /// The total size of all events ever added. `compacted_bytes` is the part of it that was compacted.
     bytes: u64,
     compacted_bytes: u64,
     trail: Arc<Trail>,
-    /// The entry of the last compaction that this replica has applied itself. It is local, as the trail is.
+    /// The log index of the last compaction that this replica has applied itself. Like `trail`, it is not
+    /// replicated state.
     pub(crate) compacted_by: Index,
 }
 
@@ -88,7 +93,7 @@ impl History {
         self.events_until(keys, from, self.revision)
     }
 
-    /// As `events`, but not beyond the revision `last`.
+    /// Like `events`, but stops after the revision `last`.
     pub(crate) fn events_until(
         &self,
         keys: &KeyRange,
@@ -99,7 +104,8 @@ impl History {
         Ok(self.page_of(self.since(from), keys, from, last))
     }
 
-    /// `candidates` are in order, and include each event of `keys` from `from` to `last`.
+    /// Builds one page from `candidates`, which must be in order and include every event of `keys` from
+    /// `from` to `last`.
     fn page_of<'a>(
         &self,
         candidates: impl Iterator<Item = &'a KeyEvent>,
@@ -145,7 +151,8 @@ impl History {
         self.log.iter(self.rank(from)..self.log.len()).map(|(_, event)| event)
     }
 
-    /// The revision and the key of each event, also of compacted ones. They are complete from [`known_from`](Self::known_from) on.
+    /// The revision and the key of each event from `from` on, including compacted events as far as the trail
+    /// remembers them. None is missing from [`known_from`](Self::known_from) on.
     pub(crate) fn changes_since(&self, from: Revision) -> impl Iterator<Item = (Revision, &[u8])> {
         self.trail.since(from).chain(self.since(from).map(|event| (event.revision(), event.entry.key())))
     }
@@ -154,13 +161,14 @@ impl History {
         self.trail.complete_from
     }
 
-    /// Records that this replica has not applied all compacted events itself.
+    /// Records that we do not know the keys of the compacted events, because this state comes from a snapshot
+    /// or a restore.
     pub(super) fn forget_compacted(&mut self) {
         let oldest = self.oldest();
         Arc::make_mut(&mut self.trail).forget_before(oldest);
     }
 
-    /// The number of events, including those that are not swept yet.
+    /// The number of events in memory, including compacted ones that have not been freed yet.
     pub(super) const fn len(&self) -> usize {
         self.log.len()
     }
@@ -187,7 +195,8 @@ impl History {
     }
 
     pub(super) fn push(&mut self, event: KeyEvent) {
-        // The new value counts once it is replaced. Until then the event shares it with the current key.
+        // Count the replaced value, but not the new one. The event shares the new value with the current
+        // entry, so it costs no extra memory until a later event replaces it.
         let bytes = event.entry.key().len() + event.previous.as_ref().map_or(0, |it| it.value().len());
         self.revision = self.revision.max(event.revision());
         self.log.insert(self.log.len(), (self.bytes, event));
@@ -199,7 +208,8 @@ impl History {
         self.compacted_bytes = self.log.get(self.rank(revision)).map_or(self.bytes, |(before, _)| *before);
     }
 
-    /// Automatic compaction: if the events exceed `max_bytes`, at most seven eighths of that remain.
+    /// Automatic compaction. If the retained events exceed `max_bytes`, compacts them to seven eighths of
+    /// that, but always keeps the current revision.
     pub(super) fn compact_to_fit(&mut self, max_bytes: u64) {
         if self.retained_bytes() > max_bytes {
             let excess = self.bytes - (max_bytes - max_bytes / 8);
@@ -212,7 +222,7 @@ impl History {
         self.log.get(0).is_some_and(|(before, _)| *before < self.compacted_bytes)
     }
 
-    /// Removes the oldest event, if it is compacted.
+    /// Frees the oldest event if it is compacted, and records its key in the trail.
     pub(super) fn sweep_one(&mut self) -> Option<KeyEvent> {
         let event = self.needs_sweep().then(|| self.log.remove(0).1)?;
         Arc::make_mut(&mut self.trail).push(event.revision(), event.entry.key());

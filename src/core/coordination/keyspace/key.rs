@@ -66,7 +66,9 @@ impl KeyRange {
     /// The keys from `start` on, and before `end`.
     pub fn between(start: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>) -> Self {
         match end.into() {
-            // No key precedes these two ends, which have another meaning in the encoding.
+            // No valid key is below an `end` that is empty or a single zero byte, so the range is empty.
+            // etcd's encoding gives those two values a special meaning (see `new`), so use another empty
+            // range instead.
             end if end[..] <= [0][..] => Self::new([1], [1]),
             end => Self { end, ..Self::starting_at(start) },
         }
@@ -146,7 +148,7 @@ type Stamps = [u64; 4];
 const HEADER_BYTES: usize = 40;
 
 impl KeyValue {
-    /// The version of `key` that follows `previous`.
+    /// Creates the version of `key` that replaces `previous`, or the first version if the key does not exist.
     pub(super) fn after(
         previous: Option<&Self>,
         revision: Revision,

@@ -1,7 +1,9 @@
-//! Leases and their deadlines in log time.
+//! Leases and their deadlines. Deadlines are in *log time*, which the leader advances through log entries, so
+//! that all replicas expire a lease at the same entry.
 //!
-//! An advance of log time may include time from before a grant or a renewal. So both leave the lease without a deadline, and
-//! its time to live starts at the end of the next advance.
+//! An advance may cover time that passed before a grant or a renewal. Counting that time would expire the
+//! lease early. So a grant or a renewal leaves the lease *waiting*, without a deadline, and its TTL starts at
+//! the end of the next advance.
 
 use core::time::Duration;
 
@@ -10,11 +12,14 @@ use serde::{Deserialize, Serialize};
 use super::{KeyspaceError, LeaseId};
 use crate::sequence::Sequence;
 
-/// The keyspace chooses ids after this one, far from the small numbers that clients choose.
+/// The ids that the keyspace chooses start above this, far from the small numbers that clients tend to choose
+/// themselves.
 const FIRST_ID: u64 = 1 << 56;
-/// Log time is rounded to milliseconds, so an interval may exceed real time by less than this.
+/// Log time is rounded to milliseconds, so an interval can appear almost this much longer than it was. We add
+/// this to each deadline, so that no lease expires early.
 const ROUNDING: Duration = Duration::from_millis(1);
-/// A lease waits for its start for a tenth of its time to live, and at most so long. Renewals share that advance.
+/// The TTL of a granted or renewed lease starts at the next advance of log time. We ask for one after a tenth
+/// of the TTL, but after no more than this. The delay lets many renewals share one advance.
 const MAX_START_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -22,22 +27,24 @@ pub(super) struct Lease {
     pub(super) id: LeaseId,
     pub(super) ttl: Duration,
     deadline: Option<Duration>,
-    /// Whether the lease comes from a backup. Its holder may have keys that the backup lacks, so it must learn of a loss.
+    /// Whether the lease comes from a restored backup. It cannot be renewed then, because its holder may have
+    /// created keys that the backup lacks, and must find out that they are gone.
     is_restored: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
     pub(super) by_id: Sequence<Lease>,
-    /// The leases that wait for their start, by time to live and id.
+    /// The leases whose TTL starts at the next advance, sorted by TTL and id.
     waiting: Sequence<(Duration, LeaseId)>,
-    /// The other leases, by deadline and id.
+    /// The leases that have a deadline, sorted by deadline and id.
     running: Sequence<(Duration, LeaseId)>,
-    /// Log time. It returns to zero while no lease is running.
+    /// The current log time. Only differences matter, so we reset it to zero while no lease has a deadline.
     pub(super) now: Duration,
     /// The number of ids that the keyspace has chosen or skipped.
     pub(super) issued: u64,
-    /// The cluster's random offset of these ids. The replica sets it again after a snapshot.
+    /// A random offset for lease ids, which differs between clusters. It is not in the snapshot, because the
+    /// replica sets it again after loading one.
     pub(super) id_offset: u64,
 }
 
@@ -47,12 +54,14 @@ impl Leases {
         self.by_id.get(rank).filter(|lease| lease.id == id).map(|lease| (rank, *lease))
     }
 
-    /// A lease ends when it is removed together with its keys, which may be some advances after its deadline.
+    /// Looks up a lease. A lease exists until it is removed together with its keys, which can be a few
+    /// advances after its deadline.
     pub(super) fn get(&self, id: LeaseId) -> Result<Lease, KeyspaceError> {
         self.find(id).map(|(_, lease)| lease).ok_or(KeyspaceError::LeaseNotFound(id))
     }
 
-    /// A lease that may be renewed, and may get keys.
+    /// Like `get`, but treats a lease from a restored backup as missing. Use this for renewals and for
+    /// attaching keys.
     pub(super) fn get_usable(&self, id: LeaseId) -> Result<Lease, KeyspaceError> {
         self.get(id).ok().filter(|lease| !lease.is_restored).ok_or(KeyspaceError::LeaseNotFound(id))
     }
@@ -76,7 +85,7 @@ impl Leases {
         self.set(Lease { id, ttl, deadline: None, is_restored: false });
     }
 
-    /// Gives each lease its whole time to live once more, and for the last time.
+    /// After a restore, gives each lease its full TTL one last time, and prevents it from being renewed.
     pub(super) fn mark_restored(&mut self) {
         let leases = self.by_id.clone();
         for lease in leases.all() {
@@ -105,7 +114,7 @@ impl Leases {
         }
     }
 
-    /// Adds `elapsed` to log time, and then starts at most `max_leases`.
+    /// Adds `elapsed` to log time, and then gives up to `max_leases` waiting leases their deadlines.
     pub(super) fn advance(&mut self, elapsed: Duration, max_leases: usize) {
         self.now = if self.running.len() == 0 { Duration::ZERO } else { self.now.saturating_add(elapsed) };
         for _ in 0..max_leases {
@@ -119,7 +128,8 @@ impl Leases {
         self.running.get(0).filter(|(deadline, _)| *deadline <= self.now).map(|(_, id)| *id)
     }
 
-    /// The log time until a lease is to start or to end.
+    /// How soon we need the next advance of log time, either to start the TTL of a waiting lease or to expire
+    /// a running one.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let start = self.waiting.get(0).map(|(ttl, _)| MAX_START_DELAY.min(*ttl / 10));
         let end = self.running.get(0).map(|(deadline, _)| deadline.saturating_sub(self.now));

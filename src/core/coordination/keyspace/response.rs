@@ -12,19 +12,19 @@ use super::{EventPage, History, KeyValue, Keyspace, KeyspaceLimits, LeaseId, Rev
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Of a get.
+    /// The result of a get.
     Found(Found),
-    /// Of a put.
+    /// The result of a put.
     Stored(Stored),
-    /// Of a deletion.
+    /// The result of a deletion.
     Deleted(Deleted),
-    /// Of a transaction.
+    /// The result of a transaction.
     Txn(TxnOutcome),
-    /// Of a grant.
+    /// The result of a grant.
     Granted(Granted),
-    /// Of renewals.
+    /// The result of a batch of renewals.
     Renewed(Renewed),
-    /// Of any other command.
+    /// The revision after any other command.
     Done(Revision),
 }
 
@@ -48,9 +48,9 @@ impl Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Answer {
-    /// Of a get.
+    /// The result of a get.
     Found(Found),
-    /// Of a transaction.
+    /// The result of a read-only transaction.
     Txn(TxnOutcome),
     /// Events.
     Events(EventPage),

@@ -1,5 +1,6 @@
-//! Snapshots: the keys before the oldest retained event, and then the events. A replica that restores them replays the events,
-//! so it shares each version between its sequences as the original does.
+//! Snapshots of a keyspace. A snapshot holds the keys as they were before the oldest retained event, and the
+//! events since then. Restoring replays those events, so the current keys and the history share each version
+//! in memory, as they did in the original.
 
 use core::time::Duration;
 
@@ -13,7 +14,7 @@ use super::{KeyValue, Keyspace, KeyspaceLimits, Revision};
 pub struct KeyspaceSnapshot {
     keyspace: Keyspace,
     stage: Stage,
-    /// The next rank in the sequence of the stage.
+    /// The position of the next item in the sequence that the current `stage` iterates over.
     rank: usize,
 }
 
@@ -25,9 +26,9 @@ pub struct KeyspacePart(Part);
 enum Part {
     Header(Header),
     Lease(Lease),
-    /// An entry that was current before the oldest retained revision.
+    /// A key's version as it was just before the oldest retained revision.
     Key(KeyValue),
-    /// The entry or the tombstone of an event.
+    /// The new version that an event has written, or its tombstone for a deletion.
     Event(KeyValue),
 }
 
@@ -46,7 +47,8 @@ enum Stage {
     Header,
     Leases,
     Keys,
-    /// Each event follows the entry that it replaces, if that is older than the events.
+    /// Emits the events in order. If an event replaces a version that is older than the retained history, we
+    /// emit that version first, because `Stage::Keys` covers only current entries.
     Events {
         is_previous_sent: bool,
     },
@@ -82,7 +84,8 @@ impl KeyspaceSnapshot {
                     (self.stage, self.rank) = (Stage::Keys, 0);
                 }
                 Stage::Keys => {
-                    // Without a compaction, events have written all keys.
+                    // If the history was never compacted, replaying the events recreates every key, so this
+                    // stage has nothing to emit.
                     let end = if history.compacted.is_some() { store.live.len() } else { 0 };
                     if let Some(entry) =
                         store.live.iter(self.rank..end).inspect(|_| self.rank += 1).find(is_old)
@@ -125,7 +128,8 @@ impl Keyspace {
             }
             Part::Lease(lease) => self.leases.set(lease),
             Part::Key(entry) => {
-                // An entry is sent again if one transaction has put and deleted its key.
+                // If one transaction has put and then deleted a key, both events have the same previous
+                // version, so the snapshot contains it twice. Ignore the duplicate.
                 if let rank @ Err(_) = self.store.find(entry.key()) {
                     self.store.set(rank, &entry);
                 }

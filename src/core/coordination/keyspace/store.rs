@@ -11,17 +11,18 @@ use super::{
 };
 use crate::sequence::Sequence;
 
-/// All sequences share the bytes of their entries.
+/// The keys of a keyspace, with their indexes and their history. A `KeyValue` is reference-counted, so all of
+/// these share one copy of each version. A *rank* is a position in one of the sorted sequences.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Store {
     /// The current entries, by key.
     pub(super) live: Sequence<KeyValue>,
     /// The current entries that have a lease, by lease and key.
     attached: Sequence<KeyValue>,
-    /// Each replaced entry with the revision that replaced it, by key and that revision.
+    /// The old versions, each with the revision that replaced it. Sorted by key and then by that revision.
     past: Sequence<(KeyValue, Revision)>,
     pub(super) history: History,
-    /// The size of the current entries, and the sum of their hashes.
+    /// The total size of the current entries. `hash` is the sum of their hashes, for the digest.
     pub(super) bytes: u64,
     pub(super) hash: u64,
 }
@@ -41,7 +42,8 @@ impl Store {
                 self.past.insert(self.past_rank(old.key(), revision), (old.clone(), revision));
                 Some(old.clone())
             }
-            // A transaction has put the key, and now deletes it.
+            // The replaced version is from this same revision: a transaction has put the key and now deletes
+            // it. The event's previous version is the one from before the transaction.
             Some(_) => self.get_at(entry.key(), revision.previous()).cloned(),
             None => None,
         };
@@ -49,7 +51,7 @@ impl Store {
         replaced
     }
 
-    /// As `write`, without an event.
+    /// Like `write`, but records no event and keeps no old version.
     pub(super) fn set(&mut self, rank: Result<usize, usize>, entry: &KeyValue) -> Option<KeyValue> {
         let is_tombstone = entry.version() == 0;
         let replaced = match rank {
@@ -107,7 +109,8 @@ impl Store {
 
 /// Reads.
 impl Store {
-    /// The rank of `key` among the current entries, or else the rank that it would get.
+    /// The position of `key` in `live`, as from a binary search: `Ok` if it exists, and otherwise `Err` with
+    /// the position at which to insert it.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let rank = self.live.rank(|entry| entry.key() < key);
         if self.live.get(rank).is_some_and(|entry| entry.key() == key) { Ok(rank) } else { Err(rank) }
@@ -127,7 +130,7 @@ impl Store {
         (entry.key() == key && entry.mod_revision() <= revision).then_some(entry)
     }
 
-    /// The rank of the first version of `key` that was replaced after `revision`.
+    /// The position in `past` of the first version of `key` that was replaced after `revision`.
     fn past_rank(&self, key: &[u8], revision: Revision) -> usize {
         self.past.rank(|(entry, until)| (entry.key(), *until) <= (key, revision))
     }
@@ -144,7 +147,7 @@ impl Store {
         self.attached.iter(self.attached_ranks(lease))
     }
 
-    /// The ranks of the current entries of `keys`.
+    /// The positions in `live` of the entries within `keys`.
     pub(super) fn ranks(&self, keys: &KeyRange) -> Range<usize> {
         match self.find(&keys.start) {
             Ok(rank) if keys.is_one_key() => rank..rank + 1,
@@ -157,7 +160,8 @@ impl Store {
         self.past_rank(&keys.start, Revision(0))..self.past.rank(|(entry, _)| keys.ends_after(entry.key()))
     }
 
-    /// The entries of `keys` at `revision`: a merge of the current keys with those that have replaced versions.
+    /// The entries within `keys` as they were at `revision`, in key order. We merge `live` with `past`,
+    /// because a key may have been changed or deleted since.
     fn entries_at(&self, keys: &KeyRange, revision: Revision) -> impl Iterator<Item = &KeyValue> {
         let (mut live, mut past) = (self.live.iter(self.ranks(keys)).peekable(), self.past_ranks(keys));
         let versions = core::iter::from_fn(move || {
@@ -174,7 +178,8 @@ impl Store {
         versions.flatten()
     }
 
-    /// Counts by the shorter way: through the range, or by undoing the later events.
+    /// The number of keys within `keys` at `revision`. We either iterate over the range, or start from the
+    /// current count and undo the later events, whichever is less work.
     fn count_at(&self, keys: &KeyRange, revision: Revision) -> usize {
         let current = self.ranks(keys).len();
         if current + self.past_ranks(keys).len() < self.history.count_since(revision.next()) {
@@ -188,7 +193,7 @@ impl Store {
         })
     }
 
-    /// The revision of `get` must be readable.
+    /// Runs `get`. The caller must have checked that its revision is neither compacted nor in the future.
     pub(super) fn range(&self, get: &Get) -> Found {
         let revision = self.history.revision;
         let ((entries, more), count) = match get.revision.filter(|at| *at < revision) {
@@ -201,7 +206,7 @@ impl Store {
         Found { revision, entries, count: count as u64, more }
     }
 
-    /// An estimate of the entries that `get` examines.
+    /// An estimate of how many entries `get` examines, to check a transaction against `max_keys_per_write`.
     pub(super) fn cost(&self, get: &Get) -> usize {
         let current = self.ranks(&get.keys).len();
         match get.revision {
@@ -222,7 +227,9 @@ fn limit(get: &Get) -> usize {
     usize::try_from(get.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
-/// How many entries must pass the filters before `get` can sort them.
+/// How many matching entries we must collect before sorting. If they already come in the right order, one
+/// more than the limit is enough to tell whether there are more. Like etcd, we also stop there if there is
+/// neither an order nor a filter.
 fn candidates(get: &Get) -> usize {
     match (get.sort_by, get.order) {
         (SortBy::Key, None | Some(SortOrder::Ascending)) => limit(get).saturating_add(1),

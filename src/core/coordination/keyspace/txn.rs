@@ -1,4 +1,5 @@
-//! Puts, deletions and transactions. A write is planned against the unchanged state first, so it cannot fail halfway.
+//! Puts, deletions and transactions. We first evaluate and check a whole write against the unchanged state,
+//! and only then apply it, so it cannot fail halfway.
 
 use alloc::vec::Vec;
 use core::slice;
@@ -9,13 +10,15 @@ use super::{
     Revision, Stored, Txn, TxnOp, TxnOutcome, validate,
 };
 
-/// The way of a transaction through its branches.
+/// The result of evaluating a transaction's conditions: which branches it takes, and which operations it will
+/// run.
 struct Plan<'a> {
-    /// For each transaction that runs, in order, whether its conditions hold.
+    /// Whether the conditions hold, for the transaction and for each nested one that runs, in execution
+    /// order.
     path: Vec<bool>,
-    /// The other operations that run.
+    /// The gets, puts and deletions that will run.
     ops: Vec<&'a TxnOp>,
-    /// The keys that are compared, read or deleted.
+    /// How many keys the transaction compares, reads or deletes so far.
     keys: u64,
     max_keys: u64,
 }
@@ -133,7 +136,8 @@ impl Keyspace {
     fn check_room<'a>(&self, puts: impl Iterator<Item = &'a Put> + Clone) -> Result<(), KeyspaceError> {
         let growing = puts.filter(|put| !put.ignore_value);
         let added = growing.clone().map(|put| size_of(&put.key, &put.value)).sum();
-        // Only a keyspace that is nearly full looks up the entries that the puts replace.
+        // First check the quota as if no put replaced anything. Only if that fails do we pay for looking up
+        // the replaced entries, to subtract their size.
         self.check_quota(added).or_else(|_| {
             let replaced =
                 growing.filter_map(|put| self.get(&put.key)).map(|it| size_of(it.key(), it.value()));
@@ -145,7 +149,8 @@ impl Keyspace {
         let rank = self.store.find(&put.key);
         let current = rank.ok().and_then(|rank| self.store.live.get(rank));
         let (mut value, mut lease) = (&put.value[..], put.lease);
-        // The same transaction may have deleted the key since it was checked.
+        // Take the old value or lease from before this transaction. An earlier operation in it may have
+        // deleted the key since `check_key` found it.
         if (put.ignore_value || put.ignore_lease)
             && let Some(old) = self.store.get_at(&put.key, revision.previous())
         {
@@ -167,7 +172,8 @@ impl Keyspace {
     }
 }
 
-/// Runs the branches that `path` names, beginning at `revision`. `execute` runs each operation that is not a transaction.
+/// Runs `txn`, taking the branches that `path` has recorded. `revision` is the current revision. `execute`
+/// runs each operation that is not a nested transaction.
 fn run(
     txn: &Txn,
     path: &mut slice::Iter<'_, bool>,

@@ -1,4 +1,5 @@
-//! The checks of a request that need no state. They come first, in the order of etcd.
+//! The checks of a request that do not depend on the state. They run first, and in the same order as in etcd,
+//! so that an invalid request gets the same error.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -6,7 +7,8 @@ use core::ops::Bound::{Excluded, Unbounded};
 
 use super::{KeyRange, KeyspaceError, Put, Txn, TxnOp};
 
-/// The highest value of `max_txn_ops`. It bounds the depth of nested transactions, and so the stack.
+/// The highest allowed value of `max_txn_ops`. That limit also bounds the nesting of transactions, and so our
+/// recursion depth.
 pub(super) const MAX_TXN_OPS: u32 = 1024;
 
 pub(super) const fn keys(keys: &KeyRange) -> Result<(), KeyspaceError> {
@@ -43,16 +45,18 @@ fn operations(txn: &Txn, left: usize, max: u32) -> Result<(), KeyspaceError> {
     })
 }
 
-/// What a branch may write, whichever way its nested transactions go.
+/// The keys that a branch may put or delete, whichever branches its nested transactions take.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
-    /// The start and the end of disjoint intervals.
+    /// The deleted ranges, merged so that they are disjoint, as a map from start to end.
     deletes: BTreeMap<&'a [u8], Vec<u8>>,
 }
 
-/// Refuses a branch that writes a key twice. As in etcd, two overlaps with a put pass: a deletion without an upper bound, and
-/// one in a later nested transaction than the put.
+/// Collects the writes of a branch, and rejects it if it puts a key twice, or both puts and deletes it.
+///
+/// For compatibility we allow the same two exceptions as etcd: a put may overlap a deletion that has no upper
+/// bound, or a deletion in a nested transaction that comes after the one with the put.
 fn writes(ops: &[TxnOp]) -> Result<Writes<'_>, KeyspaceError> {
     let mut all = Writes::default();
     for op in ops {

@@ -1,11 +1,15 @@
-//! From [level](super::Claim::level) 2 on, a cancelled call asks whether another call still waits for their shared key.
+//! Before a cancelled call deletes a key that it may share with other calls (see `shared.rs`), it asks
+//! whether any of them is still waiting. We call this a *challenge*. It is used from
+//! [level](super::Claim::level) 2 on.
 //!
-//! The node of the other call may be dead, so a count of calls would not do. Instead the version of the key carries the question.
-//! A waiting call answers each even version that another call has written with one rewrite. An odd version needs no answer, so
-//! two waiting calls come to rest.
+//! A reference count would not work, because the node of another call may have died. Instead, the parity of
+//! the key's version carries the question. If another call writes an even version, a waiting call answers by
+//! rewriting the key once. That makes the version odd, which needs no answer, so two waiting calls do not
+//! answer each other for ever.
 //!
-//! A cancelled call that has seen another one rewrites the key until its version is even, and pauses. It deletes the key only if
-//! nobody has written it since. This decides only who retains a place in the queue: safety rests on the conditions in `shared.rs`.
+//! A cancelled call that has seen another call rewrites the key until its version is even, and waits for
+//! `ANSWER_TIME`. It deletes the key only if nobody has written it since. This only affects who keeps a
+//! position in the queue: mutual exclusion rests on the conditions in `shared.rs`.
 
 use core::time::Duration;
 
@@ -14,25 +18,27 @@ use super::{Contender, Move};
 use crate::coordination::keyspace::{Compare, KeyValue, Outcome, Put, Revision, Txn, TxnOutcome};
 use crate::time::Time;
 
-/// The time that a waiting call has to answer. It is short, because a key that reaches the front meanwhile remains.
+/// How long a cancelled call waits for an answer. We keep it short, because a key that reaches the front of
+/// the queue in the meantime can no longer be deleted, and then holds the lock.
 const ANSWER_TIME: Duration = Duration::from_millis(250);
 
-/// The progress of the question of a cancelled call.
+/// How far a cancelled call has come in asking whether another call still waits for the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Challenge {
     Unasked,
-    /// The next write replaces the one with this revision.
+    /// We must rewrite the key next, provided that it is still at this modification revision.
     Due(Revision),
     Asked,
 }
 
 impl Sharing {
-    /// Whether a waiting call must rewrite its key.
+    /// Whether another call has written an even version of our key, which asks us to show that we are still
+    /// waiting.
     pub(super) fn must_answer(&self, own: &KeyValue) -> bool {
         own.mod_revision() > self.written && own.version().is_multiple_of(2)
     }
 
-    /// Whether a cancelled call must ask before it deletes its key.
+    /// Whether a cancelled call has seen another call use the key, and has not challenged it yet.
     pub(super) fn must_ask(&self) -> bool {
         self.has_later_call && self.challenge != Challenge::Asked
     }
@@ -46,7 +52,7 @@ impl Sharing {
 }
 
 impl Contender {
-    /// Records that the key of a cancelled call may be that of another call too.
+    /// Records that another call may be using our key too, so that we challenge it before we delete the key.
     pub(super) const fn found_other_call(&mut self, outcome: &TxnOutcome) {
         if let Some(sharing) = &mut self.attempt.sharing {
             sharing.known = outcome.revision;
@@ -54,7 +60,8 @@ impl Contender {
         }
     }
 
-    /// Receives the result of a cancelled call's rewrite. The call then reads the queue again.
+    /// Handles the result of a cancelled call's rewrite. If that has made the version even, we wait for an
+    /// answer. In either case we read the queue again next.
     pub(super) fn challenged(&mut self, outcome: &TxnOutcome, now: Time) {
         let Some(sharing) = &mut self.attempt.sharing else { return };
         sharing.rewrote(outcome);
@@ -66,7 +73,8 @@ impl Contender {
     }
 }
 
-/// Changes only the version and the modification revision of `key`.
+/// A transaction that rewrites `key` if `condition` holds. It keeps the value and the lease, so only the
+/// version and the modification revision change.
 pub(super) fn rewrite_if(condition: Compare, key: &[u8]) -> Move {
     let put = Put { ignore_value: true, ignore_lease: true, ..Put::new(key, "").with_previous() };
     Move::Write(Txn::new().when(condition).then(put).into())

@@ -1,4 +1,4 @@
-//! What a contender asks for, and the layout of its keys.
+//! `Claim`, which describes what a contender wants to acquire, and how the contenders' keys are named.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -51,12 +51,13 @@ impl Claim {
         Self { terms: LeaseTerms::default(), waits: true, lease: None, level: 0, prefix, value, permits }
     }
 
-    /// Whether the key may be shared, and each waiting call answers a challenge.
+    /// Whether several calls may share our key, and the cluster's level guarantees that each of them answers
+    /// challenges (see `challenge.rs`).
     pub(super) const fn has_challenges(&self) -> bool {
         self.lease.is_some() && self.level >= 2
     }
 
-    /// Whether it is an instance with a lease of its own.
+    /// Whether this is an instance in the service registry that manages its own lease.
     pub(super) const fn is_registration(&self) -> bool {
         self.permits.is_none() && self.lease.is_none()
     }
@@ -76,9 +77,11 @@ impl Claim {
         [&self.prefix, last.as_bytes()].concat()
     }
 
-    /// The nearest of the `older` keys with another number of permits. Fails if the oldest key has another number.
+    /// Checks the `older` contenders for a different number of permits. Fails if the oldest one differs.
+    /// Otherwise returns the youngest one that differs, which we must wait for.
     ///
-    /// Its contender will usually fail. But it may read the queue only when it has become the oldest, and then holds by its own number.
+    /// That contender will usually fail on the same check. But if it reads the queue only after it has become
+    /// the oldest, it sees no conflict and holds by its own number, so we cannot ignore it.
     pub(super) fn conflict_among<'a>(
         &self,
         older: &[&'a KeyValue],

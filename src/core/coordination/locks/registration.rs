@@ -1,9 +1,11 @@
-//! The rules in which an instance of the service registry differs from a lock.
+//! How an instance in the service registry differs from a lock.
 //!
-//! An instance excludes nobody, so it has no reason to give up a lease that the keyspace retains. It continues to renew after its
-//! deadline, and repeats a failed write under the same lease. Otherwise all instances would delete their keys together after an outage.
+//! An instance excludes nobody, so it has no reason to give up a lease that the keyspace still has. It keeps
+//! renewing after its local deadline, and retries a failed write under the same lease. Otherwise, after an
+//! outage, all instances would delete their keys at the same time.
 //!
-//! A failed write may still be applied later. So each write compares the revision of the key, and never replaces a later one.
+//! A write that seemed to fail may still be applied later. So each write is a compare-and-swap on the key's
+//! revision, and cannot overwrite a newer value.
 
 use super::{Contender, Move, RecipeError, Standing};
 use crate::coordination::keyspace::{Compare, Get, KeyspaceError, Outcome, Put, Revision, Txn, TxnOutcome};
@@ -16,7 +18,7 @@ pub(super) struct Publication {
     modified: Option<Revision>,
     /// Whether the latest write is pending or has failed.
     pub(super) is_unconfirmed: bool,
-    /// Why the current value is not written.
+    /// The error of the last attempt to write the current value, if it has failed.
     pub(super) failure: Option<RecipeError>,
 }
 
@@ -52,7 +54,9 @@ impl Contender {
         }
     }
 
-    /// The key has changed, usually by an own write that seemed to fail. The next write replaces that one.
+    /// Handles a compare-and-swap that has failed because the key has changed, usually through an earlier
+    /// write of ours that seemed to fail. If the key still has our lease, we adopt its revision, so that the
+    /// retry succeeds.
     fn found_other_write(&mut self, outcome: &TxnOutcome) {
         let attempt = &mut self.attempt;
         let entry = outcome.found(0).and_then(|found| found.entries.first());
@@ -63,7 +67,8 @@ impl Contender {
         attempt.publication.modified = Some(own.mod_revision());
     }
 
-    /// An instance counts as registered only while its value and its lease are confirmed.
+    /// Updates the standing of an instance. It is `Holding` only while its last write has not failed and its
+    /// lease's deadline has not passed. Otherwise it is `Retrying`, and can recover.
     pub(super) fn review_registration(&mut self, now: Time) {
         if self.attempt.is_over {
             return;

@@ -1,16 +1,21 @@
-//! Calls that share a lease of the caller, and so one key: a remote client that repeats its request.
+//! Several calls that wait for a lock under the same lease of the caller share one key. That happens when a
+//! remote client retries its request. Cancelling one call must not delete a key through which another call
+//! has acquired the lock.
 //!
-//! Each call writes the key when it enters. A cancelled call deletes the key only if its own write is the latest, and if no
-//! other call can have succeeded. One transaction checks that, in one of two ways:
+//! Each call writes the key when it enters the queue. A cancelled call deletes the key (*withdraws*) only if
+//! its own write is the latest, and if no other call can have succeeded. One transaction checks that, in one
+//! of two ways:
 //!
-//! - The call has created the key, so no other call has used it.
-//! - Older contenders still have all permits. So the key was never at the front, and no replica of any age shows it there.
+//! - This call has created the key and nobody has written it since, so no other call has used it.
+//! - Older contenders still take up all permits. So the key has never been at the front of the queue, and no
+//!   replica can show it there.
 //!
-//! Otherwise the key remains, because the client may hold the lock. The rule needs no help from the call that succeeds, so it
-//! also protects a call at a node of an older version. It needs a `max_txn_ops` of two for each permit, and one more.
+//! Otherwise the key stays, because the client may hold the lock. This rule needs no cooperation from the
+//! call that succeeds, so it also protects a call on a node of an older release. It needs a `max_txn_ops` of
+//! twice the number of permits, plus one.
 //!
-//! `challenge.rs` has the rules by which a call that still waits retains the key. If the key is deleted nevertheless, that call
-//! enters the queue again.
+//! `challenge.rs` describes how a call that is still waiting keeps the key from being deleted. If the key is
+//! deleted anyway, that call enters the queue again.
 
 use alloc::vec::Vec;
 
@@ -26,7 +31,8 @@ use crate::time::Time;
 pub(super) struct Sharing {
     /// The revision of this call's latest write.
     pub(super) written: Revision,
-    /// A read before this revision is too old to plan a deletion.
+    /// The latest revision that our transactions have seen. A read from a replica that is behind it is too
+    /// stale to plan a deletion from.
     pub(super) known: Revision,
     pub(super) has_later_call: bool,
     pub(super) challenge: Challenge,
@@ -42,12 +48,15 @@ impl Sharing {
         self.has_later_call |= own.mod_revision() > self.written;
     }
 
-    /// Whether a later call has deleted the missing key. A key that has reached the front may have been unlocked instead.
+    /// Our key has disappeared. Returns whether a later, cancelled call has deleted it, so that we should
+    /// queue again. We assume that only if older contenders still block our position, because a key at the
+    /// front may have been deleted by a real unlock.
     pub(super) fn was_withdrawn(&self, claim: &Claim, found: &Found, place: Revision) -> bool {
         self.has_later_call && blockers(claim, found, place).is_some()
     }
 
-    /// Whether a cancelled call must read the queue. Otherwise it deletes the key unless another call has written it.
+    /// Whether other calls may use our key, so that a cancelled call must read the queue before it deletes
+    /// the key. If not, a simple compare-and-delete is enough.
     pub(super) fn is_shared(&self, claim: &Claim, place: Revision) -> bool {
         self.written != place || (claim.has_challenges() && self.has_later_call)
     }
@@ -66,7 +75,8 @@ impl Sharing {
 }
 
 impl Contender {
-    /// Receives the check that the key, which a replica has shown at the front, still exists.
+    /// Handles the read through the log that checks whether our key still exists, after a possibly stale
+    /// replica has shown it at the front. If it does, we hold the lock.
     pub(super) fn confirmed(&mut self, outcome: &TxnOutcome) {
         let own = outcome.found(0).and_then(|found| found.entries.first());
         match own.filter(|own| own.lease() == self.attempt.lease) {
@@ -102,7 +112,7 @@ impl Contender {
             return;
         }
         if own.mod_revision() != sharing.written {
-            // The call that has written last is responsible for the key.
+            // Another call has written the key after us, so deleting it is now that call's job.
             self.attempt.left = Some(Ok(()));
             return;
         }
@@ -113,7 +123,8 @@ impl Contender {
         sharing.deletion = Some(deletion.then(Delete::new(key)));
     }
 
-    /// Receives the result of the deletion. If the queue has changed, the call reads it again.
+    /// Handles the result of the conditional deletion. If a condition has failed, the queue has changed, so
+    /// we read it again and reconsider.
     pub(super) fn withdrawn(&mut self, outcome: &TxnOutcome) {
         if outcome.succeeded {
             self.attempt.left = Some(Ok(()));
@@ -124,9 +135,12 @@ impl Contender {
     }
 }
 
-/// One older contender for each permit. `None` if there are fewer, so that the key at `place` may hold.
+/// Finds `permits` contenders that are older than our key, which was created at `place`. They prove that our
+/// key cannot have held the lock. `None` if there are fewer.
 fn blockers<'a>(claim: &'a Claim, found: &'a Found, place: Revision) -> Option<Vec<&'a KeyValue>> {
-    // Any other key may have gained its lease after the key at `place` has passed it.
+    // A key without a lease does not count as a contender, so an older key may have been ignored by us and
+    // gained its lease later. Count only keys that are unchanged since before ours, or are named after their
+    // lease, as a contender's key is from the start.
     let was_always_ahead = |entry: &&KeyValue| {
         entry.create_revision() < place
             && entry

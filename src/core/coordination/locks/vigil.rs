@@ -1,10 +1,14 @@
-//! What a contender watches between two reads of its queue, without a thundering herd.
+//! Chooses which keys a contender watches between two reads of its queue, so that a release does not wake all
+//! waiters (a thundering herd).
 //!
-//! While any `permits` older keys exist, no permit is free for a waiter. So the waiter of a lock watches its predecessor.
+//! A waiter cannot hold while any `permits` older keys exist. So the waiter for a lock need only watch its
+//! direct predecessor.
 //!
-//! The waiter of a semaphore would need a watch for each permit, and a read after each event. Instead it watches one range that covers
-//! twice as many predecessors, and counts their events. It reads the queue only when too few of them may remain. Lease ids ascend, so
-//! the range has few other keys. Only a read lets a contender hold, so mutual exclusion does not depend on the count.
+//! The waiter for a semaphore would need one watch per permit, and a read after each event. Instead it
+//! watches one key range that covers twice as many predecessors as there are permits, and counts their
+//! events. It reads the queue only when fewer than `permits` of them may remain. Lease ids ascend, so the
+//! range contains few other keys. A contender starts to hold only after a read, so mutual exclusion does not
+//! depend on this count.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,15 +20,15 @@ use crate::coordination::keyspace::{EventPage, KeyRange, KeyValue, Revision};
 pub(super) struct Vigil {
     pub(super) keys: Vec<KeyRange>,
     pub(super) from: Revision,
-    /// `None` if each event needs a read.
+    /// Lets the waiter for a semaphore skip reads. If `None`, every event makes us read the queue.
     countdown: Option<Countdown>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Countdown {
-    /// The creation revision of the own key.
+    /// The revision at which our own key was created.
     place: Revision,
-    /// How many older keys of the range may still be deleted while all permits remain taken.
+    /// How many more of the older keys in the watched range can disappear before a permit may be free for us.
     spare: usize,
 }
 
@@ -38,7 +42,8 @@ impl Vigil {
         Self { keys: vec![KeyRange::key(blocker.key()), KeyRange::key(own.key())], from, countdown: None }
     }
 
-    /// `older` has at least `permits` entries.
+    /// The watches for a contender that waits behind the `older` keys, of which there must be at least
+    /// `permits`.
     pub(super) fn of_waiter(
         own: &KeyValue,
         mut older: Vec<&KeyValue>,
@@ -54,16 +59,18 @@ impl Vigil {
         let covered = permits.saturating_mul(2);
         let first = nearest(covered).min().unwrap_or_default();
         let last = nearest(covered).max().unwrap_or_default();
-        // The end of a range is excluded.
+        // The end of a range is exclusive, so append a zero byte to include `last`.
         let range = KeyRange::between(first, [last, &[0]].concat());
         let blockers = older.iter().filter(|entry| range.contains(entry.key())).count();
         let countdown = Countdown { place: own.create_revision(), spare: blockers.saturating_sub(permits) };
         Self { keys: vec![range], from, countdown: Some(countdown) }
     }
 
-    /// Counts the events of `page`. Returns false if the contender must read its queue.
+    /// Counts the events in `page` against the countdown. Returns true if we certainly still have to wait,
+    /// and false if the contender must read the queue.
     pub(super) fn absorb(&mut self, keys: &KeyRange, from: Revision, page: &EventPage) -> bool {
-        // The page of an earlier watch may lack events of this one.
+        // The page may belong to an earlier watch with other keys or another start. It could lack events that
+        // we need to count, so we read the queue instead.
         let is_own_page = self.keys.first() == Some(keys) && self.from == from;
         let Some(countdown) = self.countdown.as_mut().filter(|_| is_own_page) else { return false };
         for event in &page.events {
@@ -74,7 +81,8 @@ impl Vigil {
             if created == countdown.place || countdown.spare == 0 {
                 return false;
             }
-            // A put counts too, because it may remove the lease.
+            // We count any event on an older key, not just a deletion. A put can detach the key from its
+            // lease, which also removes it from the queue.
             countdown.spare -= 1;
         }
         self.from = page.next;

@@ -1,4 +1,5 @@
-//! A client's copy of a range of keys: list, then watch.
+//! A client's local copy of a range of keys. It is filled by one read (a *list*), and kept up to date by a
+//! watch.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,7 +15,7 @@ use crate::coordination::locks::{children, prefix_of};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mirror {
     keys: KeyRange,
-    /// Empty for a single key.
+    /// The prefix whose direct children we mirror. Empty if we mirror a single key.
     prefix: Vec<u8>,
     entries: BTreeMap<Vec<u8>, KeyValue>,
     revision: Revision,

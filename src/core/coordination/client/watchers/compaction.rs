@@ -1,7 +1,9 @@
-//! A compaction ends only the watches that have an unread event before it.
+//! Lets a watch survive a compaction, unless the compaction has removed an event that the watch has not read.
 //!
-//! The keys of the compacted events are still known: from the previous copy of the history, and from the trail of the new one. They are
-//! unknown after a snapshot from the leader, or beyond the size of the trail. A watch whose cursor is that old ends too.
+//! To decide that, we need the keys of the compacted events. We get them from the previous copy of the
+//! history, and from the trail of the new one (see `history/trail.rs`). They are unknown if the replica has
+//! installed a snapshot from the leader, or if the trail has overflowed. A watch whose cursor is in such a
+//! stretch fails too.
 
 use alloc::collections::BTreeMap;
 
@@ -9,7 +11,9 @@ use super::{WatchId, Watchers};
 use crate::coordination::keyspace::{History, Revision};
 
 impl Watchers {
-    /// Moves the watchers that have missed nothing to the compaction of `history`, which is the next copy. They share one scan.
+    /// Moves each watcher that has no unread event among the compacted ones forward to the oldest revision of
+    /// `history`, the copy that is about to be published. One scan of the compacted events serves all
+    /// watchers.
     pub(super) fn pass_compaction(&mut self, history: &History) {
         let compacted = history.oldest();
         let old = self.latest.as_ref().map(|(old, _)| old);
@@ -46,12 +50,14 @@ impl Watchers {
         }
     }
 
-    /// The first revision that may have an unread event, for each watcher that is older than the compaction.
+    /// For each watcher, the first revision that may have an event which it has not read. `unmarked` is the
+    /// first revision that no published copy has covered.
     fn cursors(&self, history: &History, unmarked: Revision) -> impl Iterator<Item = (WatchId, Revision)> {
         let compacted_by = history.compacted_by;
         self.all.iter().filter_map(move |(id, watcher)| {
             let cursor = match (self.starting.get(id), &watcher.unread) {
-                // As in etcd, no watch begins at a revision that is compacted already.
+                // The watcher was created after the compaction had been applied. As in etcd, it cannot start
+                // at a compacted revision, so we do not move it forward.
                 (Some(created), _) if *created >= compacted_by => return None,
                 (Some(_), _) => watcher.from,
                 (None, Some(unread)) => *unread.start(),

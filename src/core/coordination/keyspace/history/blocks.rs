@@ -1,7 +1,8 @@
-//! An index of the history by key, which watches that are far behind share.
+//! An index of the history by key, shared by the watches that are far behind.
 //!
-//! The first watch that reaches a block of events sorts it by key. Each further one finds its events there by a binary search. So
-//! watches that resume cost one scan together, whatever their ranges, their revisions and their order of arrival.
+//! We divide the history into *blocks* of consecutive events. The first watch that reaches a block sorts it
+//! by key, and later watches find their events in it by binary search. So when many watches resume, they scan
+//! the history about once in total, whatever their key ranges and start revisions.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,12 +10,14 @@ use alloc::vec::Vec;
 use super::{EventPage, History};
 use crate::coordination::keyspace::{KeyRange, Revision};
 
-/// A watch scans so many events by itself.
+/// A watch with at most this many events to go through scans them directly, without the index.
 const SHORT_SCAN: usize = 128;
-/// The numbers of events in a block. Only full blocks are sorted, so the smaller ones cover the end of the history.
+/// The block sizes, in events. We use the largest block that is already full, so the smaller sizes cover the
+/// most recent events.
 const BLOCK_EVENTS: [usize; 3] = [16_384, 2048, SHORT_SCAN];
 
-/// Consecutive, whole revisions. They have the same events in each copy of the history that retains them.
+/// A range of whole revisions. It has the same events in every copy of the history that still retains it, so
+/// its sort order can be shared between copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Block {
     first: Revision,
@@ -25,7 +28,8 @@ pub(crate) struct Block {
 pub(crate) type KeyOrder = Arc<[usize]>;
 
 impl History {
-    /// The block in which a read from `from` to `last` begins. `None` if a scan is short, or if `from` is compacted.
+    /// The block that contains `from`, for a read up to `last`. `None` if the read is short enough for a
+    /// plain scan, or if `from` is compacted.
     pub(crate) fn block_at(&self, from: Revision, last: Revision) -> Option<Block> {
         let rank = self.rank(from);
         if from < self.oldest() || self.get(rank + SHORT_SCAN)?.revision() > last {
@@ -35,7 +39,8 @@ impl History {
         let origin = self.rank(self.oldest());
         BLOCK_EVENTS.into_iter().find_map(|events| {
             let start = rank - (rank - origin) % events;
-            // A revision belongs to the block of its first event.
+            // A revision with several events can straddle a block boundary. It then belongs entirely to the
+            // block in which it starts.
             let first = if start == origin { self.oldest() } else { self.get(start - 1)?.revision().next() };
             Some(Block { first, last: self.get(start + events - 1)?.revision() })
         })
@@ -48,7 +53,8 @@ impl History {
         keys.into_iter().map(|(position, _)| position).collect()
     }
 
-    /// As [`events_until`](Self::events_until), within the block that [`block_at`](Self::block_at) has chosen.
+    /// Like [`events_until`](Self::events_until), but finds the events by binary search in `order`, and stops
+    /// at the end of `block`. The block must come from [`block_at`](Self::block_at).
     pub(crate) fn events_in(
         &self,
         block: Block,

@@ -1,7 +1,9 @@
-//! The keys and revisions of the latest events that a compaction has freed.
+//! The *trail*: the keys and revisions of the most recently compacted events, without their values.
 //!
-//! A replica that lags applies writes and their compaction in one batch, before its watchers have seen the writes. The trail shows
-//! which watchers they concerned. It is local: no response, snapshot or digest depends on it, and equality ignores it.
+//! A replica that is catching up may apply writes and their compaction in one batch, before its watchers have
+//! seen those writes. The trail shows which watchers have really missed an event, so that the others can
+//! continue. It is local to the replica: no response, snapshot or digest depends on it, and equality ignores
+//! it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,19 +14,21 @@ use serde_bytes::Bytes;
 use crate::coordination::keyspace::Revision;
 use crate::sequence::Sequence;
 
-/// Room for about 250,000 keys of 30 bytes.
+/// The size limit of the trail, which is enough for about 250,000 keys of 30 bytes.
 const MAX_BYTES: usize = 8 << 20;
-/// The first change after a clone copies at most so much.
+/// The size at which we close the `open` chunk. Closed chunks are shared between clones, so this bounds how
+/// much the first change after a clone has to copy.
 const CHUNK_BYTES: usize = 4096;
 
-/// Changes are packed into chunks, so that one needs no allocation.
+/// A bounded queue of revisions and keys. They are packed into byte chunks, to avoid one allocation per
+/// event.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trail {
     /// The full chunks, each with its last revision.
     full: Sequence<(Revision, Arc<[u8]>)>,
     full_bytes: usize,
     open: Vec<u8>,
-    /// No freed event of this revision or a later one is missing.
+    /// The trail has every freed event from this revision on. Earlier ones may be missing.
     pub(super) complete_from: Revision,
 }
 
