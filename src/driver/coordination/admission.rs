@@ -1,7 +1,9 @@
-//! Limits the requests that a node has in flight. The others wait in the order of their arrival.
+//! Limits how many requests a node has in flight. Further requests wait in FIFO order. There is one such
+//! queue, called a *lane*, each for writes, linearizable reads and local reads.
 //!
-//! Without this, a burst fills the replica's table of requests and the window of the session. Refused requests then repeat in any
-//! order, and the renewals of held locks are refused among them. Renewals do not pass through here, so they always find room.
+//! Without this, a burst would fill the replica's table of pending requests and the session's window of
+//! command numbers. Rejected requests would then retry in arbitrary order, and the renewals of held locks
+//! would be rejected along with them. Renewals bypass these queues, so the limit leaves capacity for them.
 
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
@@ -11,10 +13,11 @@ use std::sync::Mutex;
 use super::KeyspaceNode;
 use crate::driver::runtime::lock;
 
-/// A node has three lanes. Together they stay below the defaults of `max_pending_requests` and `limits.requests`.
+/// How many requests each lane admits at a time. The three lanes together stay below the defaults of
+/// `max_pending_requests` and `limits.requests`.
 const WIDTH: usize = 1024;
 
-/// The requests of one kind.
+/// A fair semaphore for one kind of request.
 #[derive(Default)]
 pub(super) struct Lane(Mutex<Traffic>);
 
@@ -25,15 +28,16 @@ struct Traffic {
     last_number: u64,
 }
 
-/// One request in a lane, waiting or admitted.
+/// A request's position in a lane, either waiting or admitted. Dropping an admitted ticket passes its slot to
+/// the next waiter.
 pub(super) struct Ticket<'a> {
     lane: &'a Lane,
     number: u64,
 }
 
 impl KeyspaceNode {
-    /// Waits for room in `lane`. After a third of the retry timeout the request goes ahead anyway, since the calls before it may
-    /// belong to a task that does not poll them.
+    /// Waits for a free slot in `lane`. After a third of the retry timeout the request goes ahead anyway. The
+    /// slots may be held by futures that their task is not polling, and waiting for those could deadlock.
     pub(super) async fn admit<'a>(&self, lane: &'a Lane) -> Ticket<'a> {
         let (ticket, waits) = lane.join();
         if waits {
@@ -45,7 +49,7 @@ impl KeyspaceNode {
 }
 
 impl Lane {
-    /// A new ticket, and whether it must wait.
+    /// Takes a ticket. Also returns whether the lane is full, so that the ticket must wait.
     fn join(&self) -> (Ticket<'_>, bool) {
         let mut traffic = lock(&self.0);
         traffic.last_number += 1;
@@ -60,7 +64,8 @@ impl Lane {
 }
 
 impl Ticket<'_> {
-    // Wakers are code of the user, so they are cloned, woken and dropped without the lock.
+    // A waker runs the user's code, which could call back into the node. So we clone, wake and drop wakers
+    // only while the lock is not held.
     fn poll_turn(&self, mut waker: Waker) -> Poll<()> {
         let mut traffic = lock(&self.lane.0);
         let Some(stored) = traffic.waiting.get_mut(&self.number) else { return Poll::Ready(()) };

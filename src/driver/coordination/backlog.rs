@@ -1,4 +1,5 @@
-//! The work that a clean stop waits for before it stops the service, which does not know of that work yet.
+//! Tracks work that the underlying service has not seen yet: writes that were begun but not submitted, and
+//! the release of dropped locks and leases. A clean stop waits for this work before it stops the service.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -7,21 +8,25 @@ use std::sync::Arc;
 use super::{KeyspaceNode, holder};
 use crate::driver::runtime::monitor::Monitor;
 
-/// The longest wait for unsent writes. Only its caller can send one, and that may be the thread that stops the node.
+/// The longest that a stop waits for unsent writes. A write advances only when its caller polls it, and that
+/// caller may be the very thread that is blocked in the stop.
 const UNSENT_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Revocations of cancelled waiters, and of dropped guards, registrations and leases.
+    /// The number of lease revocations in progress, for cancelled waiters and for dropped guards,
+    /// registrations and leases.
     clean_ups: usize,
     unsent: usize,
-    /// The running ownerships, by their numbers.
+    /// All locks and registrations that are held or being acquired, so that a stop can cancel those that
+    /// still wait.
     ownerships: BTreeMap<u64, Arc<holder::Shared>>,
     last_ownership: u64,
     has_stop_begun: bool,
 }
 
-/// A write that waits for its turn or for a session. Drop it once the service has its first attempt.
+/// A guard that counts a write as unsent, while it waits for admission or for a session. Drop it once the
+/// first attempt has been submitted to the service.
 pub(super) struct Unsent<'a>(&'a Monitor<Backlog>);
 
 impl Drop for Unsent<'_> {
@@ -31,7 +36,8 @@ impl Drop for Unsent<'_> {
 }
 
 impl KeyspaceNode {
-    /// `None` during a stop, which a steady stream of new writes must not prolong.
+    /// Counts a new write as unsent, so that a stop waits for it. Returns `None` once a stop has begun,
+    /// because a steady stream of new writes could otherwise prolong the stop.
     pub(super) fn accept_write(&self) -> Option<Unsent<'_>> {
         let is_accepted = self.shared.backlog.change(|backlog| {
             backlog.unsent += usize::from(!backlog.has_stop_begun);
@@ -40,7 +46,8 @@ impl KeyspaceNode {
         is_accepted.then(|| Unsent(&self.shared.backlog))
     }
 
-    /// Returns the number of a new ownership. `None` during a stop, which would leave its key behind.
+    /// Registers a new lock or registration, and returns its key in `ownerships`. Returns `None` once a stop
+    /// has begun, because the stop would not cancel it and its key would be left behind.
     pub(super) fn accept_ownership(&self, ownership: &Arc<holder::Shared>) -> Option<u64> {
         self.shared.backlog.change(|backlog| {
             if backlog.has_stop_begun {
@@ -56,7 +63,8 @@ impl KeyspaceNode {
         self.shared.backlog.change(|backlog| backlog.ownerships.remove(&number));
     }
 
-    /// Runs the end of something that was dropped. [`close`](Self::close) waits for it.
+    /// Runs `job` in the background, to release something that was dropped or cancelled.
+    /// [`close`](Self::close) waits for it.
     pub(super) fn clean_up(&self, job: impl Future + Send + 'static) {
         self.shared.backlog.change(|backlog| backlog.clean_ups += 1);
         self.spawn_with(
@@ -65,7 +73,8 @@ impl KeyspaceNode {
         );
     }
 
-    /// Begins a stop, and cancels the waiters. Returns the longest wait for the unsent writes, and the longest wait in all.
+    /// Begins a stop, and cancels all calls that are waiting for a lock. Returns how long the caller should
+    /// wait for unsent writes, and how long it should wait in total.
     pub(super) fn begin_stop(&self) -> (Duration, Duration) {
         let ownerships = self.shared.backlog.change(|backlog| {
             backlog.has_stop_begun = true;

@@ -1,4 +1,5 @@
-//! Runs an [`Ownership`] on the background task of a node, so that it renews and cleans up whatever the application does.
+//! Drives an [`Ownership`] (a lock, permit, leadership or registration) on the node's background task. So its
+//! lease is renewed and its key is cleaned up even if the application is busy or polls nothing.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -14,18 +15,20 @@ use crate::driver::runtime::{Boxed, Sleep, lock};
 use crate::internal::coordination::{Ownership, Report, STOPPED};
 use crate::time::Time;
 
-/// The application's end of a running ownership. Dropping it releases the contender.
+/// The application's handle to a running `Ownership`. Dropping it releases the lock.
 #[derive(Debug)]
 pub(super) struct Holding {
     node: KeyspaceNode,
     shared: Arc<Shared>,
 }
 
-/// What the application, the runner and a clean stop share of one ownership.
+/// The state of one `Ownership`, shared between the application's handle, the background `Runner`, and a
+/// clean stop.
 #[derive(Debug)]
 pub(super) struct Shared {
     state: Mutex<State>,
-    /// Changes with the standing, the published value, and the end of the release. Nothing else wakes the application.
+    /// Wakes the application's futures. It is signalled when the standing changes, a value is published, or
+    /// the release finishes, but not on routine events such as renewals.
     news: Monitor<()>,
 }
 
@@ -46,7 +49,8 @@ impl Shared {
         result
     }
 
-    /// Removes a waiter from its queue. The stop of `node` waits for that.
+    /// Cancels the acquisition if the application is still waiting for it, and makes the stop of `node` wait
+    /// until our key has left the queue.
     pub(super) fn cancel_waiter(self: Arc<Self>, node: &KeyspaceNode) {
         if self.change(Ownership::cancel_waiter) {
             node.clean_up(async move { self.news.until(|()| lock(&self.state).ownership.released()).await });
@@ -71,7 +75,8 @@ impl Holding {
         Ok(Self { node, shared })
     }
 
-    /// Reads the clock under the lock, so that the contender receives the readings in order.
+    /// Calls `inspect` with the ownership and the current time. We read the clock while we hold the lock, so
+    /// that the contender never sees time go backwards.
     pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&mut Ownership, Time) -> R) -> R {
         inspect(&mut lock(&self.shared.state).ownership, self.node.now())
     }
@@ -80,7 +85,8 @@ impl Holding {
         self.shared.change(|ownership| change(&mut ownership.contender));
     }
 
-    /// Waits until `check` has a result. The call does not delay the release.
+    /// Returns a future that waits until `check` returns `Some`. The future does not own this `Holding`, so
+    /// keeping it does not delay the release.
     pub(super) fn until<R: Send + 'static, E: Send + 'static>(
         &self,
         check: fn(&mut Ownership, Time) -> Option<Result<R, E>>,
@@ -98,7 +104,8 @@ impl Holding {
         self.until(Ownership::published)
     }
 
-    /// Releases at once. The call waits for the clean-up, and retains the node until then.
+    /// Starts the release immediately. The returned future waits until the key is removed, and keeps the node
+    /// alive until then.
     pub(super) fn release(self) -> KeyspaceCall<(), RecipeError> {
         self.change(Contender::release);
         KeyspaceCall::lazy(async move { self.until(|ownership, _| ownership.released()).await })
@@ -115,7 +122,7 @@ impl Drop for Holding {
 }
 
 struct Runner {
-    /// The number of the ownership in the backlog of its node.
+    /// The key under which `Backlog::ownerships` lists this ownership.
     number: u64,
     node: KeyspaceNode,
     shared: Arc<Shared>,
@@ -208,7 +215,7 @@ impl Drop for Runner {
     }
 }
 
-/// `None` for a move that is no call.
+/// Builds the request that `next` asks for. `None` for `Wait` and `Done`, which need no request.
 fn call(node: KeyspaceNode, next: Move, sent: Time) -> Option<Boxed<Report>> {
     Some(match next {
         Move::Write(command) => Box::pin(async move { Report::Written(node.write(command).await) }),

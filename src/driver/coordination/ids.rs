@@ -1,4 +1,5 @@
-//! A generator of Snowflake ids. The [`Dispenser`] decides, and a job in the background reserves its ranges.
+//! A generator of Snowflake ids. The [`Dispenser`] makes the decisions, and a background task reserves the
+//! ranges of ids.
 
 mod local;
 
@@ -49,13 +50,14 @@ pub struct IdGenerator(Arc<Owner>);
 
 struct Owner {
     shared: Arc<Shared>,
-    /// Keeps the node of a keyspace running.
+    /// If the ranges come from a keyspace, this handle keeps its node running.
     _node: Option<KeyspaceNode>,
 }
 
 struct Shared {
     dispenser: Mutex<Dispenser<Promise<Snowflake, IdError>>>,
-    /// Changes when a range is needed, and at the end. Other ids wake nothing.
+    /// Wakes the background task when a new range is needed or the generator closes. Minting from the current
+    /// range does not wake it.
     needs: Monitor<()>,
     source: Source,
     executor: Arc<Executor>,
@@ -67,7 +69,7 @@ enum Source {
         name: String,
         seed: u64,
     },
-    /// `None` once the generator is dropped.
+    /// A store on the local disk. Set to `None` when the generator is dropped, to close the store.
     Local(Box<Mutex<Option<LocalMark>>>),
 }
 
@@ -87,7 +89,7 @@ impl IdGenerator {
     /// # Errors
     /// The configuration is invalid, the directory is not empty, or the disk failed.
     pub fn create(directory: impl AsRef<Path>, config: IdConfig, worker: u64) -> Result<(), IdError> {
-        // This validates the configuration.
+        // We create a minter only to validate the configuration.
         Minter::new(config)?;
         LocalMark::create(directory.as_ref(), &WorkerMark::new(&config, worker)?).map_err(local::io)
     }
@@ -122,7 +124,7 @@ impl IdGenerator {
     ) -> Result<Self, IdError> {
         let minter = Minter::new(config)?;
         let mut local = LocalMark::open(directory, &WorkerMark::new(&config, worker)?, if_missing)?;
-        // The writes block, so the generator has an executor of its own.
+        // Writes to the local store block on fsync, so this generator gets its own executor and thread.
         let executor = Executor::new(&Runtime::Threads);
         if is_restored {
             local.change(|mark| mark.raise_to_floor(&config, wall_time(&executor)))?;
@@ -140,7 +142,8 @@ impl IdGenerator {
         let closed = Arc::clone(&shared);
         let closer = OnDrop(move || closed.close());
         shared.executor.spawn(async move {
-            // A panic in a waker of the application ends this generator, and not the other work of the node.
+            // Reserving wakes the application's wakers, which may panic. Catch that, so that it only closes
+            // this generator and does not stop the node's other background work.
             drop(catching(reserver.reserve_ranges()).await);
             drop(closer);
         });
@@ -178,7 +181,8 @@ impl Drop for Owner {
     fn drop(&mut self) {
         self.shared.close();
         if let Source::Local(local) = &self.shared.source {
-            // The lock waits for a write in progress, so the store is free once this returns.
+            // Taking the lock waits for any write in progress, so the store is closed by the time `drop`
+            // returns.
             lock(local).take();
             self.shared.executor.close();
         }
@@ -190,7 +194,8 @@ impl Shared {
         while let Some(minter) = self.next_request().await {
             let began = wall_time(&self.executor);
             let result = self.reserve(&minter).await;
-            // Wakers are code of the user, so they are woken without the lock.
+            // A waker runs the user's code, which could ask for another id. So collect the wakers, and wake
+            // them only after releasing the lock.
             let mut wakers = Vec::new();
             let pause =
                 lock(&self.dispenser).on_reserved(result, began, |caller, id| wakers.extend(caller.set(id)));
@@ -199,7 +204,8 @@ impl Shared {
         }
     }
 
-    /// Waits until a range is needed. `None` once the generator is dropped, or its node has stopped.
+    /// Waits until a new range is needed, and returns a copy of the minter to plan it with. `None` once the
+    /// generator is dropped or its node has stopped.
     async fn next_request(&self) -> Option<Minter> {
         let check = |(): &mut ()| {
             let dispenser = lock(&self.dispenser);
@@ -211,7 +217,7 @@ impl Shared {
         self.needs.until(check).await
     }
 
-    /// One attempt.
+    /// Makes one attempt to reserve a range. `Ok(None)` means that the caller should try again.
     async fn reserve(&self, minter: &Minter) -> Result<Option<IdRange>, IdError> {
         match &self.source {
             Source::Keyspace { node, name, seed } => {

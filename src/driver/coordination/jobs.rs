@@ -9,7 +9,7 @@ use crate::coordination::keyspace::Get;
 use crate::driver::runtime::{Throttle, print_problem};
 use crate::internal::coordination::{ClaimedRun, JobAbsence, JobStep, key_of_job, pause_of_runner};
 
-/// A waiting runner warns of a larger [lag](JobRunner::clock_lag).
+/// A waiting runner prints a warning if its [clock lag](JobRunner::clock_lag) exceeds this.
 const HARMLESS_LAG: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -126,7 +126,8 @@ impl JobRunner {
                         event!(warn, "{problem}");
                         print_problem(&problem);
                     }
-                    // Whatever ends the wait, the next read shows it.
+                    // Wait until the job changes or the timeout passes. We can ignore the result, even an
+                    // error, because we read the job again in any case.
                     let _ = node.timeout(timeout, node.watch_from(job.key(), from).next()).await;
                 }
                 JobStep::Lock => {

@@ -6,7 +6,8 @@ use crate::coordination::keyspace::{
     Outcome, Put, Query, Revision, Txn, TxnOutcome,
 };
 
-/// The content of the variant that the keyspace returns for a request of this kind.
+/// Unwraps the expected variant of an `Answer` or an `Outcome`. The keyspace always responds with the variant
+/// that matches the request, so any other one is a bug.
 macro_rules! variant {
     ($variant:path, $result:expr) => {
         match $result {

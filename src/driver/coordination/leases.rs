@@ -14,7 +14,8 @@ use crate::internal::coordination::{
 };
 use crate::replicated::{Cause, Error};
 
-/// The caller of a renewal.
+/// The promise through which a queued renewal gets its result: the lease's TTL, or `None` if the lease no
+/// longer exists.
 pub(super) type Renewal = Promise<Option<Duration>, Error>;
 
 /// Leases.
@@ -51,7 +52,8 @@ impl KeyspaceNode {
         })
     }
 
-    /// Sets `has_ended` however the future ends, also if the node drops it unpolled.
+    /// Renews the lease until it is gone, `has_ended` is set, or the node stops. A drop guard sets
+    /// `has_ended` in every case, even if the future is dropped without ever being polled.
     fn keep_renewing(
         self,
         id: LeaseId,
@@ -93,7 +95,8 @@ impl KeyspaceNode {
     }
 }
 
-/// The renewals in flight. They fail if the node stops first.
+/// The batch of renewals in flight. If the node stops and drops it, its callers get an error instead of
+/// waiting for ever.
 struct InFlight(RenewalBatch<Renewal>);
 
 impl Drop for InFlight {
@@ -130,7 +133,8 @@ impl KeptLease {
 impl Drop for KeptLease {
     fn drop(&mut self) {
         self.has_ended.change(|it| *it = true);
-        // If this fails, the lease expires.
+        // Revoke in the background. If that fails, the lease still expires after its TTL, because we no
+        // longer renew it.
         self.node.clean_up(self.node.revoke(self.id));
     }
 }

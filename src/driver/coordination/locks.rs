@@ -160,7 +160,8 @@ impl IntoFuture for Acquire {
                 None => held.await,
             };
             if result == Err(RecipeError::Busy) {
-                // Otherwise the caller's next try could find this key, and fail although the lock is free.
+                // Wait until our key has left the queue before we report `Busy`. Otherwise the caller's next
+                // try could queue behind that key, and fail although the lock is free.
                 return ownership.release().await.and(Err(RecipeError::Busy));
             }
             result.map(|entry| LockGuard { ownership, entry })
@@ -197,7 +198,8 @@ impl LockGuard {
     /// The condition that fences a transaction on the keyspace itself: `Txn::new().when(guard.held())`.
     #[must_use]
     pub fn held(&self) -> Compare {
-        // No other acquisition has this lease. The creation revision would outlast a put that detaches the key from it.
+        // Compare the key's lease, which is unique to this acquisition. Comparing the creation revision would
+        // not do: it stays the same if a put detaches the key from its lease, although the lock is then lost.
         Compare::new(self.key(), Relation::Equal, Operand::Lease(self.entry.lease()))
     }
 

@@ -1,4 +1,5 @@
-//! The handle of a node: its start and stop, and what recipes build on.
+//! `KeyspaceNode`: starting and stopping a node, and the clock and background tasks that locks, jobs and the
+//! other recipes use.
 
 use core::fmt;
 use core::time::Duration;
@@ -21,7 +22,8 @@ use crate::internal::coordination::RenewalQueue;
 use crate::replicated::client::SessionClient;
 use crate::time::Time;
 
-/// Three times the default `request_timeout`, and a quarter of the default timeout of a session.
+/// For a node that wraps an existing service, both the retry timeout and the longest idle time of a session.
+/// It is three times the default `request_timeout`, and a quarter of the default session timeout.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The handle of a running replica of a [`Keyspace`]. Clones refer to the same node, which stops when the last one is dropped.
@@ -32,7 +34,8 @@ const DEFAULT_PATIENCE: Duration = Duration::from_secs(15);
 pub struct KeyspaceNode {
     pub(super) shared: Arc<Shared>,
     pub(super) retry_timeout: Duration,
-    /// `None` in the clones of endless background jobs, which would otherwise keep the node alive.
+    /// The node stops when the last `Owner` is dropped. Background tasks hold clones with `None` here,
+    /// because they would otherwise keep the node alive for ever.
     owner: Option<Arc<Owner>>,
 }
 
@@ -157,7 +160,8 @@ impl KeyspaceNode {
     #[must_use]
     pub fn health(&self) -> crate::driver::service::Health {
         let mut health = self.service().health();
-        // The service learns of a stop only after its first stage.
+        // A stop first waits for unsent writes and clean-ups, and only then stops the service. The service
+        // still reports itself as ready during that time, so override it.
         if health.is_ready() && self.has_stop_begun() {
             health.condition = Condition::Stopping;
         }
@@ -244,7 +248,7 @@ impl KeyspaceNode {
         wall_time(&self.shared.executor)
     }
 
-    /// Once the node [is stopped](Self::is_stopped), each sleep ends at once.
+    /// Sleeps until `at`. Once the node [is stopped](Self::is_stopped), every sleep returns immediately.
     pub(super) fn sleep_until(&self, at: Time) -> Sleep {
         self.shared.executor.sleep_until(at)
     }
@@ -253,7 +257,7 @@ impl KeyspaceNode {
         self.sleep_until(self.now().after(duration))
     }
 
-    /// `None` after `timeout`, or once the node is stopped.
+    /// Awaits `future`. Returns `None` if `timeout` passes first, or if the node is stopped.
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         self.shared.executor.timeout(timeout, future).await
     }

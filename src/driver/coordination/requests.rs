@@ -27,7 +27,8 @@ impl KeyspaceNode {
         if !needs_lease_id(&command, || self.service().health().status.level) {
             return Ok(command);
         }
-        // A node that has just started knows the level once it has a session.
+        // A node that has just started may report a stale level. Wait until we have a session: opening one
+        // goes through the log, so our replica has then caught up far enough to know the level.
         let write = Write::begin(self);
         self.retry(|| write.number()).await?;
         drop(write);
@@ -82,7 +83,8 @@ impl KeyspaceNode {
         let unsent = Mutex::new(unsent);
         let attempt = || async {
             let reply = self.service().write_once(write.number().await?, command.clone());
-            // From here on, a clean stop of the service waits for this attempt.
+            // The service has this attempt now, and its own clean stop waits for it. So we stop counting the
+            // write as unsent.
             lock(&unsent).take();
             reply.await
         };
@@ -91,7 +93,7 @@ impl KeyspaceNode {
         Ok(result??)
     }
 
-    /// Repeats a request that may run twice.
+    /// Retries an idempotent request until it succeeds, fails for good, or the retry timeout passes.
     pub(super) async fn retry<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

@@ -1,4 +1,5 @@
-//! The session that the writes of a node share. The [`SessionClient`] decides; this file makes its calls.
+//! The client session that all writes of a node share, so that a retried write runs only once. The
+//! [`SessionClient`] makes the decisions, and this file makes the calls that it asks for.
 
 use std::sync::Mutex;
 
@@ -12,7 +13,8 @@ use crate::replicated::{CommandNumber, Error};
 
 pub(super) struct Sessions {
     client: SessionClient,
-    /// The handles through which the client's sessions are ended.
+    /// The service's handles for the sessions that `client` uses. We need them to close or release those
+    /// sessions.
     open: Vec<Session>,
 }
 
@@ -30,7 +32,7 @@ impl Sessions {
 }
 
 impl Shared {
-    /// Changes the sessions, and then ends those that no write needs.
+    /// Applies `change`, and then closes or releases the sessions that no write needs any more.
     fn change_sessions(&self, change: impl FnOnce(&mut Sessions)) {
         let mut ended = self.sessions.change(|sessions| {
             change(sessions);
@@ -47,13 +49,14 @@ impl Shared {
 }
 
 impl Drop for Shared {
-    /// The service may outlive its node.
+    /// Give up our session, because the application may keep using the service after this node is gone.
     fn drop(&mut self) {
         self.change_sessions(|sessions| sessions.client.retire_session());
     }
 }
 
-/// One write. Dropping it finishes the write, also in a cancelled task.
+/// The session state of one write. Dropping it reports the write as finished to the `SessionClient`, even if
+/// the task was cancelled.
 pub(super) struct Write<'a> {
     node: &'a KeyspaceNode,
     state: Mutex<SessionWrite>,
@@ -65,7 +68,8 @@ impl<'a> Write<'a> {
         Self { node, state: Mutex::new(SessionWrite::new(node.now())), result: Err(STOPPED) }
     }
 
-    /// The number for the next attempt.
+    /// The session and command number for the next attempt. Waits for a session to be opened if there is
+    /// none.
     pub(super) async fn number(&self) -> Result<CommandNumber, Error> {
         loop {
             let step = self.node.shared.sessions.until(|sessions| {
@@ -74,7 +78,8 @@ impl<'a> Write<'a> {
             });
             match step.await? {
                 WriteStep::Send(number) => return Ok(number),
-                // Other writes wait for this session, so it is opened in the background.
+                // Open the session in a background task. Other writes wait for it too, so it must not depend
+                // on this write being polled.
                 _ => self.node.spawn_with(open_session, report_stop),
             }
         }
@@ -97,7 +102,8 @@ async fn open_session(node: KeyspaceNode) {
     });
 }
 
-/// A stop may drop [`open_session`] before it has a result.
+/// If the node stops, [`open_session`] may be dropped before it has a result. Report a failure in its place,
+/// so that the writes waiting for the session do not hang.
 fn report_stop(node: &KeyspaceNode) {
     if node.is_stopped() {
         node.shared.change_sessions(|sessions| sessions.client.on_opened(Err(STOPPED), node.now()));

@@ -1,4 +1,5 @@
-//! Watches. After entries were applied, one job copies the replica's history, and wakes the tasks that the [`Watchers`] name.
+//! Watches. Whenever the replica has applied entries, one background task takes a copy of its history, passes
+//! it to the [`Watchers`], and wakes the watches that have new events.
 
 use core::future::poll_fn;
 use core::task::{Context, Poll, Waker, ready};
@@ -13,7 +14,8 @@ use crate::driver::runtime::reached;
 use crate::internal::coordination::{STOPPED, Unread, WatchId, Watchers};
 use crate::replicated::client::Attempts;
 
-/// The watches of a node. Wakers are code of the user, so they are cloned, woken and dropped without the lock.
+/// The watches of a node. A waker runs the user's code, which could call back into the node. So we clone,
+/// wake and drop wakers only while the lock is not held.
 #[derive(Default)]
 pub(super) struct Watches {
     watchers: Watchers,
@@ -125,7 +127,8 @@ impl Watch {
         if let Some(left) = left {
             self.node.shared.watches.change(|watches| watches.watchers.put_back(self.id, left));
         }
-        // The work for one page is bounded. After an empty one, other tasks get their turn.
+        // A page examines a bounded number of events, so it can be empty although more are to come. Yield to
+        // other tasks, and have this one polled again immediately.
         if page.as_ref().is_ok_and(|page| page.events.is_empty()) {
             cx.waker().wake_by_ref();
             return Poll::Pending;

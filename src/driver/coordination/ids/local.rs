@@ -1,4 +1,4 @@
-//! The mark of one worker in a local store.
+//! Keeps one worker's mark, the end of its last reserved range of ids, in a store on the local disk.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use crate::id::{CellId, ClusterId, NodeId};
 use crate::internal::coordination::WorkerMark;
 use crate::machine::Never;
 
-/// The cluster is "ids" in ASCII, so that the store of a node is refused.
+/// A fixed identity for id stores, whose cluster id spells "ids" in ASCII. Opening the store of an ordinary
+/// node by mistake then fails the identity check.
 const IDENTITY: Identity = Identity { cluster: ClusterId(0x69_64_73), node: NodeId(0) };
 const CELL: CellId = CellId(0);
 
@@ -25,7 +26,8 @@ impl LocalMark {
         WalStore::create(directory, IDENTITY, &[record(mark)])
     }
 
-    /// The stored mark must have the worker and the layout of `new`.
+    /// Opens the store, or creates it from `new` if `if_missing` allows that. Fails unless the stored record
+    /// has the same layout, datacenter and worker as `new`.
     pub(super) fn open(directory: &Path, new: &WorkerMark, if_missing: IfMissing) -> Result<Self, IdError> {
         let store = if_missing.open(|| WalStore::open(directory, IDENTITY), || Self::create(directory, new));
         let store: WalStore<Vec<u8>, Never> = store.map_err(io)?;
@@ -35,7 +37,8 @@ impl LocalMark {
         Ok(Self { store, mark })
     }
 
-    /// Returns the result of `change` once the mark is durable.
+    /// Applies `change` to the mark, and fsyncs the new mark before it returns the result. Otherwise a crash
+    /// could make us reserve the same range again.
     pub(super) fn change<T>(
         &mut self,
         change: impl FnOnce(&mut WorkerMark) -> Result<T, IdError>,
