@@ -321,9 +321,10 @@ impl StateMachine for Keyspace {
 
     fn index_jumped(&mut self, from: Index, to: Index) {
         let entries = to.0.saturating_sub(from.0);
-        // Skip past every revision that the old cluster may have issued after the backup. Each lost entry
-        // accounts for at most one, except for an advance, which uses one for each lease that it expires. A
-        // lease granted in a lost entry is covered by that entry, so we only add the backup's leases.
+        // Skip past every revision that the old cluster may have issued after the backup. A lost entry used
+        // at most one, except for an advance of log time, which uses one for each lease that it expires. A
+        // grant uses none, so a lost grant's entry pays for that lease's expiry. That leaves the backup's
+        // leases.
         let lost = entries.saturating_add(self.leases.by_id.len() as u64);
         // Also jump to at least `to`, which is derived from the time of the restore. That keeps us above the
         // revisions issued after an earlier restore from a different backup.

@@ -120,12 +120,12 @@ struct Attempt {
     left: Option<Result<(), RecipeError>>,
 }
 
-/// What we know about our key while we have no position in the queue. `Present` means that creating the key
-/// has failed because it already exists.
+/// What we know about our key while we have no position in the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Entrance {
     #[default]
     Absent,
+    /// Creating the key has failed, because it already exists.
     Present,
     /// The write that should have created the key has an unknown outcome.
     Unknown,

@@ -3,7 +3,7 @@
 //!
 //! The coordinator reads and updates its own copy directly, without a message, although that copy may not be
 //! durable yet. This is safe because every message and every successful answer is held back until the records
-//! before it are fsynced, so nobody learns of a version that a crash could lose.
+//! before it are fsynced. So nothing that relies on our copy leaves this node before that copy is durable.
 
 use alloc::vec::Vec;
 

@@ -6,11 +6,12 @@
 //! another id, so every member that knew the lost store answers with the old id, which *excludes* the new
 //! store.
 //!
-//! **Exclusion.** A member that was itself rebuilt may never have known the lost store, and would mistake the
-//! new one for a founder. Two rules prevent that. An exclusion is durable. And a new store confirms no other
-//! store until it is excluded itself or all members have answered it, so no rebuild can finish before that.
-//! With fewer than W disks lost, some member that knew the lost store remains, and its answer excludes the
-//! new one.
+//! **Exclusion.** A member that was itself rebuilt may never have known the lost store, and would confirm the
+//! new one as a founder. If all other members were rebuilt, the empty store could then count. Two rules
+//! prevent that. First, an exclusion is durable, so later confirmations cannot undo it. Second, a new store
+//! confirms no other store until it has learned of its predecessor or all members have answered it, so no
+//! rebuild can finish before that. With fewer than W disks lost, some member that knew the lost store
+//! therefore remains, and its answer excludes the new one.
 //!
 //! **A rebuild has two phases.**
 //! 1. All other members replace the lost store's id. From then on they reject its messages, and open operations forget its replies.
@@ -151,8 +152,9 @@ impl<K: Payload + Ord, V: Payload> Registers<K, V> {
             && registered.is_some_and(|it| it != self.membership.store)
         {
             // The member knows an earlier store of this node, so we have lost data. Persist that before we
-            // register the member below. Otherwise, after a crash, we could find all members registered and
-            // no exclusion, and take ourselves for a founder.
+            // register the member below, which records that it has answered. If a crash kept only the
+            // registration, we would no longer wait for this answer. We could then confirm the rebuilds of
+            // all members that knew the earlier store, and end up counting as a founder.
             let standing = if self.joining.may_replace { Standing::Rebuilding } else { Standing::Excluded };
             self.set_standing(standing, cx);
         }

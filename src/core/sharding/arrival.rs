@@ -52,8 +52,9 @@ impl Member {
     /// Parks the imported keys that would expire if log time advanced by `elapsed`: moves them from `state`
     /// to `parked`, so that the advance does not see them.
     ///
-    /// One expiry can change several keys, and our copy is incomplete. We could hold one key from before the
-    /// source ran that expiry and another from after it, and would then apply the expiry twice.
+    /// One expiry can change several keys, and our copy is incomplete. For example, we may hold a reservation
+    /// from before the source expired it, and an account that already has the refund. Expiring the
+    /// reservation here would refund it twice.
     pub(super) fn park<S: Keyed>(&mut self, state: &mut S, elapsed: Duration) {
         let Some(range) = self.imported_range().cloned() else { return };
         // The application may expire only a limited batch at a time, in which case `expiring` reports more

@@ -249,9 +249,6 @@ impl Member {
     /// writes. Our cursor then never reaches the end of the journal, so the source marks no chunk as the
     /// last. The scan has copied the values of those writes anyway. So once the scan is done, we treat a
     /// chunk that does not advance the cursor as the end of the import.
-    ///
-    /// That source may have discarded its whole journal, because the first destination has those writes. The cursor then never reaches
-    /// the end of the journal, so no chunk is marked as the last. The scan has copied those writes, and an empty chunk ends the import.
     pub(super) fn step_of_refetch(&mut self, step: Step, values: &mut dyn Values) -> Reply {
         let scanned = match &step.action {
             Action::Import(piece) if piece.cursor.scan == Scan::Done => Some(piece.cursor.clone()),

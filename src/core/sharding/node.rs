@@ -6,8 +6,9 @@
 //! Terms used throughout this module:
 //!
 //! - The *map* is the Raft group that stores the layout. Its leader runs the `Steward`.
-//! - A node is *silent* once it has missed several heartbeats to that leader, and is marked *down* after the
-//!   repair delay. It is *written off* if an operator has removed it while it was dead.
+//! - A node is *silent* once it has missed several heartbeats to that leader. After the repair delay it is
+//!   marked *down*, unless it is draining or in maintenance. It is *written off* if an operator has removed
+//!   it while it was dead.
 //! - A group is *lost* if so many members are written off that the rest are no majority. Its remaining
 //!   replicas are its *survivors*, and a *rescue* moves its shards to a new group.
 //! - A call, change or layout is *basic* if every release can decode it.

@@ -85,7 +85,7 @@ impl Watchers {
     }
 
     /// Installs a new copy of the history, which includes the log index `applied`, and returns the previous
-    /// copy. Calls `wake` for each watcher that has new events.
+    /// copy. Calls `wake` for each watcher that may have new events.
     pub fn publish(
         &mut self,
         history: History,
@@ -189,7 +189,7 @@ impl Watcher {
 }
 
 impl Unread {
-    /// Whether another watcher has already sorted the block that we are about to read.
+    /// Whether the block that we are about to read is already sorted by key.
     #[must_use]
     pub const fn is_sorted(&self) -> bool {
         self.order.is_some()

@@ -138,9 +138,9 @@ impl Contender {
 /// Finds `permits` contenders that are older than our key, which was created at `place`. They prove that our
 /// key cannot have held the lock. `None` if there are fewer.
 fn blockers<'a>(claim: &'a Claim, found: &'a Found, place: Revision) -> Option<Vec<&'a KeyValue>> {
-    // A key without a lease does not count as a contender, so an older key may have been ignored by us and
-    // gained its lease later. Count only keys that are unchanged since before ours, or are named after their
-    // lease, as a contender's key is from the start.
+    // A key without a lease is not a contender. So an older key that has a lease now may have gained it only
+    // after our key had passed it and held the lock. Count only keys that are unchanged since before ours was
+    // created, or are named after their lease, as a contender's key is from the start.
     let was_always_ahead = |entry: &&KeyValue| {
         entry.create_revision() < place
             && entry

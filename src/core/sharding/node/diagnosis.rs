@@ -164,8 +164,8 @@ impl Diagnosis {
                 return false;
             };
             if node.is_down {
-                // Cap the record of a down node below the repair delay. If the node returns, it is then on
-                // probation but not unreliable, so it keeps the replicas that it still has.
+                // Hold the record of a down node at a value below the repair delay. If the node returns, it
+                // is then on probation but not unreliable, so it keeps the replicas that it still has.
                 *record = Record { failed: longest / 2, sound: Duration::ZERO };
             } else if failing.contains(id) {
                 *record = Record { failed: record.failed.saturating_add(interval), sound: Duration::ZERO };

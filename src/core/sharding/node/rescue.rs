@@ -6,9 +6,10 @@
 //! and an interrupted rescue can be retried. A restore into a new cluster works the same way, because that
 //! cluster starts with all keys in one lost group.
 //!
-//! The copy may predate a move into the lost group (a *missed move*). We then fetch that shard from its
-//! previous owner, and *bypass* the move: we leave it unfinished, so that the previous owner keeps the shard
-//! until a new group has it, and a retry can fetch it again.
+//! The copy may predate a move into the lost group (a *missed move*). If the previous owner is not lost, we
+//! fetch that shard from it. We normally *bypass* such a move: we free the lost group but leave the move
+//! unfinished, so that the previous owner keeps the shard until a new group has it, and a retry can fetch it
+//! again.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -237,9 +238,9 @@ impl<S: Keyed> Rescue<S> {
         // supplied, even for a move that the survivor has seen.
         let rest = own.clone();
 
-        // A shard cannot leave a lost group until that group's current move has ended, and ending it erases
-        // the only record that the group was a previous owner. So we rescue the shard of the latest move
-        // first (stages run from the end of the list).
+        // Suppose that A has moved one shard to B, B has then moved another to C, and all three are lost. To
+        // rescue the first shard from B we must end B's move to C, which erases the only record that B has a
+        // copy of the second. So we rescue the shard of the latest move first (stages run from the end).
         let mut survivors = Vec::from_iter(survivors);
         survivors.sort_by_key(|(holder, _)| layout.group(*holder).and_then(|it| it.moving));
         let mut given_away = Vec::new();
@@ -333,8 +334,8 @@ impl<S: Keyed> Rescue<S> {
             return Ok(RescueStep::Run(arrival.task.clone()));
         }
         let lost = self.next_lost(layout);
-        // Check now that we can form a new group. Without a bypass, the step below finishes a move and so
-        // deletes its source's copy, and failing after that could lose the shard.
+        // Check now that we can form a new group. Without a bypass, the step below may finish a move and so
+        // delete its source's copy, and failing after that could lose the shard.
         if lost.is_some() && self.destination.is_none() {
             self.check_members(layout, lightest)?;
         }
@@ -597,7 +598,7 @@ impl Stage {
 /// Lets a copy act as the source of moves.
 fn prepare_source<S: Keyed>(copy: &mut Group<S>, unix_time: Duration) {
     // If the copy has imported a shard completely, treat that shard as owned. We will only use it if the
-    // layout assigns it to the lost group.
+    // layout assigns it to a lost group.
     if copy.member.whole_import().is_some() {
         let serve = Step { id: copy.member.head.last_move, action: Action::Serve };
         copy.member.step(serve, &mut copy.state);

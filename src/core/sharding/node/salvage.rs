@@ -10,8 +10,8 @@
 //! their log positions decide.
 //!
 //! There is one exception. A deposed leader may have seen a move only through an entry that never committed.
-//! So a replica ranks below any backup of its own group that has a later log position, except for a shard
-//! that the replica has imported completely.
+//! So a replica ranks below any backup that has a later log position and is known to come from the same
+//! group, except for a shard that the replica has imported completely.
 
 mod holders;
 
@@ -334,10 +334,11 @@ impl Claims {
         scope.0.entries().map(|(_, range)| range).collect()
     }
 
-    /// The rank of `claim`. This is its `handover`, capped by that of any copy of the same group with a later
-    /// log position, because the claim may have seen its move only through an entry that never committed.
+    /// The rank of `claim`, which is normally its `handover`. But a replica may have seen its last move only
+    /// through an entry that never committed. So if a copy of the same group has a later log position, we
+    /// lower the replica to at most `Offered` in that copy's last move, and the later copy wins.
     fn rank(&self, claim: &Claim) -> Option<(MoveId, Handover)> {
-        // A complete import is not capped. It holds all writes of the move's source, whether or not its last
+        // A complete import keeps its rank. It holds all writes of the move's source, whether or not its last
         // entry committed.
         if matches!(claim.handover, Some((_, Handover::Whole))) {
             return claim.handover;
@@ -349,9 +350,9 @@ impl Claims {
         };
         let mut later = self.claims.iter().filter(is_later_copy);
         if self.sources[claim.place].is_backup {
-            // A backup holds only committed entries, and must still outrank the source of its last move, so
-            // we do not lower it to `Offered`. We only cap it at the rank of the later copy's owned keys,
-            // which are the first of a replica's two claims.
+            // Don't lower a backup to `Offered`, or an old replica of the source of its last move could beat
+            // it. Only cap it at the rank of the later replica, which then wins by log position. `next` finds
+            // the claim for the keys that this replica owns, because `add_replica` lists that one first.
             return later.next().map_or(claim.handover, |owned| claim.handover.min(owned.handover));
         }
         later
