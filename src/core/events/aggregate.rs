@@ -49,7 +49,8 @@
 //! # Stored form
 //! The aggregate `alice` of this type has the stream `account/alice`. Each event has the kind `account`, and its data is
 //! [self-describing](Encoding::SelfDescribing). Snapshots are events of the stream `$snapshot/account/FOLD_VERSION/alice`.
-//! Because they are in the same log, after their events, no replica and no backup has a snapshot of events that it lacks.
+//! Snapshots are in the same log as their events, and after them, so no replica or backup has a snapshot of
+//! events that it lacks.
 //! Append nothing else to these streams: an event that does not decode stops its aggregate until [`Aggregate::upcast`] reads it.
 
 mod execution;
@@ -113,7 +114,8 @@ pub trait Aggregate: Default + Serialize + DeserializeOwned {
 
 /// The aggregate's id and the upcast event, for projections and subscribers. `None` for an event of any other stream.
 ///
-/// It ignores fields that a newer writer has added. The aggregate itself refuses such an event, because it decides on its state.
+/// Fields that a newer writer has added are ignored. Loading the aggregate itself fails on such an event,
+/// because its decisions must not rest on a state that ignores part of an event.
 ///
 /// # Errors
 /// The event belongs to such an aggregate, and cannot be read.
@@ -122,11 +124,13 @@ pub fn decode<A: Aggregate>(stored: &StoredEvent) -> Result<Option<(&str, A::Eve
     id.map(|id| Ok((id, read::<A>(stored, Encoding::decode_message)?.0))).transpose()
 }
 
-/// The metadata of an aggregate's event. The usual value is stored as no bytes.
+/// The metadata stored with each event of an aggregate. Most events have the value `USUAL`, which is stored
+/// as empty metadata to save space.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Metadata {
     version: u32,
-    /// Whether the event ends a command with a key, so that its id must be remembered.
+    /// Whether this is the last event of a command with an idempotency key. Such an event's id is derived
+    /// from the key, so `Root::fold` remembers the id in order to recognise a retry of the command.
     ends_keyed_command: bool,
 }
 
@@ -253,7 +257,8 @@ impl<R> Retryable for AggregateError<R> {
 
     fn is_transient(&self) -> bool {
         match self {
-            // Unlike an append, a command is decided again on the new version.
+            // Retrying a plain append after a conflict would conflict again. A retried command reloads the
+            // stream and is decided on the new version, so it may succeed.
             Self::Store(EventError::Conflict { .. }) => true,
             Self::Store(error) => error.is_transient(),
             _ => false,

@@ -33,8 +33,9 @@
 //! - **Retention removes no message that a group needs**, and no dead letter. A broker that is full of those refuses publishes,
 //!   and accepts acknowledgements and deletions. A message that no group matches is stored, and subject to retention at once.
 //!
-//! Messages are in memory and in snapshots, within the [`BrokerLimits`]. No step scans a backlog: what exceeds the work of one
-//! entry continues in the next advance of log time.
+//! Messages are kept in memory and in snapshots, within the [`BrokerLimits`]. The work for one log entry is
+//! bounded, however long the backlogs are. Whatever is left over, such as further timeouts or evictions,
+//! continues in the next entry that advances log time.
 
 // | file | concern |
 // |---|---|
@@ -79,7 +80,9 @@ use messages::Messages;
 use producers::Producers;
 use timers::Timers;
 
-/// The most timers, removals or copies to groups of each kind in one entry. A single message always reaches all its groups.
+/// Bounds each kind of work in one log entry, so that applying an entry cannot stall the replica: timers
+/// handled, messages removed, and messages added to groups. A publish may exceed the bound by one message,
+/// because a message is always added to all its groups together.
 const WORK: usize = 4 * Broker::MAX_BATCH;
 
 /// The replicated state of topics and consumer groups. Its methods are those of a
@@ -91,7 +94,8 @@ pub struct Broker {
     producers: Producers,
     timers: Timers,
     groups: BTreeMap<GroupId, Group>,
-    /// Each group is either here and in `filters`, or in `deleted` until its backlog is released.
+    /// The live groups, by name. Every group in `groups` is either listed here and in `filters`, or it has
+    /// been deleted and is listed in `deleted` until `release_deleted` has emptied its backlog.
     names: BTreeMap<String, GroupId>,
     filters: Filters<GroupId>,
     deleted: BTreeSet<GroupId>,
@@ -173,12 +177,14 @@ impl Broker {
                 break;
             }
         }
-        // A refusal is recorded too. Otherwise a delayed attempt could store what its producer knows as refused.
+        // Record the result even if a message was refused. Otherwise a delayed duplicate of this batch could
+        // arrive when there is space again, and store a message that the producer was told had been refused.
         self.producers.record(producer, sequence, published.clone());
         Ok(published)
     }
 
-    /// Adds a message to all groups that match, or to none. Returns their number.
+    /// Stores a message and adds it to the backlog of every group whose filter matches. If any of those
+    /// groups is full, or the broker is, nothing is stored. Returns the number of matching groups.
     fn store(&mut self, id: MessageId, message: TopicMessage) -> Result<usize, BrokerError> {
         message.validate()?;
         let (matched, bytes) = (self.filters.matching(&message.topic), message.size_bytes());
@@ -235,6 +241,8 @@ impl Broker {
         }
     }
 
+    /// Removes up to `WORK` messages from the backlogs of deleted groups, and drops each such group once its
+    /// backlog is empty. `advance` calls this again until nothing is left.
     fn release_deleted(&mut self) {
         for _ in 0..WORK {
             let Some(&id) = self.deleted.first() else { return };
@@ -282,9 +290,10 @@ impl Broker {
         answer.unwrap_or_else(BrokerAnswer::Refused)
     }
 
-    /// Advances log time: ends deliveries and backoffs, and applies retention.
+    /// Advances log time: times out deliveries, finishes backoffs, and applies retention.
     pub fn advance(&mut self, elapsed: Duration) {
-        // Nothing has an age then. So an unused broker remains empty.
+        // Without messages there is no timer and no age to measure, so leave the clock alone. That keeps an
+        // unused broker equal to the default one, and `snapshot` then writes nothing for it.
         if !self.messages.is_empty() {
             self.timers.advance(elapsed);
         }
@@ -310,7 +319,8 @@ impl Broker {
         self.producers.expire_up_to(ProducerId(self.producers.with_offset(to)));
     }
 
-    /// The last message up to the entry at `index`. `None` once retention has passed that entry.
+    /// The id of the last message that was published at or before the log entry `index`. `None` if retention
+    /// has already evicted a message from a later entry, because we can then no longer tell.
     pub(super) fn last_message_up_to(&self, index: Index) -> Option<MessageId> {
         self.messages.last_up_to(MessageId { index, offset: u32::MAX })
     }
@@ -321,9 +331,9 @@ impl Broker {
     }
 }
 
-/// Wake-ups.
+/// Finding out what recent log entries have changed, so that a node can wake just the affected subscribers.
 impl Broker {
-    /// The following changes belong to the entry at `index`.
+    /// Tells the journal that the changes from now on are caused by the log entry at `index`.
     pub(super) fn begin_entry(&mut self, index: Index) {
         self.timers.journal.begin(index);
     }

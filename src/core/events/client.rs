@@ -1,7 +1,9 @@
-//! The clients of an [`EventLog`](super::EventLog), as pure machines. The driver and the models run the same ones.
+//! The client-side logic for an [`EventLog`](super::EventLog), as state machines without I/O. The driver and
+//! the model checker run the same code.
 //!
-//! A machine has a method `step`. Its first input is [`Outcome::Begin`]. It then returns one [`Call`] at a time, and receives the
-//! outcome of that call, until it is [done](Next::Done) or fails. A subscription begins again for its next items.
+//! Each machine has a `step` method, which is first called with [`Outcome::Begin`]. It returns one [`Call`]
+//! at a time. The caller performs that call and passes the outcome to the next `step`, until the machine is
+//! [done](Next::Done) or fails. To get the next items of a subscription, step it with `Outcome::Begin` again.
 #![allow(clippy::must_use_candidate, reason = "only the driver and the models call these functions")]
 
 // | file | concern |
@@ -10,7 +12,7 @@
 // | `append.rs`, `cursor.rs` | appends; reads of events, and the cursors of their subscriptions |
 // | `topics.rs` | the cursor of a subscriber of topics |
 // | `backlog.rs`, `publisher.rs`, `settler.rs` | batches of messages and of verdicts, and the budget of memory |
-// | `tally.rs` | the verdict of a flush |
+// | `tally.rs` | whether a producer's flush succeeds |
 // | `consumer.rs` | fetches, credit, and the deadlines of prefetched messages |
 // | `line.rs` | which idle consumers fetch |
 // | `repository.rs`, `runner.rs`, `round.rs` | the loops of aggregates, projections and the outbox |

@@ -1,4 +1,5 @@
-//! The state machine of the family. It passes each command to the part of the state that it concerns.
+//! `EventLog`, the replicated state machine of this module. It routes each command and query to the event
+//! store or to the message broker.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -129,8 +130,10 @@ impl EventLog {
         answer
     }
 
-    /// A cursor is lost if it is older than a restore, but newer than the last message of that backup. Returns that message.
-    /// Once retention has passed the restore, the subscriber is told that it has missed messages instead.
+    /// Checks whether a topic subscriber's `cursor` names a message that a restore has lost: the cursor dates
+    /// from before the restore, but is newer than the last message in the backup. If so, returns the id of
+    /// that last message. Once retention has evicted messages from after the restore we cannot tell, and the
+    /// subscriber gets `Missed` instead.
     fn lost_after(&self, cursor: MessageId) -> Option<MessageId> {
         let restore = self.store.restores().find(|restore| cursor.index <= *restore)?;
         self.broker.last_message_up_to(restore).filter(|retained| *retained < cursor)

@@ -101,7 +101,8 @@ impl OutboxRow {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Relay {
     ready: Vec<OutboxRow>,
-    /// For each row that is ready or in flight, the later rows of its key.
+    /// For each row that is ready or in flight, the later rows with the same key. They wait until that row is
+    /// acknowledged.
     behind: BTreeMap<EventId, VecDeque<OutboxRow>>,
     acknowledged: Vec<EventId>,
 }

@@ -67,9 +67,9 @@ pub enum Change<'a> {
 /// The version and position of each copy of a view. Store it as text: `2@41`, or `2@41,3@17` during a rebuild.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Checkpoint {
-    /// Version 0 means that there is no live copy yet.
+    /// The version and position of the copy that readers use. Version 0 means that there is no live copy yet.
     live: Mark,
-    /// Its version is above the live one.
+    /// The copy that is being rebuilt, if any. Its version is always higher than the live copy's.
     rebuilt: Option<Mark>,
 }
 
@@ -106,7 +106,8 @@ pub struct Batch<'a> {
     version: u32,
     after: EventPosition,
     events: &'a [StoredEvent],
-    /// A position that a restore has lost, and the last event of the log after that restore.
+    /// Set by `replacing_lost`: the live copy's position, which a restore has lost, and the position of the
+    /// last event in the restored log.
     lost: Option<(EventPosition, EventPosition)>,
 }
 
@@ -137,7 +138,8 @@ impl<'a> Batch<'a> {
             _ if stored.live.version == self.version && self.version > 0 => (Slot::Live, &mut next.live),
             _ => return (changes, next),
         };
-        // A copy that is behind the batch would miss events. Its runner continues from the checkpoint instead.
+        // If the copy has not reached the start of this batch, applying the batch would skip the events in
+        // between. Apply nothing then. The runner sees the returned checkpoint and reads again from there.
         if mark.position >= self.after.0 {
             for event in self.events {
                 if event.position.0 > mark.position {
@@ -217,7 +219,8 @@ impl<E> From<EventError> for ProjectionError<E> {
     }
 }
 
-/// A run may have changed its view before any error. It is idempotent, because the next one continues at the checkpoint.
+/// A runner may have committed batches to its view before it failed. Running it again is still safe, because
+/// it continues from the stored checkpoint.
 impl<E> Retryable for ProjectionError<E> {
     fn may_have_run(&self) -> bool {
         true

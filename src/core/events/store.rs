@@ -1,11 +1,15 @@
 //! The event store: an append-only history on disk, and a sparse index of it in memory.
 //!
-//! Appends collect in the *tail*. A full tail is sealed as a page, and leaves the state for the node's archive. So memory and
-//! snapshots contain only the tail, the window of ids, and the index: a number for each page, and some for each stream.
+//! New appends collect in an in-memory buffer, the *tail*. A full tail is *sealed*: it becomes an immutable,
+//! numbered page, which the node moves out of the state machine into its archive on disk. So memory and
+//! snapshots contain only the tail, the recent event ids (for deduplication), and the index, which has one
+//! number for each page and a few for each stream.
 //!
-//! Each append names the page with the previous append of its stream. A read of a stream begins at the first *mark* after its
-//! cursor, and follows these links backwards. It loads only pages with events that it returns. A page that several streams
-//! share is small, so each append costs its reader at most about one disk block of other events (read amplification).
+//! Each append records which page holds the previous append of its stream. The index has a *mark* for every
+//! so many events of a stream, which gives the page at that point. To read a stream, we start at the first
+//! mark after the cursor and follow the links backwards, so we load only pages that contain events we return.
+//! Pages that several streams share are kept small, which limits read amplification to about one disk block
+//! per append.
 
 mod error;
 mod event;
@@ -35,11 +39,13 @@ pub use event::{
 };
 pub use scan::Scan;
 
-/// A stream also gets a mark after this many bytes. This bounds the memory of one scan.
+/// A stream gets an index entry (a `Mark`) after this many bytes, even before `index_interval` events. A scan
+/// reads from one mark to the next, so this bounds its memory.
 const MARK_BYTES: u64 = 1 << 20;
-/// A page of several streams may have this fraction of [`EventLimits::page_bytes`].
+/// A page that several streams share is limited to [`EventLimits::page_bytes`] divided by this, but to no
+/// less than `BLOCK_BYTES`.
 const SHARED_PAGE_DIVISOR: usize = 8;
-/// A disk reads whole blocks, so a smaller page would save nothing.
+/// The lowest size limit for a shared page. A disk reads whole blocks, so a smaller page would save no I/O.
 const BLOCK_BYTES: usize = 4096;
 /// The most pages or receipts in one part of a snapshot.
 const PART_ITEMS: usize = 256;
@@ -49,9 +55,10 @@ pub(super) struct Store {
     head: Head,
     streams: BTreeMap<Arc<str>, Stream>,
     ids: IdWindow,
-    /// For each sealed page, the position of its last event. The tail has the next number.
+    /// The position of the last event in each sealed page, indexed by page number. The tail will become page
+    /// `page_ends.len()`.
     page_ends: Vec<EventPosition>,
-    /// The last sealed pages, until the archive takes them.
+    /// The newest sealed pages, which the node has not yet moved to its archive with `take_page`.
     sealed: VecDeque<ByteBuf>,
 }
 
@@ -60,9 +67,11 @@ pub(super) struct Head {
     limits: EventLimits,
     /// The position of the last event.
     last: EventPosition,
-    /// The ids up to this entry have left the window.
+    /// The log index of the newest append whose ids have been dropped from `Store::ids`. We can no longer
+    /// recognise a retry of an append up to this index.
     forgotten: Index,
-    /// For each restore, the last event of the backup and the position that the new cluster continued after.
+    /// The ranges of positions that restores from a backup have skipped. Each pair is the position of the
+    /// backup's last event, and the position after which the new cluster continued.
     gaps: Vec<(EventPosition, EventPosition)>,
     tail: ByteBuf,
 }
@@ -74,7 +83,8 @@ pub(super) struct Stream {
     bytes_since_mark: u64,
 }
 
-/// An append of the stream ends with this version and position, in this page.
+/// An entry in a stream's sparse index: the version and position of the last event of one append, and the
+/// page that holds that append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Mark {
     version: u64,
@@ -91,16 +101,18 @@ pub(super) enum StorePart {
     Sealed(ByteBuf),
 }
 
-/// Where an append may end a page. Its command states that, since all replicas must seal the same pages.
+/// When an append may seal the current page. The command itself selects the rule, because all replicas must
+/// seal identical pages, whichever release they run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Paging {
-    /// After itself, if the page is full.
+    /// Seal the page only after the append, if it has reached `page_bytes`.
     BySize,
-    /// Also before itself, to keep a page of several streams small.
+    /// Also seal the page before the append, if it would otherwise become a large page shared by several
+    /// streams.
     ByStream,
 }
 
-/// Changes.
+/// Commands that change the store.
 impl Store {
     pub(super) fn append(
         &mut self,
@@ -109,7 +121,8 @@ impl Store {
         paging: Paging,
     ) -> Result<Appended, EventError> {
         append.validate()?;
-        // A retry finds the stream at a later version, so the ids come first.
+        // Look for a retry before checking the expected version. The first attempt has advanced the stream's
+        // version, so a retry would otherwise be reported as a conflict.
         if let Some(first) = self.ids.recognise(append)? {
             return Ok(first);
         }
@@ -145,8 +158,12 @@ impl Store {
         actual: StreamVersion,
     ) -> Result<(), EventError> {
         match append.expected {
-            // An earlier attempt would have changed the version.
+            // If the version still matches, no earlier attempt can have succeeded, since it would have
+            // advanced the version. So this append is safe even if we have forgotten the ids back to `since`.
             ExpectedVersion::Exact(expected) if expected == actual => Ok(()),
+            // We have dropped ids from after the client's first attempt, so this could be a retry that we
+            // cannot recognise. Accepting it could store the events twice, and a conflict could be a false
+            // report.
             _ if append.since.is_some_and(|since| since < self.head.forgotten) => {
                 Err(EventError::WindowPassed { index })
             }
@@ -170,14 +187,16 @@ impl Store {
         }
     }
 
-    /// Whether the tail stays small with this append, or contains no other stream.
+    /// Whether an append of `bytes` to `stream` may go into the current tail. It may if the tail stays within
+    /// the size limit for shared pages, or if the tail holds only this stream.
     fn fits_tail(&self, stream: &str, bytes: usize) -> bool {
         let Head { limits, tail, .. } = &self.head;
         let shared_bytes = BLOCK_BYTES.max(limits.page_bytes as usize / SHARED_PAGE_DIVISOR);
         if tail.is_empty() || tail.len() + page::MAX_HEADER_BYTES + stream.len() + bytes <= shared_bytes {
             return true;
         }
-        // A large tail has passed this check before, so its first append stands for all.
+        // A tail that has grown beyond the shared size through this check holds only one stream, so it is
+        // enough to look at its first append.
         let checked = if tail.len() > shared_bytes { 1 } else { usize::MAX };
         page::batches(tail).take(checked).flatten().all(|batch| batch.stream == stream)
     }
@@ -191,18 +210,22 @@ impl Store {
         self.sealed.pop_front().map(ByteBuf::into_vec)
     }
 
-    /// An entry appends at most `MAX_EVENTS`. So no cluster has used a position above that multiple of its index.
+    /// Skips positions after a restore from a backup, when the log continues after index `to`. The old
+    /// cluster may have assigned positions that the backup lacks, and we must not reuse them. One log entry
+    /// appends at most `MAX_EVENTS` events, so none of those positions is above `to * MAX_EVENTS`.
     pub(super) fn jump(&mut self, to: Index) {
         let bound = EventPosition(to.0.saturating_mul(Append::MAX_EVENTS as u64));
         self.head.gaps.push((self.head.last, bound.max(self.used_positions())));
     }
 
-    /// The index after which the log continued at each restore, oldest first.
+    /// For each restore from a backup, oldest first, the log index after which the new cluster continued.
+    /// This inverts the calculation in `jump`.
     pub(super) fn restores(&self) -> impl Iterator<Item = Index> {
         self.head.gaps.iter().map(|(_, end)| Index(end.0 / Append::MAX_EVENTS as u64))
     }
 
-    /// The next event follows this position.
+    /// The highest position that has been assigned to an event or skipped by a restore. The next event gets
+    /// the one after it.
     fn used_positions(&self) -> EventPosition {
         self.head.gaps.last().map_or(self.head.last, |(_, end)| self.head.last.max(*end))
     }
@@ -230,7 +253,8 @@ impl Store {
         StreamVersion(self.streams.get(stream).map_or(0, |stream| stream.last.version))
     }
 
-    /// The stream of each append after the entry `since`. `None` if one of them has left the window of ids.
+    /// The stream of each append that was applied after the log entry `since`. `None` if some of those
+    /// appends have been dropped from the deduplication window, or if there are too many to list.
     pub(super) fn appended_after(&self, since: Index) -> Option<Vec<Arc<str>>> {
         if self.head.forgotten > since {
             return None;
@@ -239,7 +263,8 @@ impl Store {
         Changes::list(recent.map(|receipt| Arc::clone(&receipt.stream)))
     }
 
-    /// A version of `stream` that has no event after `position`, and is at most one mark before it.
+    /// Translates `position` into a version of `stream` from which a read finds all of the stream's events
+    /// after that position. The index is sparse, so the version may be up to one index interval too early.
     pub(super) fn seek(&self, stream: &str, position: EventPosition) -> Result<StreamVersion, EventError> {
         self.check_cursor(position)?;
         let Some(Stream { last, marks, .. }) = self.streams.get(stream) else {
@@ -282,7 +307,8 @@ impl Store {
         )
     }
 
-    /// Takes a scan as far as the pages in memory allow.
+    /// Starts a scan at `page`, and feeds it the pages that it needs for as long as they are in memory. The
+    /// caller must load any further ones from the archive.
     fn scan(&self, range: Range, page: Option<u64>) -> Result<Scan, EventError> {
         let mut scan = Scan::new(range, page);
         while let Some(bytes) = scan.missing_page().and_then(|page| self.page_in_memory(page)) {

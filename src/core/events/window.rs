@@ -29,7 +29,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The most windows that are open at once.
+/// The most windows that may be open at the same time.
 const MAX_OPEN: usize = 4096;
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
@@ -39,10 +39,11 @@ pub struct Tumbling<V> {
     width: Duration,
     lateness: Duration,
     confirmations: u16,
-    /// The times of the last `confirmations` accepted events.
+    /// The times of the last `confirmations` accepted events. The watermark follows their minimum, so that
+    /// fewer events than that with a wrong future date cannot advance it.
     recent: VecDeque<Duration>,
     watermark: Duration,
-    /// Sorted by time. Each ends after the watermark.
+    /// The windows that can still change, sorted by time. Each ends after the watermark.
     open: Vec<Window<V>>,
 }
 
@@ -88,7 +89,8 @@ impl<V: Default> Tumbling<V> {
         update: impl FnOnce(&mut V),
     ) -> Result<Vec<Window<V>>, WindowError> {
         let offset = time.as_nanos().checked_rem(self.width.as_nanos()).ok_or(WindowError::ZeroWidth)?;
-        // The offset is at most `time`, so both parts fit.
+        // These conversions cannot fail: `offset` is at most `time`, so its seconds fit a `u64`, and the
+        // nanoseconds are below one billion.
         let seconds = u64::try_from(offset / NANOS_PER_SECOND).unwrap_or_default();
         let nanos = u32::try_from(offset % NANOS_PER_SECOND).unwrap_or_default();
         let start = time.saturating_sub(Duration::new(seconds, nanos));

@@ -1,4 +1,5 @@
-//! The repository: runs the commands of [aggregates](crate::events::aggregate), and caches their roots.
+//! `Repository`, which runs commands on [aggregates](crate::events::aggregate) and caches each aggregate's
+//! current state (its `Root`).
 
 use core::{fmt, mem};
 use std::sync::{Arc, Mutex};
@@ -145,7 +146,7 @@ impl<A: Aggregate> fmt::Debug for Repository<A> {
     }
 }
 
-/// Receives a failure to store or to decode a snapshot.
+/// A callback for failures to store or decode a snapshot, which do not fail the command.
 type Report<'a> = &'a mut dyn FnMut(AggregateError<core::convert::Infallible>);
 
 struct Place<A> {
@@ -153,7 +154,8 @@ struct Place<A> {
     root: Option<Box<Root<A>>>,
 }
 
-/// The exclusive use of a root. It ends also if the caller is cancelled.
+/// Exclusive access to one aggregate's cached root, like the guard of an async mutex. Dropping it puts the
+/// root back and lets the next command proceed, even if the caller's future was cancelled.
 struct Turn<A> {
     place: Arc<Monitor<Place<A>>>,
     root: Option<Box<Root<A>>>,
@@ -167,7 +169,8 @@ impl<A: Aggregate> Turn<A> {
 
 impl<A> Drop for Turn<A> {
     fn drop(&mut self) {
-        // A panic in `evolve` may have left half of an event in the state.
+        // If the application's `evolve` panicked, an event may be only half applied to the state. Discard the
+        // root, so that the next command loads it again.
         let root = self.root.take().filter(|_| !std::thread::panicking());
         self.place.change(|place| *place = Place { is_taken: false, root });
     }

@@ -1,6 +1,8 @@
-//! Work that must proceed although no caller polls it: batches, fetches, wake-ups, and writes whose replies were dropped.
+//! Work that must make progress although no caller polls it: sending batches, fetching messages, waking
+//! subscribers, and retrying writes whose replies were dropped.
 //!
-//! One executor runs all such futures of a node, and ends with the node. It calls no code of the application but its wakers.
+//! Each node has one executor for all these futures (its *jobs*), which closes when the node stops. The only
+//! application code that it calls is wakers, so a slow handler cannot delay it.
 
 use core::fmt;
 use core::pin::Pin;
@@ -35,7 +37,8 @@ impl Background {
         let background = Self::on(Executor::start(service.runtime(), "quorate-events")?);
         let is_stopping = Arc::clone(&background.is_stopping);
         service.drain().on_stop(move || is_stopping.change(|it| *it = true));
-        // This wait ends only with the node, and does not keep it running.
+        // No entry ever has index `u64::MAX`, so this future resolves only when the node stops. It holds no
+        // handle, so it does not keep the node running.
         let stopped = service.applied_after(Index(u64::MAX));
         let executor = Arc::clone(&background.executor);
         background.spawn(async move {
@@ -45,7 +48,8 @@ impl Background {
         Ok(background)
     }
 
-    /// Stops a node that has got no executor.
+    /// The fallback for when the executor's thread cannot be started: stops the node, and returns a
+    /// `Background` whose executor is already closed.
     pub(super) fn stopped(service: &Service<EventLog>) -> Arc<Self> {
         service.shutdown_now();
         let executor = Executor::new(service.runtime());
@@ -65,14 +69,17 @@ impl Background {
         })
     }
 
-    /// Runs `job`, which must not block. The end of the node drops it, perhaps before its first poll.
+    /// Runs `job`, which must not block. When the node stops, the job is dropped, possibly without ever
+    /// having been polled.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + Send + 'static) {
-        // A panic in a waker of the application must not end the other jobs.
+        // Jobs call the application's wakers, which may panic. Catch that, or it would take down the executor
+        // with all other jobs.
         self.executor.spawn(async move { drop(catching(job).await) });
     }
 }
 
-/// Each job that has work holds the background. So without a handle and without work, its task ends before the node does.
+/// Every handle and every job with work to do holds an `Arc<Background>`. When the last one is gone, nothing
+/// can use the executor any more, so close it without waiting for the node to stop.
 impl Drop for Background {
     fn drop(&mut self) {
         self.executor.close();
@@ -86,8 +93,8 @@ impl fmt::Debug for Background {
 }
 
 impl EventNode {
-    /// Starts a write with `bytes` of content. If its reply is dropped, its retries continue in the background, and a clean stop
-    /// waits for them.
+    /// Starts `write`, whose content has `bytes` bytes. If the caller drops the reply, the retries continue
+    /// in the background and a clean stop waits for them (see `Write::drop`).
     pub(super) fn start_write<T: Send + 'static, E: WriteError, F>(
         &self,
         bytes: usize,
@@ -106,11 +113,13 @@ impl EventNode {
     }
 }
 
-/// A write with its retries.
+/// The future of a write and its retries. If it is dropped before it completes, it moves the remaining work
+/// to the background executor.
 struct Write<T: 'static, E: WriteError> {
-    /// `None` once it has ended.
+    /// The future that performs and retries the write. `None` once it has completed.
     attempts: Option<Boxed<Result<T, E>>>,
-    /// The handle that the attempts use.
+    /// The handle that `attempts` writes through. `drop` marks it as accepted, so that retries are still
+    /// allowed during a clean stop.
     node: EventNode,
     bytes: u64,
 }
@@ -130,7 +139,8 @@ impl<T, E: WriteError> Drop for Write<T, E> {
     fn drop(&mut self) {
         let Some(attempts) = self.attempts.take() else { return };
         let Some(mut ticket) = self.node.service().drain().accept_follow_up() else { return };
-        // Without room, the write ends with its current attempt.
+        // The memory for dropped writes is limited. If it is used up, stop retrying. An attempt that has
+        // already been submitted may still take effect.
         if !lock(&self.node.background.dropped_writes).reserve(self.bytes) {
             return;
         }
@@ -147,11 +157,13 @@ impl<T, E: WriteError> Drop for Write<T, E> {
     }
 }
 
-/// The reservation of a dropped write.
+/// What a write holds while it continues in the background: its share of the `dropped_writes` budget, and the
+/// ticket that makes a clean stop wait for it.
 struct Room {
     background: Arc<Background>,
     bytes: u64,
-    /// Until the state machine has answered.
+    /// Cleared once the state machine has responded to the write. If it is still set on drop, the ticket is
+    /// failed, so that a clean stop in progress reports the write as unfinished.
     ticket: Option<Ticket>,
 }
 

@@ -1,4 +1,5 @@
-//! Sends the messages of a producer, or the verdicts of a consumer. A caller need not poll its reply, so a job sends them.
+//! Sends the messages of a producer, or the verdicts of a consumer, in batches. They must go out even if the
+//! caller never polls the reply, so a job on the background executor does the sending.
 
 use core::convert::Infallible;
 use core::panic::RefUnwindSafe;
@@ -24,12 +25,14 @@ type Answer<S> = Reply<<S as Sender>::Done, BrokerError>;
 pub(super) struct Batcher<S: Sender> {
     pub(super) node: EventNode,
     backlog: Mutex<Backlog<S, S::Item, Waiter<S>>>,
-    /// The number of items that have entered the backlog. It changes only under that lock.
+    /// How many items have ever been queued in `backlog`. It changes only while `backlog` is locked, so the
+    /// numbers follow the order of the queue.
     queued: AtomicU64,
     pub(super) tally: Arc<Monitor<Tally>>,
 }
 
-/// Producers and deliveries may cross `catch_unwind`. They use the node only through its locks.
+/// Lets applications use a `Producer` or a `Delivery` inside `catch_unwind`. That is sound, because they
+/// reach the node's state only through its locks.
 impl<S: Sender> RefUnwindSafe for Batcher<S> {}
 
 impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
@@ -42,7 +45,9 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
         })
     }
 
-    /// `accept` gives the item its ticket.
+    /// Queues `item`, and starts a job to send it unless one is running. `accept` creates the item's reply,
+    /// with the ticket that makes a clean stop wait for it. It returns `None` if the node no longer accepts
+    /// such work.
     pub(super) fn submit(
         self: &Arc<Self>,
         item: Result<S::Item, BrokerError>,
@@ -79,13 +84,14 @@ impl<S: Sender<Item: Send, Done: Send> + Send + 'static> Batcher<S> {
         (reply.unwrap_or_else(|| Reply::failed(STOPPED.into())), ItemNumber::Queued(number))
     }
 
-    /// The point after all items that were submitted so far.
+    /// The mark that a flush called now must wait for: it covers every item submitted so far.
     pub(super) fn mark(&self) -> FlushMark {
         self.tally.read(|it| it.mark(self.queued.load(Ordering::Relaxed)))
     }
 }
 
-/// Holds the sender until the backlog is empty.
+/// The background task that sends batches. It owns the sender until the backlog is empty, so at most one job
+/// runs for each `Batcher`.
 struct Job<S: Sender> {
     batcher: Arc<Batcher<S>>,
     loaded: Option<(S, VecDeque<Waiter<S>>)>,
@@ -108,7 +114,9 @@ impl<S: Sender> Job<S> {
     }
 }
 
-/// The node has ended. The sender knows which items were in flight, and the others were never sent.
+/// A job is dropped with work left when the node stops, and must then fail every waiter. The sender knows
+/// which items were in flight, and gives them an unknown outcome. The other items were never sent, so they
+/// fail as not applied.
 impl<S: Sender> Drop for Job<S> {
     fn drop(&mut self) {
         while let Some((sender, waiters)) = &mut self.loaded {
@@ -123,10 +131,13 @@ impl<S: Sender> Drop for Job<S> {
 }
 
 impl<S: Sender> Batcher<S> {
-    /// All results are set before the first waker runs, since that is code of the application.
+    /// Passes `results` to the oldest `waiters`, and counts them in the tally. The wakers run only after all
+    /// results are set and the lock is released, because they are application code that may panic or call
+    /// back into us.
     fn complete(&self, waiters: &mut VecDeque<Waiter<S>>, results: Results<S>) {
         let mut wakers = Vec::new();
-        // Under this lock, so that no caller reports a failure before it is counted.
+        // Set each reply while the tally is locked. Otherwise a caller could receive an error and call
+        // `Tally::report` before the failure was recorded, and the failure would remain unreported.
         self.tally.change(|tally| {
             for result in results {
                 tally.end(result.as_ref().err().cloned());

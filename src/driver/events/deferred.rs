@@ -1,4 +1,5 @@
-//! Work that calls the application's code, and so runs on the thread or task that waits for it.
+//! `Deferred`, a future for work that calls application code, such as an aggregate or a view. That code may
+//! be slow, so the work runs on the thread or task that waits for it, not on the node's background executor.
 
 use core::fmt;
 use core::pin::Pin;

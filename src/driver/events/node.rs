@@ -1,4 +1,5 @@
-//! The handle of a node. It performs the calls of the core's client machines, which make all decisions.
+//! `EventNode`, the handle of a node. The decisions are made by the I/O-free state machines in
+//! `core/events/client`. This file has the loop that steps them and performs their calls.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -82,7 +83,8 @@ use crate::replicated::client::Attempts;
 pub struct EventNode {
     service: Service<EventLog>,
     pub(super) background: Arc<Background>,
-    /// Whether this handle serves work that has a ticket, and so continues during a clean stop.
+    /// Whether the work that uses this handle holds a ticket (see `event_loop/drain.rs`). A clean stop
+    /// rejects new requests, but still serves the writes and local reads of such a handle.
     is_for_accepted: Arc<AtomicBool>,
 }
 
@@ -122,7 +124,9 @@ impl EventNode {
     /// [`StartError`].
     pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn start(mut setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
-            // Such a limit preserves the return to an earlier release, which a new version would end.
+            // An operator keeps `max_level` this low to be able to roll back to an earlier release. Such a
+            // release knows only version 0 of the `EventLog`, so activating a newer version would make the
+            // rollback impossible.
             if setup.config.max_level <= LAST_LEVEL_OF_VERSION_0 {
                 setup.config.max_version = 0;
             }
@@ -207,19 +211,22 @@ impl RunningNode for EventNode {
     }
 }
 
-/// Calls.
+/// Running the client state machines, and performing their calls.
 impl EventNode {
-    /// A handle for work that has a ticket, or that may [get one](Self::mark_accepted) later.
+    /// A clone with its own `is_for_accepted` flag, for one piece of work. `has_ticket` says whether a clean
+    /// stop already waits for that work. If not, the work may [get a ticket](Self::mark_accepted) later.
     pub(super) fn for_work(&self, has_ticket: bool) -> Self {
         Self { is_for_accepted: Arc::new(has_ticket.into()), ..self.clone() }
     }
 
-    /// The work of this handle and its clones has got a ticket.
+    /// Records that the work using this handle and its clones now holds a ticket, so that its requests are
+    /// still served during a clean stop.
     pub(super) fn mark_accepted(&self) {
         self.is_for_accepted.store(true, Ordering::Relaxed);
     }
 
-    /// Steps a machine until it ends. A machine that waits for changes needs a `watch`.
+    /// Runs a client state machine to completion, performing each call that `step` returns. `watch` is
+    /// required if the machine uses `Call::Watch` and `Call::Wait`.
     pub(super) async fn run<T, E>(
         &self,
         watch: Option<&Watch>,
@@ -235,7 +242,7 @@ impl EventNode {
         }
     }
 
-    /// Starts a linearizable read, whose outcome `answer` interprets.
+    /// Starts a linearizable read of `query`. `answer` converts the outcome into the caller's result.
     pub(super) fn start_read<T: Send + 'static, E: Send + 'static>(
         &self,
         query: EventQuery,

@@ -40,7 +40,8 @@ pub fn relay<O: Outbox, T, E, F: Future<Output = Result<T, E>>>(
                 outbox.mark_sent(round.acknowledged()).await.map_err(RelayError::Outbox)?;
             }
             if !rounds.end(round.acknowledged()) {
-                // If there were several rounds, the first one has the oldest failure.
+                // A further round runs only after a failure. So if there were several, report the error of
+                // the first round, which is the oldest.
                 return first.unwrap_or(round).finish();
             }
             first.get_or_insert(round);
@@ -55,7 +56,8 @@ async fn publish_all<T, E, F: Future<Output = Result<T, E>>>(
     publish: &mut impl FnMut(OutboxRow) -> F,
 ) {
     let mut in_flight = Vec::new();
-    // Each turn starts the rows that are ready, and waits until at least one publish has ended.
+    // Each iteration starts publishing the rows that have become ready, then waits until at least one publish
+    // finishes, which may make the next row with its key ready.
     loop {
         in_flight.extend(round.take_ready().into_iter().map(|row| (row.id, Box::pin(publish(row)))));
         if round.is_over() {

@@ -1,4 +1,5 @@
-//! The runner of a [projection](crate::events::projection), and the wait for a reader's own write.
+//! `Projector`, which keeps a [projection](crate::events::projection) up to date, and lets a reader wait
+//! until the view contains the reader's own write.
 
 use core::convert::Infallible;
 use std::sync::Arc;
@@ -78,7 +79,8 @@ impl Projector {
     ) -> Deferred<impl Future<Output = Result<Infallible, ProjectionError<V::Error>>>> {
         Deferred::new(async move {
             self.progress.change(|progress| *progress = ViewProgress::default());
-            // Wakes the readers however the runner ends.
+            // Whether we return, panic or are cancelled, tell the readers in `wait_for` that the runner has
+            // stopped. Otherwise they would wait forever.
             let _stops = OnDrop(|| self.progress.change(|progress| progress.has_stopped = true));
             let watch = Watch::new(&self.node, Interest::AllStreams);
             let mut runner = Runner::new(self.version);
@@ -100,7 +102,8 @@ impl Projector {
         position: EventPosition,
     ) -> Deferred<impl Future<Output = Result<(), ProjectionError>>> {
         Deferred::new(async move {
-            // A later position of the view would prove nothing about a write that a restore has lost.
+            // First check that the log still has `position`. If a restore has lost that write, the view will
+            // still move past the position, and we would wrongly report that it contains the write.
             let mut check = PositionCheck::new(position);
             self.node.run(None, |outcome| check.step(outcome)).await?;
             self.progress.until(|progress| progress.verdict(position)).await

@@ -1,4 +1,5 @@
-//! A sequence of items that is fetched in batches, as the consumer asks for them.
+//! `Subscription`, a stream of items that fetches the next batch only when the application has consumed the
+//! previous one.
 
 use core::fmt;
 use core::future::poll_fn;
@@ -20,7 +21,7 @@ pub struct Subscription<T = StoredEvent, E = EventError> {
     fetch: Option<Fetch<T, E>>,
 }
 
-/// Returns a batch, and the fetch of the next one.
+/// A future that resolves to one batch and, unless the subscription is over, the future for the next batch.
 struct Fetch<T, E>(Pin<Box<dyn Future<Output = Fetched<T, E, Self>> + Send>>);
 
 type Fetched<T, E, Next> = (Result<Vec<T>, E>, Option<Next>);
@@ -47,7 +48,8 @@ impl<T: 'static, E: 'static> Fetch<T, E> {
 }
 
 impl<T: 'static, E: 'static> Subscription<T, E> {
-    /// Calls `step` for each batch, until it returns no state.
+    /// Builds a subscription that calls `step` for each batch. `step` returns the batch and the state for its
+    /// next call, or no state to end the subscription.
     pub(super) fn unfold<S: Send + 'static, F>(state: S, step: impl FnMut(S) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Fetched<T, E, S>> + Send,
@@ -81,7 +83,8 @@ impl<T, E> Subscription<T, E> {
         self.poll_fill(cx).map(|filled| filled.map(|()| self.batch.pop_front()).transpose())
     }
 
-    /// Leaves the batch empty only at the end.
+    /// Fetches until `batch` has an item. If this returns `Ok` and `batch` is still empty, the subscription
+    /// is over.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), E>> {
         while self.batch.is_empty()
             && let Some(Fetch(fetch)) = &mut self.fetch

@@ -44,7 +44,7 @@ impl EventNode {
         self.start_read(EventQuery::Broker(BrokerQuery::Status), answers::broker_status)
     }
 
-    /// Starts a write to the broker, whose outcome `answer` interprets.
+    /// Starts a write of `command` to the broker. `answer` converts the outcome into the caller's result.
     pub(super) fn change_broker<T: Send + 'static>(
         &self,
         command: BrokerCommand,
@@ -54,7 +54,8 @@ impl EventNode {
     }
 }
 
-/// One step of a subscription to messages.
+/// Wraps one message or error as the result of a `Subscription::unfold` step. It returns `state`, so that the
+/// subscription continues, unless the error is fatal.
 pub(super) fn step<T, S>(item: Result<T, BrokerError>, state: S) -> (Result<Vec<T>, BrokerError>, Option<S>) {
     let continues = item.as_ref().err().is_none_or(concerns_only_messages);
     (item.map(|item| vec![item]), continues.then_some(state))

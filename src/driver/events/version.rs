@@ -1,4 +1,6 @@
-//! Rolling upgrades: an append takes its newer form once this node has seen that version active. It never waits for that.
+//! Chooses the form of an append during a rolling upgrade. `AppendPaged` needs version 1 of the `EventLog`,
+//! so we send a plain `Append` until this node has seen that version become active. The version is checked in
+//! the background, so an append never waits for it.
 
 use core::time::Duration;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +11,12 @@ use crate::driver::runtime::lock;
 use crate::events::EventCommand;
 use crate::time::Time;
 
-/// The least time between two questions, since an upgrade may be postponed for long.
+/// The least time between two checks of the active version. An upgrade may stay unfinished for a long time,
+/// and we don't want a check for every append until then.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a handle knows about the active version, which never decreases.
+/// What this node knows about the cluster's active version. That version never decreases, so
+/// `has_paged_appends` is never reset.
 #[derive(Default)]
 pub(super) struct KnownVersion {
     has_paged_appends: Arc<AtomicBool>,

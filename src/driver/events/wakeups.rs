@@ -1,4 +1,5 @@
-//! The waits of subscribers and consumers. While a node has any, one job finds those that new entries concern.
+//! Wakes subscribers and consumers when there is something new for them. While a node has any, one background
+//! job looks at each batch of newly applied entries and wakes only those that the entries affect.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use crate::driver::runtime::{OnDrop, either};
 use crate::internal::events::{Call, Interest, Interests, Outcome, SubscriberId};
 use crate::raft::Index;
 
-/// The first wake-up since a watch began, as in [`Outcome::Woken`].
+/// `None` until the subscriber is woken. Then it holds the log index for [`Outcome::Woken`], up to which
+/// nothing relevant had changed. Later wake-ups leave it alone until `Watch::begin` clears it.
 type Signal = Arc<Monitor<Option<Index>>>;
 
 #[derive(Default)]
@@ -17,7 +19,7 @@ pub(super) struct Subscribers {
     has_job: bool,
 }
 
-/// The registration of one subscriber.
+/// One subscriber's registration for wake-ups. Dropping it unregisters the subscriber.
 pub(super) struct Watch {
     pub(super) node: EventNode,
     id: SubscriberId,
@@ -38,7 +40,9 @@ impl Watch {
         if subscribers.read(|it| it.has_job) {
             return;
         }
-        // The index is taken under the lock, so it precedes the read of each subscriber that relies on this job.
+        // The new job reports only changes after `since`. Read `since` under the same lock that sets
+        // `has_job`, so that any subscriber who sees the flag does its own read later, and no change falls
+        // between the two.
         let start = |it: &mut Subscribers| {
             (!core::mem::replace(&mut it.has_job, true)).then(|| self.node.service().applied())
         };
@@ -59,10 +63,12 @@ impl Drop for Watch {
     }
 }
 
-/// It ends with the last subscriber, because its handle keeps the node running.
+/// The background job that wakes subscribers for the changes after the log entry `since`. It exits when the
+/// last subscriber is gone, because it holds a handle that would otherwise keep the node running.
 fn job(node: EventNode, since: Index) -> impl Future<Output = ()> {
     let background = Arc::clone(&node.background);
-    // However the job ends, all subscribers read again. They find the node stopped, or start another job.
+    // However the job exits, wake all subscribers so that they read again. They then either find that the
+    // node has stopped, or start a new job.
     let wakes_all = OnDrop(move || {
         let all = background.subscribers.change(|it| {
             it.has_job = false;

@@ -1,7 +1,10 @@
-//! One command: read, decide, append at the expected version, and start again after a conflict.
+//! Runs one command on an aggregate: read the stream, decide, append at the expected version, and start again
+//! after a conflict.
 //!
-//! The last event of a command has the command's id, and the earlier ones have ids derived from it. So the store refuses
-//! a second run within its window of ids, and a fold recognises the command in the stream.
+//! The last event of a command uses the command's id as its event id, and earlier events have ids derived
+//! from it. This protects against running a command twice in two ways. The store rejects or deduplicates a
+//! second append while it still remembers those ids, and a read of the stream can recognise the command by
+//! its last event.
 
 use alloc::vec::Vec;
 
@@ -15,12 +18,14 @@ use crate::events::{Appended, EventError, EventId, NewEvent, StoredEvent, Stream
 pub struct Execution<A: Aggregate> {
     id: EventId,
     is_keyed: bool,
-    /// Whether the root has reached the end of its stream during this command.
+    /// Whether a read during this command has reached the end of the stream. Until then, a cached root may be
+    /// stale.
     is_current: bool,
     conflicts: u32,
-    /// The events of the pending append.
+    /// The events of the append in flight. They are applied to the root only once the append has succeeded.
     proposed: Vec<A::Event>,
-    /// Set when a read contains the command's last event.
+    /// The result of an earlier run of this command, if a read of the stream has returned that run's last
+    /// event.
     found: Option<Appended>,
 }
 
@@ -40,7 +45,8 @@ impl<A: Aggregate> Execution<A> {
     /// How often a command is decided again after a conflict.
     pub const MAX_CONFLICTS: u32 = 100;
 
-    /// A command that no caller repeats. `id` must be new, and its upper half random.
+    /// A command without an idempotency key, which the caller will not retry. `id` must be new, and its upper
+    /// half random.
     #[must_use]
     pub const fn new(id: EventId) -> Self {
         Self { id, is_keyed: false, is_current: false, conflicts: 0, proposed: Vec::new(), found: None }
@@ -89,7 +95,9 @@ impl<A: Aggregate> Execution<A> {
     ) -> Step<A::Rejection> {
         let proposed = core::mem::take(&mut self.proposed);
         match result {
-            // A repeat may have been decided on another state, and have other events. The root reads those later.
+            // The store recognised our ids from an earlier run of this command. That run may have been
+            // decided on another state and have stored different events, so don't apply `proposed` to the
+            // root. A later read fetches the events that were really stored.
             Ok(appended) if appended.is_repeat => Step::Done(Ok(appended)),
             Ok(appended) => {
                 root.commit(&proposed, self.is_keyed.then_some(self.id), appended.version, appended.position);
@@ -99,7 +107,9 @@ impl<A: Aggregate> Execution<A> {
                 self.conflicts += 1;
                 Step::Read
             }
-            // An earlier run had another number of events. One read finds its result, unless its key is forgotten.
+            // An earlier run of this command stored a different number of events, so the store sees some of
+            // our ids but not an identical append. Reading the stream finds that run's result, unless the
+            // root has forgotten the key. More reads would not help, so use up `conflicts` to allow just one.
             Err(EventError::IdReused { .. }) if self.conflicts < Self::MAX_CONFLICTS => {
                 self.conflicts = Self::MAX_CONFLICTS;
                 Step::Read
@@ -115,7 +125,8 @@ impl<A: Aggregate> Execution<A> {
         }
         match root.state().decide(command) {
             Ok(events) if !events.is_empty() => self.propose(root.version(), events),
-            // No append would check that the state is current.
+            // A rejection or an empty decision appends nothing, so no version check would reveal that the
+            // cached root is stale. Read to the end of the stream, then decide again.
             _ if !self.is_current => Step::Read,
             Ok(_) => Step::Done(Ok(root.unchanged())),
             Err(rejection) => Step::Done(Err(AggregateError::Rejected(rejection))),

@@ -1,4 +1,5 @@
-//! The fold of one stream, and its snapshots.
+//! `Root`: the in-memory state of one aggregate, computed by folding the events of its stream, and how that
+//! state is saved to and restored from a snapshot.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -23,12 +24,13 @@ pub struct Root<A> {
     is_loaded: bool,
 }
 
-/// What a state covers. It is the metadata of a snapshot.
+/// How far the stream has been folded into `Root::state`. A snapshot stores this as its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Folded {
     version: StreamVersion,
     position: EventPosition,
-    /// The last event of each recent command with a key, the oldest first.
+    /// The id, version and position of the last event of each recent command that had an idempotency key,
+    /// oldest first. A retry of such a command is answered from here.
     keyed: VecDeque<(EventId, StreamVersion, EventPosition)>,
 }
 
@@ -124,7 +126,8 @@ impl<A: Aggregate> Root<A> {
         Ok(Some(snapshot))
     }
 
-    /// Applies committed events, of which the last has this version and position.
+    /// Applies committed `events` to the state. `version` and `position` belong to the last event. If that
+    /// event completes a command with an idempotency key, `key` is the event's id, and we remember it.
     pub(super) fn commit(
         &mut self,
         events: &[A::Event],
@@ -140,13 +143,14 @@ impl<A: Aggregate> Root<A> {
         }
     }
 
-    /// The result of the remembered command with this key.
+    /// The result of the earlier command whose idempotency key hashes to `key`, if we still remember it.
     pub(super) fn result_of(&self, key: EventId) -> Option<Appended> {
         let &(_, version, position) = self.folded.keyed.iter().find(|(id, ..)| *id == key)?;
         Some(Appended { version, position, is_repeat: true })
     }
 
-    /// The result of a command without events.
+    /// The result of a read, or of a command that produced no events: the root's current version and
+    /// position.
     pub(in crate::events) const fn unchanged(&self) -> Appended {
         Appended { version: self.folded.version, position: self.folded.position, is_repeat: false }
     }

@@ -19,7 +19,7 @@ use crate::raft::Index;
 pub struct MessageId {
     /// The entry of the log that has stored it.
     pub index: Index,
-    /// Its place in that entry.
+    /// Its position among the messages of that entry, from 0.
     pub offset: u32,
 }
 
@@ -254,7 +254,8 @@ pub enum BrokerResponse {
     },
     /// The result of a batch.
     Published(Published),
-    /// The deliveries. Sessions retain responses, so the content comes from [`BrokerQuery::Messages`].
+    /// The receipts of the deliveries. They omit the content, because the replicated sessions keep each
+    /// response in memory. Read the content with [`BrokerQuery::Messages`].
     Delivered(Vec<Receipt>),
     /// For each verdict or id, whether it has taken effect.
     Settled(Vec<bool>),

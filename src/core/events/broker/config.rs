@@ -1,4 +1,5 @@
-//! The settings of a broker and of a group. They change only through the log.
+//! The settings of a broker and of a consumer group. They are replicated state, so only commands in the log
+//! change them.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -92,7 +93,8 @@ impl GroupConfig {
         in_range("max_backoff in ms", millis(self.max_backoff), millis(self.backoff), u32::MAX.into())
     }
 
-    /// The pause after this many failed attempts.
+    /// How long a message waits before its next delivery, after `attempts` failed attempts. The delay doubles
+    /// with each failure, up to `max_backoff`.
     pub(super) fn backoff_ms(&self, attempts: u32) -> u64 {
         let factor = 2_u64.saturating_pow(attempts.saturating_sub(1));
         millis(self.backoff).saturating_mul(factor).min(millis(self.max_backoff))

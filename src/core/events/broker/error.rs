@@ -124,19 +124,21 @@ impl From<replicated::Error> for BrokerError {
     }
 }
 
-/// The error of a `flush` describes one publish. Other messages of that flush may be stored.
+/// A failed `flush` returns the error of just one publish. So even if `may_have_run` is false, other messages
+/// covered by that flush may have been stored.
 impl Retryable for BrokerError {
     fn may_have_run(&self) -> bool {
         match self {
             Self::Request(error) => error.may_have_run(),
-            // These can also answer the repetition of an attempt with an unknown outcome.
+            // The client retries these commands after an unknown outcome. The error may be the answer to such
+            // a retry, while the first attempt took effect.
             Self::ProducerExpired
             | Self::OldSequence { .. }
             | Self::NoSuchGroup { .. }
             | Self::FilterDiffers { .. }
             | Self::TooManyGroups { .. }
             | Self::TooManyProducers { .. } => true,
-            // The message was delivered.
+            // The broker did deliver the message. Only the decoding at the subscriber failed.
             Self::NotDecodable { .. } => true,
             Self::OutOfRange { .. }
             | Self::Wildcard { .. }

@@ -1,4 +1,5 @@
-//! Topics and filters. A tree finds the groups of a topic without a visit to other filters.
+//! Validation of topics and wildcard filters, and `Filters`, a trie that finds the filters matching a topic
+//! without scanning all of them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -9,7 +10,7 @@ use super::BrokerError;
 use super::error::in_range;
 
 pub(super) const MAX_NAME_BYTES: u64 = 255;
-/// It bounds the recursion in the tree.
+/// The most `/`-separated levels in a topic or filter. This bounds the depth of recursion in `Filters`.
 const MAX_LEVELS: u64 = 32;
 const WILDCARDS: [char; 2] = ['+', '#'];
 
@@ -35,7 +36,9 @@ fn check_levels(name: &str, has_valid_wildcards: bool) -> Result<(), BrokerError
     has_valid_wildcards.then_some(()).ok_or_else(|| BrokerError::Wildcard { name: name.into() })
 }
 
-/// The groups or subscribers whose filter ends at this level, and the longer filters. No child is empty.
+/// A node in a trie of filters, with one edge for each `/`-separated level. `groups` holds the groups or
+/// subscribers whose filter ends at this node, and `children` holds the longer filters by their next level.
+/// Empty children are removed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::events) struct Filters<Id> {
     groups: BTreeSet<Id>,
@@ -58,7 +61,8 @@ impl<Id: Copy + Ord> Filters<Id> {
         self.prune(filter.split('/'), group);
     }
 
-    /// Returns whether this node has become empty.
+    /// Removes `group` from the node that `levels` leads to. Returns whether this node is now empty, so that
+    /// the parent can remove it.
     fn prune(&mut self, mut levels: Split<'_, char>, group: Id) -> bool {
         match levels.next() {
             None => _ = self.groups.remove(&group),

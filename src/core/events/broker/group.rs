@@ -1,4 +1,5 @@
-//! The backlog of one consumer group.
+//! The backlog of one consumer group: the messages that it has not yet acknowledged or discarded. Each
+//! message goes through these phases:
 //!
 //! ```text
 //! Blocked -> Ready -> InFlight -> acknowledged
@@ -21,28 +22,31 @@ use super::{
 };
 use crate::raft::Index;
 
-/// The entry that has declared a group.
+/// Identifies a group by the index of the log entry that created it. A group that is deleted and declared
+/// again under the same name gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct GroupId(pub(super) Index);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Phase {
-    /// Behind another message of its key.
+    /// Waits for an earlier message with the same key, because the messages of a key are delivered in order.
     Blocked,
     Ready,
     InFlight(Due),
     Backoff(Due),
     Dead,
-    /// A dead letter that remains the first message of its key.
+    /// A dead letter in a strict group. It stays at the front of its key's queue, so later messages with that
+    /// key remain blocked.
     Blocking,
 }
 
-/// What a new dead letter does to its key.
+/// What happens to the later messages with the same key when a message becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum KeyOrder {
-    /// The next message proceeds.
+    /// The next message with that key is delivered, overtaking the dead letter.
     Lenient,
-    /// The next message stays blocked.
+    /// The next message with that key stays blocked until the dead letter is discarded, or redriven and
+    /// acknowledged.
     Strict,
 }
 
@@ -51,7 +55,8 @@ pub(super) enum KeyOrder {
 pub(super) struct Progress {
     phase: Phase,
     attempts: u32,
-    /// The entry of the last delivery.
+    /// The log index (plus the cluster's id offset) of the fetch that last delivered the message. A verdict
+    /// counts only if its receipt has the same value.
     delivery: Option<Index>,
 }
 
@@ -67,11 +72,14 @@ pub(super) struct Group {
     pub(super) order: KeyOrder,
     backlog: BTreeMap<MessageId, (Progress, Arc<TopicMessage>)>,
     pub(super) backlog_bytes: u64,
-    /// The messages of each key, without those in [`Phase::Dead`]. All but the first are blocked, so only the first ever leaves.
+    /// A FIFO queue of messages for each key, without those in [`Phase::Dead`]. All but the front message are
+    /// `Blocked`, so a message only ever leaves from the front, which `dequeue` relies on.
     keys: BTreeMap<Arc<str>, VecDeque<MessageId>>,
     ready: BTreeSet<MessageId>,
     dead: BTreeSet<MessageId>,
-    /// The messages that are delivered alone.
+    /// Messages whose delivery has timed out before, and which may therefore be crashing their consumers.
+    /// `deliver` hands out each in a batch of its own, so that another crash does not cost other messages an
+    /// attempt.
     pub(super) suspects: BTreeSet<MessageId>,
     in_flight: u64,
 }
@@ -136,7 +144,8 @@ impl Group {
         receipts
     }
 
-    /// The message of a delivery that has neither a verdict nor a timeout.
+    /// The message that `receipt` refers to, if that delivery is still in flight: it has not been settled and
+    /// has not timed out.
     pub(super) fn message_in_flight(&self, receipt: &Receipt) -> Option<Arc<TopicMessage>> {
         let (progress, message) = self.backlog.get(&receipt.message)?;
         let is_open =
@@ -148,7 +157,8 @@ impl Group {
         Phase::InFlight(Due::After(millis(self.config.ack_timeout)))
     }
 
-    /// Returns whether the verdict has taken effect.
+    /// Applies a consumer's verdict to the delivery that `receipt` names. Returns false and changes nothing
+    /// if the receipt is stale, for example because the message has been delivered again since.
     pub(super) fn settle(
         &mut self,
         receipt: Receipt,
@@ -163,7 +173,9 @@ impl Group {
         }
         let attempts = progress.attempts;
         match verdict {
-            // A late acknowledgement counts, or a handler that is slower than the timeout would never finish.
+            // Accept an acknowledgement even after the timeout, as long as the message has not been
+            // redelivered. Otherwise a handler that is slower than `ack_timeout` could never finish a
+            // message.
             Verdict::Ack => return self.finish(id, messages, timers),
             _ if !matches!(progress.phase, Phase::InFlight(_)) => return false,
             Verdict::Retry => self.fail(id, attempts, Due::After(self.config.backoff_ms(attempts)), timers),
@@ -177,7 +189,9 @@ impl Group {
         true
     }
 
-    /// The timer of this message has to start, or has ended.
+    /// Handles the timer of message `id` while log time advances. A `Due::After` timer has not started yet,
+    /// and now gets its deadline. A `Due::At` timer has reached its deadline, so the delivery or the backoff
+    /// is over.
     pub(super) fn expire(&mut self, id: MessageId, timers: &mut Timers) {
         let Some(&(Progress { phase, attempts, .. }, _)) = self.backlog.get(&id) else { return };
         match phase {
@@ -200,7 +214,8 @@ impl Group {
         }
     }
 
-    /// The message stays in the backlog, so this needs no room.
+    /// Makes message `id` a dead letter. Dead letters stay in the backlog and already count against its
+    /// limit, so this cannot fail for lack of space.
     fn dead_letter(&mut self, id: MessageId, timers: &mut Timers) {
         if self.order == KeyOrder::Strict {
             self.suspects.remove(&id);
@@ -210,7 +225,8 @@ impl Group {
         }
     }
 
-    /// An attempt has ended without a verdict, so this message may have crashed its consumer.
+    /// Marks message `id` to be delivered alone from now on. A delivery of it timed out without a verdict, so
+    /// the message may have crashed its consumer.
     pub(super) fn suspect(&mut self, id: MessageId) {
         if self.backlog.contains_key(&id) {
             self.suspects.insert(id);
@@ -225,7 +241,8 @@ impl Group {
         if let Some((progress, _)) = self.backlog.get_mut(&id)
             && progress.phase == Phase::Blocking
         {
-            // It keeps its place in the queue of its key.
+            // A strict group's dead letter is still at the front of its key's queue. Reset its attempts in
+            // place, because enqueueing it again would put it behind later messages with that key.
             *progress = Progress { phase: Phase::Blocking, ..Progress::NEW };
             self.set_phase(id, Phase::Ready, timers);
             return true;
@@ -234,12 +251,14 @@ impl Group {
         letter.map(|(_, message)| self.enqueue(id, Progress::NEW, message, timers)).is_some()
     }
 
-    /// Removes a message that is not blocked. Returns whether it was there.
+    /// Removes message `id` from the backlog for good, and unblocks the next message with its key. The
+    /// message itself must not be `Blocked`. Returns whether it was in the backlog.
     pub(super) fn finish(&mut self, id: MessageId, messages: &mut Messages, timers: &mut Timers) -> bool {
         self.dequeue(id, timers).map(|_| messages.release(id)).is_some()
     }
 
-    /// Returns false if the backlog is empty.
+    /// Removes one arbitrary message that is not blocked, to empty a deleted group step by step. Returns
+    /// false if the backlog is already empty.
     pub(super) fn finish_any(&mut self, messages: &mut Messages, timers: &mut Timers) -> bool {
         let unblocked = self.keys.values().next().and_then(VecDeque::front).or(self.backlog.keys().next());
         unblocked.copied().is_some_and(|id| self.finish(id, messages, timers))
@@ -288,12 +307,14 @@ impl Group {
         self.index(id, phase, true, timers);
     }
 
-    /// Adds a message to the index of its phase, or removes it.
+    /// Adds message `id` to the secondary index that tracks `phase` (`ready`, `dead` or the timers), or
+    /// removes it if `is_added` is false.
     fn index(&mut self, id: MessageId, phase: Phase, is_added: bool, timers: &mut Timers) {
         match phase {
             Phase::Blocked => {}
             Phase::Ready => {
-                // Consumers wait only while no message is ready.
+                // Consumers sleep only while the group has no ready message, so only the first ready message
+                // needs to wake them.
                 if is_added && self.ready.is_empty() {
                     timers.journal.record(&self.name);
                 }

@@ -1,4 +1,5 @@
-//! The groups that recent entries have made ready or deleted, so that a node wakes only their consumers.
+//! Records which consumer groups recent log entries have deleted or given their first ready message. A node
+//! uses this to wake the consumers of just those groups.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -9,13 +10,16 @@ use core::hash::{Hash, Hasher};
 use crate::events::client::Changes;
 use crate::raft::Index;
 
-/// A hint for the local node, and no part of the replicated state: no command reads it, snapshots lack it, and all journals
-/// are equal.
+/// A bounded list of recently changed groups. It is only a hint for the local node, not replicated state: no
+/// command reads it and snapshots omit it. It can differ between replicas, so `PartialEq` and `Hash` ignore
+/// its content.
 #[derive(Clone, Default)]
 pub(super) struct Journal {
-    /// The entry that is being applied. `None` until the first one, so a snapshot records nothing.
+    /// The log entry being applied. It is `None` until the first entry, so that rebuilding the groups from a
+    /// snapshot records no changes.
     entry: Option<Index>,
-    /// The journal has all changes after this entry.
+    /// The journal contains every change made after this log entry. Earlier changes were dropped or never
+    /// seen.
     complete_after: Option<Index>,
     groups: VecDeque<(Index, Arc<str>)>,
 }
@@ -34,7 +38,8 @@ impl Journal {
         self.groups.push_back((entry, Arc::clone(group)));
     }
 
-    /// `None` if some of these changes are not in the journal.
+    /// The groups that the log entries after `since` have changed. `None` if the journal does not reach back
+    /// that far.
     pub(super) fn after(&self, since: Index) -> Option<Vec<Arc<str>>> {
         self.complete_after.filter(|complete| *complete <= since)?;
         let recent = self.groups.iter().rev().take_while(|(entry, _)| *entry > since);

@@ -1,4 +1,8 @@
-//! The stored messages, and retention. Each message counts the groups that need it, so a stuck one protects no other.
+//! The broker's stored messages, and retention.
+//!
+//! Each message has a reference count of the groups that still have it in their backlog (its *holders*).
+//! Retention evicts only messages without holders. Because the count is per message, one message that is
+//! never acknowledged does not keep later ones from being evicted.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -11,13 +15,13 @@ use super::{Broker, BrokerLimits, BrokerStatus, MessageId, TopicMessage, TopicPa
 use crate::events::client::Changes;
 use crate::raft::Index;
 
-/// The memory of a message in one group's backlog.
+/// The estimated memory that one group's backlog needs for one message, apart from the shared content.
 const HOLD_BYTES: u64 = 160;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Messages {
     stored: BTreeMap<MessageId, Stored>,
-    /// The messages without holders. Only these are evicted.
+    /// The messages that are in no group's backlog. Retention evicts only these.
     unneeded: BTreeSet<MessageId>,
     needed_bytes: u64,
     retained_bytes: u64,
@@ -76,7 +80,8 @@ impl Messages {
         }
     }
 
-    /// The time until the oldest unneeded message is evicted.
+    /// The time until retention must evict the oldest message that no group needs. It is zero if such
+    /// messages exceed `retain_bytes`, and `None` if there is no such message.
     pub(super) fn next_eviction_ms(&self, now_ms: u64, limits: &BrokerLimits) -> Option<u64> {
         let age_ms = now_ms.saturating_sub(self.stored.get(self.unneeded.first()?)?.published_ms);
         let is_too_large = self.retained_bytes > limits.retain_bytes;
@@ -108,7 +113,8 @@ impl Messages {
         page
     }
 
-    /// The messages of the entries after `since`. `None` if retention has removed one of them.
+    /// The messages published by the log entries after `since`. `None` if the list would be incomplete,
+    /// because retention has evicted one of them or they exceed `Changes::MAX_ITEMS`.
     pub(super) fn published_after(&self, since: Index) -> Option<Vec<(MessageId, Arc<TopicMessage>)>> {
         if self.evicted.index > since {
             return None;
@@ -117,7 +123,8 @@ impl Messages {
         Changes::list(recent.map(|(id, stored)| (*id, Arc::clone(&stored.message))))
     }
 
-    /// The highest id up to `end` that was ever stored. `None` if a later one is evicted, which hides it.
+    /// The highest id at or below `end` that any message has had, including evicted ones. We remember only
+    /// the highest evicted id, so if that is above `end` we cannot tell, and return `None`.
     pub(super) fn last_up_to(&self, end: MessageId) -> Option<MessageId> {
         let stored = self.stored.range(..=end).next_back().map_or(MessageId::START, |(id, _)| *id);
         (self.evicted <= end).then(|| stored.max(self.evicted))
@@ -128,7 +135,8 @@ impl Messages {
         BrokerStatus { limits, last, needed_bytes: self.needed_bytes, retained_bytes: self.retained_bytes }
     }
 
-    /// The arguments of [`insert`](Self::insert) for each message.
+    /// Every stored message for a snapshot, as the arguments that [`insert`](Self::insert) needs to restore
+    /// it.
     pub(super) fn entries(&self) -> impl Iterator<Item = (MessageId, Arc<TopicMessage>, u64)> {
         self.stored.iter().map(|(id, stored)| (*id, Arc::clone(&stored.message), stored.published_ms))
     }

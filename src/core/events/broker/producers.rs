@@ -1,4 +1,8 @@
-//! Idempotent producers. The log names each producer, so a restarted or forgotten one is never taken for another.
+//! Deduplication of publishes. The broker remembers the sequence number and the result of each producer's
+//! last batch, and answers a retry of that batch with the same result.
+//!
+//! A producer's id comes from the index of the log entry that opened it. Ids are therefore never reused, and
+//! a restarted or evicted producer cannot be mistaken for another one.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -12,25 +16,31 @@ use crate::raft::Index;
 pub(super) struct Producers {
     pub(super) open: BTreeMap<ProducerId, Producer>,
     named: BTreeMap<String, ProducerId>,
-    /// The others, by the entry of their last use.
+    /// The producers without a name, ordered by the log entry that last used them. When `max_producers` is
+    /// reached, `open` evicts the least recently used.
     unnamed: BTreeSet<(Index, ProducerId)>,
-    /// Producers up to this one are older than a restore.
+    /// Producers with an id up to this one were opened before a restore from a backup, and may no longer
+    /// publish.
     pub(super) expired: ProducerId,
-    /// The cluster's random offset of ids. The replica sets it again after a snapshot.
+    /// A random offset, specific to this cluster, that is added to producer ids and receipts so that another
+    /// cluster's are not valid here. Snapshots omit it, because the replica calls `set_level` again after
+    /// restoring one.
     pub(super) id_offset: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Producer {
     name: Option<String>,
-    /// The number of messages, with those of its predecessors.
+    /// The number of messages stored so far, including those of earlier producers with the same name.
     stored: u64,
-    /// The sequence and the result of its last batch.
+    /// The sequence number and result of the last batch, kept to answer a retry of that batch.
     last: Option<(u64, Published)>,
 }
 
 impl Producer {
-    /// The id stands for the entry that has opened the producer, so the entry of a batch needs the same offset.
+    /// This producer's key in `Producers::unnamed`: the log index of its last batch, or its id if it has not
+    /// published yet. The id is a log index plus `id_offset`, so we add the offset to the batch's index too,
+    /// to keep the two comparable.
     fn used(&self, id: ProducerId, id_offset: u64) -> (Index, ProducerId) {
         let published = self.last.as_ref().map(|(_, published)| published.index.0.saturating_add(id_offset));
         (published.map_or(id.0, Index), id)
@@ -48,7 +58,9 @@ impl Producers {
         self.unnamed = unnamed.map(|(id, producer)| producer.used(*id, id_offset)).collect();
     }
 
-    /// Returns the number of messages that its predecessors have stored.
+    /// Registers a new producer. It replaces an existing producer with the same name, or else the least
+    /// recently used unnamed one if `max` are open. Returns how many messages earlier producers with this
+    /// name have stored.
     pub(super) fn open(
         &mut self,
         id: ProducerId,
@@ -84,7 +96,8 @@ impl Producers {
         }
     }
 
-    /// The result of this batch, if it has one already.
+    /// Checks a batch's `sequence` against the last batch of producer `id`. Returns the recorded result if
+    /// this is a retry, and `None` if the batch is new. Fails for an older batch or an expired producer.
     pub(super) fn repeated(&self, id: ProducerId, sequence: u64) -> Result<Option<Published>, BrokerError> {
         let producer =
             self.open.get(&id).filter(|_| id > self.expired).ok_or(BrokerError::ProducerExpired)?;

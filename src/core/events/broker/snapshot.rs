@@ -1,4 +1,5 @@
-//! The stored form of a broker. It has no indexes or counts: `restore` rebuilds them with the code that `apply` uses.
+//! The snapshot format of the broker. A snapshot omits secondary indexes and reference counts. `restore`
+//! rebuilds them with the same functions that `apply` uses.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,7 +17,8 @@ use super::{Broker, BrokerLimits, GroupConfig, MessageId, ProducerId, TopicMessa
 #[serde(transparent)]
 pub struct BrokerPart(Part);
 
-/// Rare variants are boxed, since a snapshot has one part for each message.
+/// One item of a snapshot. There is a `Part` for every message, so the rare large variants are boxed to keep
+/// the enum small.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 enum Part {
     Header { limits: Box<BrokerLimits>, now_ms: u64, evicted: MessageId, expired: ProducerId },

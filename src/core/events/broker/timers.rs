@@ -1,4 +1,9 @@
-//! Log time, and the timeouts of deliveries and backoffs.
+//! The broker's clock, and the timers for delivery timeouts and backoffs.
+//!
+//! The clock is *log time*: it moves only when the leader appends an entry that advances it, so all replicas
+//! fire a timer at the same entry. Between such entries `now_ms` is stale. A command therefore cannot compute
+//! a deadline. It creates an unstarted timer (`Due::After`), which gets its deadline (`Due::At`) when log
+//! time next advances.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -9,10 +14,12 @@ use super::group::GroupId;
 use super::journal::Journal;
 use super::{MessageId, WORK};
 
-/// The end of a timeout, in milliseconds.
+/// When a timer fires, in milliseconds of log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Due {
-    /// This long after the next advance, because that advance may count time from before the command.
+    /// A timer of this duration that has not started yet. It starts when log time next advances. That advance
+    /// may include time that passed before the command, which would make a timer started earlier fire too
+    /// soon.
     After(u64),
     At(u64),
 }
@@ -24,7 +31,8 @@ pub(super) struct Timers {
     pub(super) now_ms: u64,
     unstarted: Queue,
     running: Queue,
-    /// It is here because each change of a message's phase reaches the timers.
+    /// The record of groups whose consumers need a wake-up. It lives here only because `Timers` is already
+    /// passed to every function that changes a message's phase.
     pub(super) journal: Journal,
 }
 
@@ -45,12 +53,13 @@ impl Timers {
         self.now_ms = self.now_ms.saturating_add(millis(elapsed));
     }
 
-    /// A timeout of `ms` that starts now. Only an advance knows the present time.
+    /// The deadline of a timer of `ms` that starts now. Call this only while log time advances, because
+    /// `now_ms` is stale at any other point.
     pub(super) const fn start(&self, ms: u64) -> Due {
         Due::At(self.now_ms.saturating_add(ms))
     }
 
-    /// Removes a timer that has to start or has ended.
+    /// Removes and returns a timer that has reached its deadline, or else one that has yet to be started.
     pub(super) fn pop_due(&mut self) -> Option<(GroupId, MessageId)> {
         let has_ended = self.running.first().is_some_and(|(at, ..)| *at <= self.now_ms);
         let queue = if has_ended { &mut self.running } else { &mut self.unstarted };
@@ -58,7 +67,9 @@ impl Timers {
     }
 
     pub(super) fn next_ms(&self) -> Option<u64> {
-        // A start may wait for a tenth of its timeout. Otherwise each fetch would cost a second entry.
+        // Starting a timer takes a log entry that advances time. If we asked for one immediately, every fetch
+        // would cost a second entry, so let the start slip by up to a tenth of the timeout. Don't wait if as
+        // many timers have piled up as one entry can start.
         let start =
             self.unstarted.first().map(|(ms, ..)| if self.unstarted.len() < WORK { ms / 10 } else { 0 });
         let end = self.running.first().map(|(at, ..)| at.saturating_sub(self.now_ms));

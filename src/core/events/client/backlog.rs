@@ -1,4 +1,5 @@
-//! Group commit for one client: items that arrive during a write share the next one.
+//! Client-side batching for one producer or consumer: messages or verdicts that are submitted while a write
+//! is in flight are queued, and go out together in the next write.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,19 +9,21 @@ use super::{Next, Outcome, STOPPED};
 use crate::events::broker::BrokerError;
 use crate::replicated::{Cause, Error};
 
-/// The memory of writes that wait, and that no caller holds.
+/// Limits the memory used by writes that wait in the background: queued items, or writes whose caller has
+/// dropped the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
     used_bytes: u64,
 }
 
 impl Budget {
-    /// The limit.
+    /// The most bytes that may be reserved at a time.
     pub const MAX_BYTES: u64 = 64 << 20;
-    /// The memory of a write with its retries, without its content.
+    /// The estimated memory overhead of one write and its retry state, not counting its content.
     pub const WRITE_BYTES: u64 = 1024;
 
-    /// Returns whether there is room. If not, nothing is reserved.
+    /// Reserves `bytes` and returns true, or reserves nothing and returns false if that would exceed the
+    /// limit.
     pub fn reserve(&mut self, bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(bytes);
         let has_room = used_bytes <= Self::MAX_BYTES;
@@ -30,13 +33,13 @@ impl Budget {
         has_room
     }
 
-    /// Ends a reservation.
+    /// Gives back `bytes` that were reserved earlier.
     pub fn release(&mut self, bytes: u64) {
         self.used_bytes = self.used_bytes.saturating_sub(bytes);
     }
 }
 
-/// The results of the oldest items of a [`Sender`], in order.
+/// The results of one batch of a [`Sender`]. They belong to its oldest unfinished items, in order.
 pub type Results<S> = Vec<Result<<S as Sender>::Done, BrokerError>>;
 
 /// A machine that writes items in order, one batch at a time.
@@ -46,22 +49,25 @@ pub trait Sender {
     /// The result of an item that has succeeded.
     type Done;
 
-    /// The memory of `item` while it waits. Fails if the item is invalid.
+    /// The bytes to charge to the `Budget` while `item` is queued. Fails if the item is invalid.
     fn measure(item: &Self::Item) -> Result<u64, BrokerError>;
 
-    /// Whether an item that is refused before the queue ends this sender.
+    /// Whether all later items must be rejected once one item could not be queued. A named producer needs
+    /// this.
     fn is_strict(&self) -> bool;
 
-    /// Takes the next items, once all earlier ones have their results.
+    /// Hands the sender its next items. Call it only after all earlier items have received their results.
     fn load(&mut self, items: VecDeque<Self::Item>);
 
-    /// Sends one batch. It is a step as that of every client.
+    /// Drives the write of one batch, following the `step` protocol described in `client.rs`.
     fn step(&mut self, outcome: Outcome) -> Next<Results<Self>>;
 }
 
 /// The items that wait for a [`Sender`]. Each has a waiter `W` for its result.
 ///
-/// The backlog holds the sender while it is idle. So only one task sends at a time, and no lock is held meanwhile.
+/// The backlog owns the sender only while it is idle. `push` moves it out to the task that will send, and
+/// `reload` takes it back when the queue is empty. So only one task sends at a time, and that task holds no
+/// lock while it waits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Backlog<S, I, W> {
     idle: Option<S>,
@@ -85,16 +91,20 @@ impl<S: Sender, W> Backlog<S, S::Item, W> {
         }
     }
 
-    /// Adds an item, unless its caller has failed to make it. `waiter` is `None` if the node is stopping.
+    /// Queues `item`. If the caller could not build the item (say, encoding failed), it passes the error,
+    /// which counts as a rejected item. `waiter` returns `None` if the node is stopping.
     ///
-    /// Returns the sender if it was idle: pass it to [`reload`](Self::reload).
+    /// If the sender was idle, it is returned, and the caller must start sending by passing it to
+    /// [`reload`](Self::reload).
     pub fn push(
         &mut self,
         item: Result<S::Item, BrokerError>,
         waiter: impl FnOnce() -> Option<W>,
     ) -> Result<Option<S>, BrokerError> {
         let queued = item.and_then(|item| self.enqueue(item, waiter));
-        // A named producer counts its messages, so a later one would hide this gap.
+        // After a crash, the application resumes a named producer from its count of stored messages. If we
+        // stored a later message after rejecting this one, the count would skip the missing message. So
+        // reject everything from now on.
         self.has_refused |= self.is_strict && queued.is_err();
         queued.map(|()| self.idle.take())
     }
@@ -113,7 +123,8 @@ impl<S: Sender, W> Backlog<S, S::Item, W> {
         Ok(())
     }
 
-    /// Loads all items into `sender`, and returns it with their waiters. Without items, the sender becomes idle.
+    /// Moves all queued items into `sender`, and returns it with the waiters of those items. If nothing is
+    /// queued, the backlog keeps the sender as idle and returns `None`.
     pub fn reload(&mut self, mut sender: S) -> Option<(S, VecDeque<W>)> {
         if self.items.is_empty() {
             self.idle = Some(sender);

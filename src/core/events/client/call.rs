@@ -1,4 +1,5 @@
-//! What a machine asks of its node, and what it gets back.
+//! The interface between a client state machine and the node that runs it: the machine issues a `Call`, and
+//! the node answers with an `Outcome`.
 
 use core::time::Duration;
 
@@ -11,40 +12,42 @@ use crate::replicated::{Cause, Error};
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The pauses and the deadline of each call.
+/// The retry schedule of every call: pauses of 20 ms between attempts, for up to 10 s.
 pub const RETRY_TIMING: RetryTiming = RetryTiming::new(Duration::from_secs(10)).with_pauses(PAUSE, PAUSE);
 
-/// The node accepts no further work.
+/// The error for work that was rejected because the node is stopping or has stopped.
 pub const STOPPED: Error = Error::NotApplied(Cause::Stopped);
 
-/// The outcome does not belong to the call.
+/// The error for an outcome of the wrong kind for its call, such as a query's answer to a write.
 const MISMATCH: Error = Error::Unknown(Cause::NotEncodable);
 
 /// One request to a node, with its retries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
-    /// Write the command, and repeat it as [`attempts_of`] allows.
+    /// Write the command to the log, retrying as [`attempts_of`] allows.
     Write(EventCommand),
-    /// Run an [`Appender`](super::Appender), as a write of its own that outlives the caller.
+    /// Run an [`Appender`](super::Appender) as a separate write, whose retries continue even if the calling
+    /// machine is dropped.
     Append(Append),
     /// A linearizable read.
     Read(EventQuery),
-    /// A read of this node's state.
+    /// A read of this node's own replica, which may be stale.
     ReadLocal(EventQuery),
     /// Load a page of the archive.
     Page(u64),
-    /// Forget earlier wake-ups. Each later change that [concerns](super::Interest) the machine ends its next [`Wait`](Self::Wait).
+    /// Clear any pending wake-up and start watching. From now on, any change that [concerns](super::Interest)
+    /// the machine makes its next [`Wait`](Self::Wait) return.
     Watch,
-    /// Wait for such a change. The wait may also end without one.
+    /// Wait until a relevant change has happened since the last `Watch`. Spurious wake-ups are possible.
     Wait,
 }
 
-/// The end of a [`Call`].
+/// The result of a [`Call`], which is the input of the machine's next step.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// There was no call yet.
+    /// The input of the first step, before any call has been made.
     Begin,
-    /// A write has run.
+    /// The state machine has applied the command of a `Call::Write`, and has responded.
     Written {
         /// The command of the call.
         command: EventCommand,
@@ -59,15 +62,16 @@ pub enum Outcome {
     Answered(EventAnswer),
     /// The bytes of a page.
     Page(Run<u8>),
-    /// The watch has begun, and the node has applied this entry.
+    /// The result of `Call::Watch`, with the last log entry that the node has applied.
     Watching(Index),
-    /// The wait has ended. No change since the watch began concerns the machine, up to this entry.
+    /// The result of `Call::Wait`. Between the start of the watch and this log index, no change concerned the
+    /// machine.
     Woken(Index),
-    /// The retries have ended without a result.
+    /// The call has failed, and will not be retried any further.
     Failed(Error),
 }
 
-/// What follows a step.
+/// What a machine's `step` returns: another call to make, or the final result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next<T> {
     /// Make this call, and pass its outcome to the next step.
@@ -80,7 +84,8 @@ pub enum Next<T> {
 pub type Stepped<T, E = EventError> = Result<Next<T>, E>;
 
 impl Call {
-    /// A write to the broker. An invalid command never reaches the log.
+    /// A write of `command` to the broker. It is validated here, so that an invalid command never reaches the
+    /// log.
     pub fn broker(command: BrokerCommand) -> Result<Self, BrokerError> {
         command.validate()?;
         Ok(Self::Write(EventCommand::Broker(command)))
@@ -93,12 +98,14 @@ impl Call {
 }
 
 impl Outcome {
-    /// The error of a machine that cannot continue with this outcome.
+    /// Converts an outcome that the machine did not expect into the error to fail with: the call's own error
+    /// if it failed, and `MISMATCH` otherwise.
     pub(super) fn into_error<E: From<Error>>(self) -> E {
         if let Self::Failed(error) = self { error.into() } else { MISMATCH.into() }
     }
 
-    /// Whether the call has failed for a reason that passes, such as an election. A subscription then begins again.
+    /// Whether the call failed with a transient error, for example during an election. A subscription then
+    /// starts its read again instead of failing.
     pub(super) const fn may_pass(&self) -> bool {
         matches!(self, Self::Failed(error) if may_pass(*error))
     }
@@ -120,7 +127,8 @@ impl<T> Next<T> {
 
 /// The error of a write.
 pub trait WriteError: Send + 'static {
-    /// Whether the write has no answer of the state machine. A clean stop reports such a write if its reply was dropped.
+    /// Whether the write failed without any response from the state machine, rather than being refused by it.
+    /// If the caller has dropped the reply, a clean stop reports such a write as unfinished.
     fn is_unfinished(&self) -> bool;
 }
 
@@ -140,7 +148,9 @@ impl WriteError for BrokerError {
 pub fn attempts_of(command: &EventCommand) -> Attempts {
     use BrokerCommand::{Declare, DeclareStrict, OpenProducer, Publish, Settle};
     match command {
-        // Ids, sequences and receipts expose a repeat. A second producer or declaration only replaces the first.
+        // These commands are safe to retry. The state machine recognises a duplicate append by its event ids,
+        // a publish by its sequence number, and a verdict by its receipt. Declaring a group or opening a
+        // producer twice only supersedes the first attempt.
         EventCommand::Append(_)
         | EventCommand::Broker(
             Declare { .. } | DeclareStrict { .. } | OpenProducer { .. } | Publish { .. } | Settle { .. },
@@ -149,12 +159,13 @@ pub fn attempts_of(command: &EventCommand) -> Attempts {
     }
 }
 
-/// Whether another call at the same node may succeed.
+/// Whether `error` is transient, so that a later call to the same node may succeed.
 pub const fn may_pass(error: Error) -> bool {
     Attempts::idempotent().may_pass(error)
 }
 
-/// The results of single calls. Each function fails with the refusal, or with the error of the request.
+/// Functions that extract the typed result from the `Outcome` of a single call. Each returns an error if the
+/// state machine refused the call, or if the request failed.
 pub mod answers {
     use alloc::vec::Vec;
 
@@ -204,7 +215,7 @@ pub mod answers {
         if let EventAnswer::Last(last) = of_store(outcome)? { Ok(last) } else { mismatch() }
     }
 
-    /// The store has its new limits.
+    /// The result of `SetLimits`: `Ok` if the event store has accepted the new limits.
     pub fn limits_set(outcome: Outcome) -> Result<(), EventError> {
         match outcome {
             Outcome::Written { response: EventResponse::Refused(error), .. } => Err(error),
@@ -228,12 +239,13 @@ pub mod answers {
         if let BrokerAnswer::DeadLetters(letters) = of_broker(outcome)? { Ok(letters) } else { mismatch() }
     }
 
-    /// A command of the broker has taken effect.
+    /// The result of a broker command that returns no data: `Ok` if it has taken effect.
     pub fn done(outcome: Outcome) -> Result<(), BrokerError> {
         response(outcome).map(drop)
     }
 
-    /// A new producer, and the number of messages that its name has stored.
+    /// The id of a newly opened producer, and how many messages earlier producers with the same name have
+    /// stored.
     pub fn opened(outcome: Outcome) -> Result<(ProducerId, u64), BrokerError> {
         match response(outcome)? {
             BrokerResponse::Opened { producer, stored } => Ok((producer, stored)),
@@ -245,7 +257,7 @@ pub mod answers {
         if let BrokerResponse::Settled(effects) = response(outcome)? { Ok(effects) } else { mismatch() }
     }
 
-    /// The number of ids on which a command has taken effect.
+    /// The result of `Redrive` or `Discard`: how many of the ids it has affected.
     pub fn count(outcome: Outcome) -> Result<usize, BrokerError> {
         Ok(effects(outcome)?.into_iter().filter(|has_effect| *has_effect).count())
     }

@@ -1,8 +1,11 @@
-//! A consumer: it waits until its group has messages, fetches within its credit, and hands out one message at a time.
+//! The client side of a consumer. It waits until its group has messages, fetches a batch, and hands them to
+//! the application one at a time. Its *credit* is the most messages that it may hold without a verdict.
 //!
-//! A prefetched message is delivered in the log, but not yet handed to the application. Its timeout runs while the application
-//! works on another message. After a timeout, another consumer may finish the message, and the attempt counts although no handler
-//! has seen it. So a prefetched message is released after half of its timeout.
+//! A *prefetched* message has been delivered as far as the broker is concerned, but the application has not
+//! received it yet. Its ack timeout is already running while the application works on earlier messages. If it
+//! expired, the message would lose an attempt without any handler having seen it, and another consumer could
+//! process it while we still hold it. So we release a prefetched message back to the group after half of its
+//! timeout.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -18,23 +21,27 @@ use crate::events::broker::{
 };
 use crate::time::Time;
 
-/// The least time that a waiting consumer gets to take a message. Without it, a very short timeout would allow no progress.
+/// The least time for which we keep fetched messages before releasing them. Otherwise, with a very short ack
+/// timeout, messages would be released before the application could take any.
 const MIN_WAIT: Duration = Duration::from_millis(20);
 
-/// The credit and the prefetched messages of a consumer. After each change, send the [verdicts](Self::take_verdicts).
+/// The credit and the prefetched messages of a consumer. Its methods may queue verdicts, so after each call
+/// the caller must send the pending [verdicts](Self::take_verdicts).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Prefetch {
     credit: u32,
-    /// The deliveries that the application holds.
+    /// How many messages the application has received and not yet given a verdict for.
     handed_out: u32,
     messages: VecDeque<(Receipt, Arc<TopicMessage>)>,
-    /// From then on, a message that is handed out gets a new timeout.
+    /// A message handed out at or after this time has used up part of its ack timeout while it was
+    /// prefetched, so we send `Verdict::Extend` to restart the timeout.
     extend_at: Time,
-    /// When the remaining messages are released.
+    /// When the messages that are still prefetched are released back to the group.
     release_at: Time,
     verdicts: Vec<(Receipt, Verdict)>,
     is_fetching: bool,
-    /// The error that ends the consumer.
+    /// Set once the consumer is closed or has failed for good. `turn` reports it when no prefetched message
+    /// is left.
     end: Option<BrokerError>,
 }
 
@@ -50,7 +57,7 @@ pub enum Turn {
 }
 
 impl Prefetch {
-    /// A consumer of `group`. With an invalid name or credit, it has ended already.
+    /// A consumer of `group`. If the name or the credit is invalid, the first `turn` returns that error.
     pub fn new(group: &str, credit: u32) -> Self {
         Self {
             credit,
@@ -64,9 +71,11 @@ impl Prefetch {
         }
     }
 
-    /// `None` while a fetch is pending, or the application holds the whole credit.
+    /// Decides what to do now that the application wants a message. `None` means wait: a fetch is in flight,
+    /// or the application already holds as many messages as the credit allows.
     pub fn turn(&mut self, now: Time) -> Option<Turn> {
-        // The timer may be late, for example after the process was suspended.
+        // Check the release deadline here too, because the driver's timer may be late, for example after the
+        // process was suspended. We must not hand out a message that may have timed out.
         self.release_due(now);
         if let Some((receipt, message)) = self.messages.pop_front() {
             if now >= self.extend_at {
@@ -86,18 +95,21 @@ impl Prefetch {
         self.credit - self.handed_out
     }
 
-    /// Begins a fetch. Run it to its end even if the application leaves, and pass its result to [`hold`](Self::hold).
+    /// Starts a fetch. The caller must run it to completion and pass the result to [`hold`](Self::hold), even
+    /// if the application drops the consumer, so that the fetched messages get released.
     pub fn fetch(&mut self, group: &str, now: Time) -> Fetching {
         self.is_fetching = true;
         Fetching { group: group.into(), credit: self.free_credit(), began: now, receipts: Vec::new() }
     }
 
-    /// Takes the messages of a fetch. Returns the time at which to call [`release_due`](Self::release_due), if it holds any.
+    /// Stores the messages of a completed fetch as prefetched. If any are held, returns the time at which to
+    /// call [`release_due`](Self::release_due).
     pub fn hold(&mut self, fetched: Fetched, now: Time) -> Option<Time> {
         let Fetched { began, receipts, content } = fetched;
         self.is_fetching = false;
         let (messages, ack_timeout) = content.unwrap_or_else(|error| {
-            // The deliveries of a fetch with an unknown outcome time out.
+            // A transient error does not stop the consumer. If the fetch took effect although we got no
+            // response, its deliveries time out and are redelivered.
             if !matches!(error, BrokerError::Request(error) if may_pass(error)) {
                 self.end.get_or_insert(error);
             }
@@ -110,32 +122,35 @@ impl Prefetch {
                 _ => self.verdicts.push((receipt, Verdict::Release)),
             }
         }
-        // No timeout has started before the fetch. A fetch may have waited for a leader. Its messages were in flight a moment ago,
-        // so they still get a short time.
+        // The broker cannot have started the ack timeouts before `began`, so it is safe to measure from
+        // there. But a slow fetch, such as one that waited for an election, may be past the halfway point
+        // already. Its messages were still in flight when we read them just now, so keep them for a short
+        // time anyway.
         self.extend_at = began.after(ack_timeout / 10);
         self.release_at = began.after(ack_timeout / 2).max(now.after(MIN_WAIT.max(ack_timeout / 10)));
         (!self.messages.is_empty()).then_some(self.release_at)
     }
 
-    /// Returns the prefetched messages to their group, if the time for them is over.
+    /// Releases the prefetched messages back to their group if `release_at` has passed.
     pub fn release_due(&mut self, now: Time) {
         if now >= self.release_at {
             self.release();
         }
     }
 
-    /// The application has dropped the consumer, or the node stops. A pending fetch releases its messages too.
+    /// Closes the consumer and releases its prefetched messages, because the application has dropped it or
+    /// the node is stopping. If a fetch is in flight, `hold` releases those messages when they arrive.
     pub fn close(&mut self) {
         self.end.get_or_insert(STOPPED.into());
         self.release();
     }
 
-    /// A delivery has got its verdict, which frees its credit.
+    /// Frees one unit of credit, after the application has given its verdict on a message.
     pub const fn finish(&mut self) {
         self.handed_out = self.handed_out.saturating_sub(1);
     }
 
-    /// The releases and extensions that are due.
+    /// Takes the `Release` and `Extend` verdicts that the caller must now send to the broker.
     pub fn take_verdicts(&mut self) -> Vec<(Receipt, Verdict)> {
         take(&mut self.verdicts)
     }
@@ -145,7 +160,8 @@ impl Prefetch {
     }
 }
 
-/// Counts the ready messages of a group, through elections and partitions. So an idle consumer writes nothing to the log.
+/// Reads how many messages of a group are ready, retrying through elections and partitions. A fetch is a log
+/// entry even if it finds nothing, so idle consumers use this read to decide whether to fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Readiness {
     group: String,
@@ -153,7 +169,7 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// The count for `group`.
+    /// A machine that counts the ready messages of `group`.
     pub fn new(group: &str) -> Self {
         Self { group: group.into(), is_local: false }
     }
@@ -167,14 +183,16 @@ impl Readiness {
             return Ok(Next::Call(Call::ReadLocal(query())));
         }
         match answers::group_status(outcome) {
-            // This node may lag behind the one that has declared the group.
+            // The group may have been declared through another node, and our replica may not have applied
+            // that yet. Confirm with a linearizable read before failing.
             Err(BrokerError::NoSuchGroup { .. }) if is_local => Ok(Next::Call(Call::Read(query()))),
             status => Ok(Next::Done(status?.ready)),
         }
     }
 }
 
-/// One fetch: a write that delivers messages, and a read of their content.
+/// One fetch, in two calls: a write that marks messages as delivered and returns their receipts, then a local
+/// read of their content.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fetching {
     group: String,
@@ -183,7 +201,8 @@ pub struct Fetching {
     receipts: Vec<Receipt>,
 }
 
-/// For each receipt its message, unless the delivery has ended; and the timeout of the group.
+/// The message for each receipt (`None` if that delivery is no longer in flight), and the group's ack
+/// timeout.
 type Content = (Vec<Option<Arc<TopicMessage>>>, Duration);
 
 /// The result of [`Fetching`].
@@ -218,7 +237,8 @@ impl Fetching {
                 if receipts.is_empty() {
                     return Ok(Next::Done(Content::default()));
                 }
-                // This node has applied the fetch. A message is missing only if its delivery has ended since.
+                // A local read is enough, because this node has applied the fetch by the time we get its
+                // response. A message is missing from the answer only if its delivery is no longer in flight.
                 let query = BrokerQuery::InFlight { group: group(), receipts: receipts.clone() };
                 self.receipts = receipts;
                 Ok(Next::Call(Call::ReadLocal(EventQuery::Broker(query))))

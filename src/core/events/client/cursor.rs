@@ -1,7 +1,8 @@
 //! Reads of events, and the cursors of subscriptions.
 //!
-//! A subscription has no separate live mode, so there is no switch that could lose an event. It reads after its cursor. If it
-//! finds nothing, it waits for a change that this read may have missed.
+//! A subscription does not switch from a catch-up mode to a live mode, so there is no handover in which an
+//! event could be lost. It always reads the events after its cursor. If there are none, it waits for a change
+//! that was applied too late for that read, and reads again.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,13 +11,14 @@ use core::mem::take;
 use super::{Call, Interest, Next, Outcome, Stepped, answers};
 use crate::events::{EventAnswer, EventError, EventPosition, EventQuery, Scan, StoredEvent};
 
-/// A place in all events or in one stream, and the read that moves it.
+/// A read position in the whole log or in one stream, with the state of the read in progress that advances
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Cursor {
     query: EventQuery,
-    /// Whether the pending read is local.
+    /// Whether the read in flight is a local one, and may therefore be stale.
     is_local: bool,
-    /// A scan that waits for a page.
+    /// A scan that is suspended while a page is loaded from the archive.
     scan: Option<Scan>,
 }
 
@@ -30,8 +32,8 @@ impl Cursor {
         Call::ReadLocal(self.query.clone())
     }
 
-    /// A linearizable read, if `outcome` is a local one that finds the cursor ahead. This node may lag behind the one that has
-    /// issued the cursor.
+    /// If a local read has reported that the cursor is beyond the end of the log, returns the same query as a
+    /// linearizable read. The cursor may be valid and come from a node that is ahead of our replica.
     fn second_read(&mut self, outcome: &Outcome) -> Option<Call> {
         use EventError::{PositionAhead, VersionAhead};
         let is_ahead = matches!(
@@ -41,7 +43,8 @@ impl Cursor {
         (take(&mut self.is_local) && is_ahead).then(|| Call::Read(self.query.clone()))
     }
 
-    /// Loads the pages that a scan lacks, and moves past its events.
+    /// Continues the read in progress. Requests each archive page that the scan needs, then returns the
+    /// scanned events and advances the cursor past them.
     fn step(&mut self, outcome: Outcome) -> Stepped<Vec<StoredEvent>> {
         if let Some(call) = self.second_read(&outcome) {
             return Ok(Next::Call(call));
@@ -50,7 +53,8 @@ impl Cursor {
             (Some(mut scan), Outcome::Page(bytes)) => scan.add_page(&bytes).map(|()| scan)?,
             (_, outcome) => match answers::of_store(outcome)? {
                 EventAnswer::Scan(scan) => scan,
-                // A seek has found a version, from which the stream is read.
+                // The answer to a `Seek`, which has translated our start position into a version of the
+                // stream. From now on, read the stream by version.
                 EventAnswer::Version(after) => {
                     let EventQuery::Seek { stream, .. } = &mut self.query else { return answers::mismatch() };
                     self.query = EventQuery::Stream { stream: take(stream), after };
@@ -73,7 +77,8 @@ impl Cursor {
     }
 }
 
-/// A linearizable read of a number of events. It returns fewer only at the end.
+/// A linearizable read of up to `limit` events. It returns fewer only if it reaches the end of the log or
+/// stream.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RangeRead {
     cursor: Cursor,
@@ -101,16 +106,19 @@ impl RangeRead {
         if is_end || self.events.len() == self.limit {
             return Ok(Next::Done(take(&mut self.events)));
         }
-        // The state of a node never goes back, so only the first read needs the leader.
+        // The first read was linearizable, and a replica's state never moves backwards, so the remaining
+        // reads can be local.
         Ok(Next::Call(self.cursor.read_local()))
     }
 }
 
-/// A subscription to events. Each result has at least one, and ends with a whole append.
+/// A subscription to events. Each result contains at least one event, and never stops in the middle of an
+/// append.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Follower {
     cursor: Cursor,
-    /// Where it began. A seek may end before that position.
+    /// The position after which the subscription started. A `Seek` uses a sparse index and may land before
+    /// this position, so `step` filters out the events up to it.
     start: EventPosition,
 }
 
@@ -121,7 +129,7 @@ impl Follower {
         Self { cursor: Cursor::new(stream.map_or(EventQuery::After(after), seek)), start: after }
     }
 
-    /// The changes that must end its waits.
+    /// The kind of change that must wake this subscription from a `Call::Wait`.
     pub fn interest(&self) -> Interest {
         match &self.cursor.query {
             EventQuery::Seek { stream, .. } | EventQuery::Stream { stream, .. } => {
@@ -134,7 +142,8 @@ impl Follower {
     /// See the [module](super).
     pub fn step(&mut self, outcome: Outcome) -> Stepped<Vec<StoredEvent>> {
         match outcome {
-            // The watch precedes the read, so no entry falls between the read and the wait.
+            // Start watching before we read. Otherwise an event applied between an empty read and the wait
+            // would not wake us.
             Outcome::Begin | Outcome::Woken(_) => return Ok(Next::Call(Call::Watch)),
             Outcome::Watching(_) => return Ok(Next::Call(self.cursor.read_local())),
             _ if outcome.may_pass() => {
@@ -155,12 +164,13 @@ impl Follower {
     }
 }
 
-/// Succeeds if the log has a position.
+/// Checks that a position is valid in this log: it is not beyond the last event, and was not lost in a
+/// restore.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PositionCheck(Cursor);
 
 impl PositionCheck {
-    /// The check of `position`.
+    /// A machine that checks `position`.
     pub const fn new(position: EventPosition) -> Self {
         Self(Cursor::new(EventQuery::Seek { stream: String::new(), after: position }))
     }

@@ -1,7 +1,8 @@
 //! Selective wake-ups: a write wakes only the subscribers that it concerns.
 //!
-//! After new entries, one task asks its node for the [`Changes`], and looks them up in the [`Interests`] of all subscribers. The
-//! work follows the number of changes and of concerned subscribers, and not the number of idle ones.
+//! Each subscriber registers an `Interest`. When the node has applied new entries, one task queries the
+//! [`Changes`] that they made, and looks those up in the [`Interests`] of all subscribers. The cost depends
+//! on the number of changes and of affected subscribers, not on how many subscribers are idle.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -25,7 +26,8 @@ pub enum Interest {
     Group(String),
 }
 
-/// Asks what the entries after `since` have changed. A part that nobody waits for is left empty.
+/// Asks what the log entries after `since` have changed. The flags say which kinds of change have
+/// subscribers. The other lists in the answer are left empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ChangesQuery {
     pub(in crate::events) since: Index,
@@ -34,7 +36,8 @@ pub struct ChangesQuery {
     pub(in crate::events) has_groups: bool,
 }
 
-/// What some entries have changed. A part is `None` if the state no longer knows, or if the list would be too long.
+/// What a range of log entries has changed. A list is `None` if the state no longer remembers those changes,
+/// or if there are too many. All subscribers of that kind are then woken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Changes {
     /// The stream of each append.
@@ -46,23 +49,24 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// The longest list. Beyond it, waking everybody costs little for each change.
+    /// The most items in one list. With more changes than this we wake every subscriber, since that cost is
+    /// spread over so many changes.
     pub(in crate::events) const MAX_ITEMS: usize = 1 << 14;
 
-    /// All of `items`, unless they are too many.
+    /// Collects `items`, or returns `None` if there are more than `MAX_ITEMS`.
     pub(in crate::events) fn list<T>(items: impl Iterator<Item = T>) -> Option<Vec<T>> {
         let items: Vec<_> = items.take(Self::MAX_ITEMS + 1).collect();
         (items.len() <= Self::MAX_ITEMS).then_some(items)
     }
 }
 
-/// The number of a subscriber at its node.
+/// Identifies a subscriber among those of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriberId(u64);
 
 type Subscribers = BTreeSet<SubscriberId>;
 
-/// The subscribers of one node, by their interest. `W` wakes one of them.
+/// The subscribers of one node, indexed by what they wait for. `W` is the handle that wakes a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Interests<W> {
     subscribers: BTreeMap<SubscriberId, (Interest, W)>,
@@ -97,7 +101,8 @@ impl<W> Interests<W> {
             Interest::AllStreams => _ = self.all_streams.insert(id),
             Interest::Stream(name) => _ = self.streams.entry(name.clone()).or_default().insert(id),
             Interest::Group(name) => _ = self.groups.entry(name.clone()).or_default().insert(id),
-            // The first read refuses an invalid filter. It could have any depth, so it stays out of the tree.
+            // An invalid filter may have any number of levels, which would make the trie's recursion
+            // unbounded, so don't insert it. The subscriber needs no wake-up, because its first read fails.
             Interest::Topics(filter) if check_filter(filter).is_err() => {}
             Interest::Topics(filter) => {
                 self.topics.insert(id);
@@ -136,9 +141,11 @@ impl<W> Interests<W> {
         })
     }
 
-    /// The subscribers that the answer to a [query](Self::query) concerns, each once. Without an answer, those are all.
+    /// The wakers of the subscribers affected by the answer to a [query](Self::query), each once. If the
+    /// query failed (`None`), we cannot tell what changed, so this returns all of them.
     ///
-    /// A subscriber that was added after the query may be left out, since its own first read is later than that query.
+    /// A subscriber that was added after the query was built may be left out. That is safe, because its own
+    /// first read comes later and sees those changes.
     pub fn concerned(&self, answer: Option<&EventAnswer>) -> impl Iterator<Item = &W> {
         let unknown = Changes::default();
         let changes = if let Some(EventAnswer::Changes(changes)) = answer { changes } else { &unknown };
@@ -168,7 +175,8 @@ fn remove_named(all: &mut BTreeMap<String, Subscribers>, name: &str, id: Subscri
 
 fn add_named(ids: &mut Subscribers, all: &BTreeMap<String, Subscribers>, changed: Option<&[Arc<str>]>) {
     let Some(changed) = changed else { return ids.extend(all.values().flatten()) };
-    // Many changes of one name visit its subscribers once.
+    // Deduplicate the names, so that a stream or group that changed many times has its subscribers added only
+    // once.
     let names: BTreeSet<&str> = changed.iter().map(|name| &**name).collect();
     ids.extend(names.into_iter().filter_map(|name| all.get(name)).flatten());
 }

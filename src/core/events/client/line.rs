@@ -1,10 +1,14 @@
-//! The idle consumers of one group at one node stand in a line, so that a message causes no thundering herd.
+//! A FIFO queue (the *line*) of the idle consumers of one group at one node. It keeps a new message from
+//! causing a thundering herd.
 //!
-//! A fetch is an entry of the log, even if it finds nothing. So one job reads how many messages are ready, and *calls* only as many
-//! consumers as these need, longest waiting first. A called consumer reserves its credit until its fetch has ended.
+//! A fetch costs a log entry even if it finds nothing. So one background job works in *rounds*: it reads how
+//! many messages are ready, and *calls* (wakes) only as many consumers as are needed to take them, longest
+//! waiting first. Until a called consumer's fetch has finished, its credit counts as reserved, so that nobody
+//! else is called for the same messages.
 //!
-//! An application may have stopped polling its consumer, for example after a timeout. A fetch on its behalf would withhold messages
-//! from the others. So a consumer must accept its call, or it loses its place.
+//! The application may have stopped polling a consumer, for example after a timeout. Fetching on its behalf
+//! would withhold messages from the other consumers. So a called consumer must accept the call within
+//! `PATIENCE`. Otherwise the call *lapses*, and other consumers are called instead.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,18 +17,20 @@ use core::time::Duration;
 
 use crate::time::Time;
 
-/// The time to accept a call. A consumer that is merely slow causes at most two needless fetches.
+/// How long a woken consumer has to accept its call before we wake others instead. If it was only slow, the
+/// cost is at most two unnecessary fetches.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// A place in a [`Line`].
+/// Identifies one consumer's position in a [`Line`]. Lower ids have waited longer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PlaceId(u64);
 
-/// The consumers that wait for messages or fetch them. `W` wakes one of them.
+/// The consumers of one group that are waiting for messages or have been woken to fetch them. `W` is the
+/// handle that wakes a consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Line<W> {
     last: PlaceId,
-    /// Each with its free credit.
+    /// The consumers that have not been woken yet, each with the number of messages that it can take.
     waiting: BTreeMap<PlaceId, (u32, W)>,
     called: BTreeMap<PlaceId, Called>,
     is_round_due: bool,
@@ -33,62 +39,68 @@ pub struct Line<W> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Called {
     credit: u32,
-    /// `None` once the consumer has accepted.
+    /// When we give up on this consumer unless it accepts the call. `None` once it has accepted.
     lapses_at: Option<Time>,
 }
 
-/// The state of a line before the job reads its group. A fetch that ends during the read may be missing in the answer, so its
-/// credit must still count.
+/// What `begin_round` saw before the job reads the number of ready messages: the credit of the consumers
+/// already called, and how many calls had lapsed. It is captured beforehand because a fetch that finishes
+/// during the read may not be reflected in the answer, so its credit must still count as reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LineRound {
     reserved: u64,
     lapsed: usize,
 }
 
-/// The side of a consumer.
+/// Methods that a consumer calls.
 impl<W> Line<W> {
     /// Adds a consumer that can take `credit` messages.
     pub fn join(&mut self, credit: u32, waker: W) -> PlaceId {
-        // While others wait, no message is left for this one.
+        // Only the first waiter needs a new round. If others are already waiting, the last round had no ready
+        // messages left for them, so there are none for this consumer either.
         self.is_round_due |= self.waiting.is_empty();
         self.last.0 += 1;
         self.waiting.insert(self.last, (credit, waker));
         self.last
     }
 
-    /// Returns whether a woken consumer may fetch. Otherwise it has lost its place, and checks the
-    /// [`Readiness`](super::Readiness) itself.
+    /// Accepts the call after a consumer has been woken, and returns whether it may fetch. False means that
+    /// the call has lapsed or the job has exited. The consumer must then check the
+    /// [`Readiness`](super::Readiness) of the group itself.
     pub fn accept(&mut self, place: PlaceId) -> bool {
         let Some(called) = self.called.get_mut(&place) else { return false };
         called.lapses_at = None;
         true
     }
 
-    /// The fetch has ended, or the consumer is dropped. It may have left messages for the next one.
+    /// Removes a consumer whose fetch has finished, or that was dropped. If it had been called, it may have
+    /// left ready messages behind, so another round is due.
     pub fn leave(&mut self, place: PlaceId) {
         self.waiting.remove(&place);
         self.is_round_due |= self.called.remove(&place).is_some();
     }
 }
 
-/// The side of the job.
+/// Methods that the background job calls.
 impl<W> Line<W> {
-    /// Whether a consumer waits for its call.
+    /// Whether any consumer is still waiting to be woken.
     pub fn has_waiters(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Whether the line needs another round. So do a change of the group, and the [next lapse](Self::next_lapse).
+    /// Whether a consumer has joined or left in a way that needs another round. The job must also start a
+    /// round when the group changes, and at the [next lapse](Self::next_lapse).
     pub const fn is_round_due(&self) -> bool {
         self.is_round_due
     }
 
-    /// When the oldest call lapses, unless it is accepted.
+    /// The deadline of the oldest call that its consumer has not accepted yet, if there is one.
     pub fn next_lapse(&self) -> Option<Time> {
         self.called.values().find_map(|called| called.lapses_at)
     }
 
-    /// Removes the calls that have lapsed. Then read the group, and [`call`](Self::call).
+    /// Starts a round by dropping the calls that were not accepted in time. The job must then read the number
+    /// of ready messages, and pass it to [`call`](Self::call).
     pub fn begin_round(&mut self, now: Time) -> LineRound {
         self.is_round_due = false;
         let before = self.called.len();
@@ -97,10 +109,12 @@ impl<W> Line<W> {
         LineRound { reserved, lapsed: before - self.called.len() }
     }
 
-    /// Returns the consumers to wake for `ready` messages.
+    /// Picks enough waiting consumers to take the `ready` messages that are not already reserved, and returns
+    /// their wakers.
     pub fn call(&mut self, round: LineRound, ready: u64, now: Time) -> Vec<W> {
         let mut unclaimed = ready.saturating_sub(round.reserved);
-        // Doubling passes any number of abandoned consumers in a few rounds.
+        // For each consumer that ignored its call, wake at least two others. The number doubles in each
+        // round, so even a long run of abandoned consumers is skipped in a few rounds.
         let least = if unclaimed > 0 { 2 * round.lapsed } else { 0 };
         let mut wakers = Vec::new();
         while (unclaimed > 0 || wakers.len() < least)
@@ -113,7 +127,8 @@ impl<W> Line<W> {
         wakers
     }
 
-    /// The job ends. Returns all waiting consumers, which lose their places.
+    /// Removes all waiting consumers and returns their wakers, because the job is exiting and would never
+    /// call them.
     pub fn dismiss(&mut self) -> Vec<W> {
         take(&mut self.waiting).into_values().map(|(_, waker)| waker).collect()
     }

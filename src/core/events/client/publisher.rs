@@ -1,4 +1,5 @@
-//! The idempotent producer: batches with sequence numbers, one in flight.
+//! The client side of an idempotent producer. It sends messages in batches, one batch at a time, and numbers
+//! the batches so that the broker can recognise a retry.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,21 +13,24 @@ use crate::replicated::{Cause, Error};
 /// The state of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Publisher {
-    /// `None` until an unnamed producer is open.
+    /// The id that the broker has assigned. `None` while an unnamed producer has yet to be opened, or
+    /// reopened after it expired.
     id: Option<ProducerId>,
     sequence: u64,
     is_named: bool,
-    /// A named producer ends at its first error, or its count would hide a gap.
+    /// Set at the first error of a named producer, which then publishes nothing more. The application resumes
+    /// from the count of stored messages, so storing a later message would make it skip the failed one.
     has_failed: bool,
     messages: VecDeque<TopicMessage>,
-    /// How many of them are in the pending write.
+    /// How many messages at the front of `messages` are in the batch in flight.
     sent: usize,
     /// The most messages in the next batch.
     limit: usize,
 }
 
 impl Publisher {
-    /// A named producer, which is open as `named`. Otherwise an unnamed one, which opens itself whenever it must.
+    /// With `Some`, continues the named producer that was opened with this id. With `None`, creates an
+    /// unnamed producer, which opens itself before its first batch and again if it expires.
     pub const fn new(named: Option<ProducerId>) -> Self {
         Self {
             id: named,
@@ -48,7 +52,9 @@ impl Publisher {
             Ok(BrokerResponse::Published(published)) => return Ok(Next::Done(published)),
             Ok(BrokerResponse::Opened { producer, .. }) => self.id = Some(producer),
             Ok(_) => return answers::mismatch(),
-            // The record of the earlier attempt has expired with the producer.
+            // An earlier attempt may have stored this batch, but the broker has dropped the producer along
+            // with the record that would tell us. Resending under a new id could duplicate the messages, so
+            // report an unknown outcome.
             Err(BrokerError::ProducerExpired) if is_in_doubt => {
                 return Err(Error::Unknown(Cause::SessionExpired).into());
             }
@@ -74,15 +80,20 @@ impl Publisher {
         };
         let messages: Vec<_> = self.messages.iter().take(self.limit).take_while(fits).cloned().collect();
         self.sent = messages.len();
-        // The next sequence also bars a delayed attempt of a batch whose outcome has remained unknown.
+        // Use a new sequence number even if the previous batch's outcome is unknown. Once this batch is
+        // applied, the broker rejects a delayed attempt of the older one, so messages cannot be stored out of
+        // order.
         self.sequence += 1;
         Call::broker(BrokerCommand::Publish { producer, sequence: self.sequence, messages }).map(Next::Call)
     }
 
-    /// The messages after a refused one remain for the next batch.
+    /// Turns the broker's response into a result for each stored message, and for the refused one if there is
+    /// any. The broker stops at a refusal, so later messages stay queued for the next batch.
     fn finish(&mut self, Published { index, stored, refusal }: Published) -> Results<Self> {
         self.has_failed |= refusal.is_some() && self.is_named;
-        // After a refusal the next messages are likely to be refused too, so batches begin small again.
+        // After a refusal (usually a full backlog) the next messages will probably be refused too. Drop to
+        // batches of one and double from there, so that we don't keep writing large batches to the log in
+        // vain.
         self.limit = if refusal.is_some() { 1 } else { Broker::MAX_BATCH.min(2 * self.limit) };
         let ids = (0..stored).map(|offset| Ok(MessageId { index, offset }));
         let results: Vec<_> = ids.chain(refusal.map(Err)).take(self.sent).collect();
@@ -91,7 +102,8 @@ impl Publisher {
         results
     }
 
-    /// Ends all messages. Only those in the failed write can have an unknown outcome.
+    /// Fails all loaded messages with `error`. If that is an unknown outcome, it applies only to the batch in
+    /// flight. The other messages were never sent, so they are reported as not applied.
     fn fail(&mut self, error: &BrokerError) -> Results<Self> {
         self.has_failed = self.is_named;
         let unsent = match error {

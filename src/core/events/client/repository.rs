@@ -1,4 +1,5 @@
-//! The loop of a repository: restore a snapshot, read or run a command, and store a snapshot.
+//! The steps that a `Repository` takes for one operation on an aggregate: restore the latest snapshot if
+//! needed, catch up with the stream or run a command, and store a new snapshot if one is due.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -15,7 +16,7 @@ use crate::events::{
 use crate::raft::Index;
 use crate::replicated::{Cause, Error, StateMachine};
 
-/// The most events of one read. It bounds the memory of a load.
+/// The most events fetched in one read, which bounds the memory needed to load a long stream.
 const READ_EVENTS: usize = 256;
 
 type Progress<A> = Stepped<Appended, AggregateError<<A as Aggregate>::Rejection>>;
@@ -37,11 +38,13 @@ enum Phase {
     LoadingSnapshot(RangeRead),
     Reading(RangeRead),
     Appending,
-    /// The command has this result, whatever happens to its snapshot.
+    /// The command has succeeded with this result, and we are appending a snapshot. The result is returned
+    /// even if that append fails.
     StoringSnapshot(Appended),
 }
 
-/// Receives a failure to store or to decode a snapshot. It fails no command.
+/// A callback for failures to store or decode a snapshot. Snapshots are only an optimisation, so these
+/// failures do not fail the operation.
 type Report<'a> = &'a mut dyn FnMut(AggregateError<Infallible>);
 
 impl<A: Aggregate> Operation<Execution<A>> {
@@ -55,7 +58,8 @@ impl<A: Aggregate> Operation<Execution<A>> {
         Self { execution: Some(execution), snapshot_id, phase: Phase::Starting }
     }
 
-    /// See the [module](super). A command passes itself to each step.
+    /// See the [module](super). For a command, pass the same `command` to every step. For a read, pass
+    /// `None`.
     pub fn step(
         &mut self,
         root: &mut Root<A>,
@@ -131,7 +135,7 @@ impl<A: Aggregate> Operation<Execution<A>> {
             }
             Step::Done(result) => result?,
         };
-        // A read writes nothing.
+        // Only commands store snapshots, so that a read never writes to the log.
         if self.execution.is_some() {
             match root.take_snapshot(|| self.snapshot_id) {
                 Ok(None) => {}
@@ -147,7 +151,8 @@ impl<A: Aggregate> Operation<Execution<A>> {
     }
 }
 
-/// [`Operation::read`] without the types of commands and events, so it can move between threads whatever those are.
+/// The same as [`Operation::read`], but it does not mention the aggregate's event type. So it is `Send` even
+/// if the events are not.
 #[derive(Clone, Debug)]
 pub struct RootRead(Phase);
 
@@ -172,7 +177,8 @@ impl RootRead {
     }
 }
 
-/// Steps an [`Operation`] on a log that has no node, and so retains all its pages. `log` lends it for one call.
+/// Runs an [`Operation`] to completion directly on an in-memory log. No node takes pages away from such a
+/// log, so none has to be loaded. `log` is called to borrow or lock it for each call.
 pub fn run_in_memory<T, E, L: DerefMut<Target = EventLog>>(
     log: impl Fn() -> L,
     mut step: impl FnMut(Outcome) -> Stepped<T, E>,
@@ -198,12 +204,15 @@ fn perform(log: &mut EventLog, call: Call) -> Outcome {
     }
 }
 
-/// A cache of two generations. It retains the last `capacity` values that were used, and at most twice as many.
+/// An approximate LRU cache made of two maps. Values that are used go into `recent`. When that reaches
+/// `capacity`, it replaces `older`, whose values are dropped. So the cache keeps at least the last `capacity`
+/// values used, and at most twice as many.
 ///
-/// An evicted root that is still in use can only cause a conflict.
+/// It is safe to evict an aggregate's root while a command is using it. A second root may then be loaded for
+/// the same stream, but appends check the stream's version, so the worst case is a conflict and a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Generations<V> {
-    /// The size of a generation.
+    /// The number of values at which `recent` becomes `older`.
     pub capacity: usize,
     recent: BTreeMap<String, V>,
     older: BTreeMap<String, V>,
@@ -216,7 +225,7 @@ impl<V> Default for Generations<V> {
 }
 
 impl<V: Clone> Generations<V> {
-    /// The value of `id`, or else a `new` one.
+    /// Returns the cached value of `id`, or creates it with `new`, and marks it as recently used.
     pub fn get_or(&mut self, id: &str, new: impl FnOnce() -> V) -> V {
         if let Some(value) = self.recent.get(id) {
             return value.clone();

@@ -1,4 +1,6 @@
-//! One round of the relay of an outbox: which rows are in flight, and how the round ends, and whether another one follows.
+//! The bookkeeping of an outbox relay. In one *round*, the relay reads a batch of unsent rows, publishes
+//! them, and marks the acknowledged ones as sent. `Round` tracks one round, and `Rounds` decides whether the
+//! same call needs another.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -7,7 +9,8 @@ use alloc::vec::Vec;
 use crate::events::EventId;
 use crate::events::outbox::{OutboxRow, Relay, RelayError};
 
-/// The most rounds of one call. A destination that is down fails every key, and its error must still reach the caller.
+/// The most rounds in one call of the relay. If the destination is down, every key fails. Without a limit we
+/// would work through the whole outbox before the caller saw the error.
 const ROUNDS_MAX: usize = 16;
 
 /// A [`Relay`] with the outcomes of its publishes. `E` is the error of the destination.
@@ -15,7 +18,7 @@ const ROUNDS_MAX: usize = 16;
 pub struct Round<E> {
     relay: Relay,
     in_flight: usize,
-    /// The first row that was not acknowledged.
+    /// The first row whose publish failed, with the error.
     failure: Option<(EventId, E)>,
 }
 
@@ -51,7 +54,8 @@ impl<E> Round<E> {
         self.relay.acknowledged()
     }
 
-    /// The result, once those rows are marked.
+    /// The number of rows published, or the first failure. Call it after the acknowledged rows have been
+    /// marked as sent.
     pub fn finish<D>(self) -> Result<usize, RelayError<D, E>> {
         match self.failure {
             Some((id, error)) => Err(RelayError::Publish { id, error }),
@@ -60,7 +64,9 @@ impl<E> Round<E> {
     }
 }
 
-/// The rounds of one call of a relay. If rows that are held back fill most of a round, the next one reads past their keys.
+/// Tracks the rounds within one call of a relay. A failed row holds back all later rows with its key. If such
+/// rows fill most of a batch, they would starve other keys, so we run another round that skips the failed
+/// keys.
 #[derive(Debug)]
 pub struct Rounds {
     limit: usize,
@@ -77,24 +83,26 @@ impl Rounds {
         Self { limit: limit.max(1), sent: 0, begun: 0, keys: BTreeMap::new(), held: Vec::new() }
     }
 
-    /// The most rows of the next round.
+    /// How many more rows this call may send, which is the most that the next round should read.
     pub const fn remaining(&self) -> usize {
         self.limit.saturating_sub(self.sent)
     }
 
-    /// The keys that the next round omits, sorted.
+    /// The keys that have had a failure in this call, sorted. The next round must skip their rows.
     pub fn held(&self) -> &[String] {
         &self.held
     }
 
-    /// The round over these rows.
+    /// Starts a round over `rows`, and remembers their keys for `end`.
     pub fn begin<E>(&mut self, rows: Vec<OutboxRow>) -> Round<E> {
         self.begun += 1;
         self.keys = rows.iter().map(|row| (row.id, row.key.clone())).collect();
         Round::new(rows)
     }
 
-    /// Ends a round whose `acknowledged` rows are marked. Returns whether another one follows, which is so only after a failure.
+    /// Finishes a round whose `acknowledged` rows have been marked as sent. Returns whether to run another.
+    /// That needs a full batch (so more rows may be waiting), failures that have left at least half of
+    /// `limit` unused, and fewer than `ROUNDS_MAX` rounds so far.
     pub fn end(&mut self, acknowledged: &[EventId]) -> bool {
         let was_full = self.keys.len() >= self.remaining();
         for id in acknowledged {

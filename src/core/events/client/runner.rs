@@ -1,4 +1,5 @@
-//! The loop of a projection: update the view with a batch, and read the next batch after the view's checkpoint.
+//! The loop that keeps a projection up to date: apply a batch of events to the view, then read the next batch
+//! after the view's checkpoint. `projection.rs` explains the live and the rebuilt copy of a view.
 
 use alloc::vec::Vec;
 
@@ -6,8 +7,8 @@ use super::{Call, Follower, Next, Outcome, PositionCheck, Stepped, answers};
 use crate::events::projection::{Batch, Checkpoint, ProjectionError};
 use crate::events::{EventError, EventPosition, EventQuery, StoredEvent};
 
-/// The runner of one version of a view. Repeat three things: update the view with the [batch](Self::batch), report its
-/// [checkpoint](Self::updated), and [step](Self::step) until the next batch is ready.
+/// Feeds events to one version of a view. The caller loops: update the view with the [batch](Self::batch),
+/// report the resulting [checkpoint](Self::updated), and [step](Self::step) until the next batch is ready.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Runner {
     version: u32,
@@ -15,24 +16,26 @@ pub struct Runner {
     after: EventPosition,
     events: Vec<StoredEvent>,
     checkpoint: Checkpoint,
-    /// The arguments of [`Batch::replacing_lost`], if the live copy has events that the log lacks.
+    /// Set if the view's live copy contains events that the log lacks, typically after a restore from a
+    /// backup. It holds the arguments of [`Batch::replacing_lost`].
     lost: Option<(EventPosition, EventPosition)>,
     phase: Phase,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// The first batch is empty, and only fetches the checkpoint.
+    /// We don't know the view's checkpoint yet. The first batch is empty, and serves only to get it.
     Starting,
-    /// A restore may have lost the position of the live copy.
+    /// Checking that the log still has the position of the view's live copy, which a restore may have lost.
     Checking(PositionCheck),
-    /// It has. The rebuilt copy replaces it at the last event.
+    /// The log lacks the live copy's position. We are reading the position of the last event, because our
+    /// rebuilt copy will replace the live one when it gets there.
     FindingLast,
     Following(Follower),
 }
 
 impl Runner {
-    /// The runner of this `version` of a fold.
+    /// A runner for this `version` of the view's logic.
     pub fn new(version: u32) -> Self {
         Self {
             version,
@@ -44,30 +47,33 @@ impl Runner {
         }
     }
 
-    /// The next update of the view.
+    /// The batch to pass to `View::update` next.
     pub fn batch(&self) -> Batch<'_> {
         let batch = Batch::new(self.version, self.after, &self.events);
         self.lost.map_or(batch, |(lost, last)| batch.replacing_lost(lost, last))
     }
 
-    /// The view has committed the batch. Returns the position up to which readers may rely on its live copy.
+    /// Records that the view has committed the batch and is now at `checkpoint`. Returns the position up to
+    /// which the live copy is known to contain this log's events, if we know one.
     pub fn updated(&mut self, checkpoint: Checkpoint) -> Option<EventPosition> {
         self.checkpoint = checkpoint;
         self.after = self.events.last().map_or(self.after, |event| event.position);
         self.events.clear();
-        // A position that is lost, or not checked yet, proves nothing about the events of this log.
+        // After a restore, the checkpoint may name a position that this log never had. So don't report it to
+        // waiting readers before `PositionCheck` has run, or if the check found it to be lost.
         let is_checked = matches!(self.phase, Phase::Following(_));
         let is_lost = self.lost.is_some_and(|(lost, _)| lost == checkpoint.position());
         (is_checked && !is_lost).then_some(checkpoint.position())
     }
 
-    /// See the [module](super). Its waits concern all streams.
+    /// See the [module](super). The caller must answer `Call::Wait` with a watch on all streams.
     pub fn step<E>(&mut self, outcome: Outcome) -> Stepped<(), ProjectionError<E>> {
         let live = self.checkpoint.position();
         let is_begin = matches!(outcome, Outcome::Begin);
         let has_moved = self.checkpoint.position_of(self.version) != Some(self.after);
         match &mut self.phase {
-            // Another runner has moved the view, or its database has gone back.
+            // The checkpoint is not where our last batch ended: another runner has advanced the view, or its
+            // database was rolled back. Fall through to `resume`, which continues from the checkpoint.
             Phase::Following(_) if is_begin && has_moved => {}
             Phase::Following(follower) => {
                 return Ok(follower.step(outcome)?.map(|events| self.events = events));
@@ -91,7 +97,8 @@ impl Runner {
         self.resume()
     }
 
-    /// Continues at the checkpoint, with an empty batch. That batch may complete a rebuild.
+    /// Starts following the log from our version's position in the checkpoint, and makes the next batch an
+    /// empty one. Even that batch may complete a rebuild, by swapping the copies.
     fn resume<E>(&mut self) -> Stepped<(), ProjectionError<E>> {
         let Self { version, checkpoint, .. } = *self;
         self.after =
@@ -101,7 +108,7 @@ impl Runner {
     }
 }
 
-/// What the readers of a view know about its runner.
+/// The progress of a view's runner, shared with readers who wait for their own writes to appear in the view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ViewProgress {
     /// The last result of [`Runner::updated`].
@@ -111,7 +118,8 @@ pub struct ViewProgress {
 }
 
 impl ViewProgress {
-    /// The end of a wait for `position`, which has passed a [`PositionCheck`]. `None` while the wait continues.
+    /// The result of waiting for the view to reach `position`: success once it has, an error if the runner
+    /// stopped before that, and `None` to keep waiting. `position` must have passed a [`PositionCheck`].
     pub fn verdict(&self, position: EventPosition) -> Option<Result<(), ProjectionError>> {
         match self.position {
             Some(reached) if reached >= position => Some(Ok(())),

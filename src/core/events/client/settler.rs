@@ -1,4 +1,4 @@
-//! The verdicts of one consumer, in batches.
+//! Sends one consumer's verdicts (acknowledgements, retries and so on) to the broker in batches.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -8,7 +8,7 @@ use crate::events::EventCommand;
 use crate::events::broker::{Broker, BrokerCommand, BrokerError, Receipt, Verdict};
 use crate::replicated::{Cause, Error};
 
-/// The memory of a waiting verdict.
+/// The estimated memory of one queued verdict, which is charged to the `Budget`.
 const VERDICT_BYTES: u64 = 256;
 
 /// Sends acknowledgements and other verdicts to one group.
@@ -26,7 +26,8 @@ impl Settler {
         Self { group: group.into(), verdicts: VecDeque::new(), sent: 0 }
     }
 
-    /// Whether a clean stop reports the loss of `verdict`. The timeout of the delivery makes up for any other one.
+    /// Whether a clean stop should report it if `verdict` could not be sent. Losing any other kind of verdict
+    /// does little harm, because the delivery then times out and the message is delivered again.
     pub const fn is_reported(verdict: Verdict) -> bool {
         matches!(verdict, Verdict::Ack | Verdict::Reject)
     }
@@ -59,7 +60,8 @@ impl Sender for Settler {
         let effects = answers::effects(outcome);
         let result = |at| match &effects {
             Ok(effects) if effects.get(at) == Some(&true) => Ok(()),
-            // An earlier attempt may have had the effect.
+            // The broker found the receipt stale, but that may be because an earlier attempt of this same
+            // write had already applied the verdict. So the outcome is unknown.
             Ok(_) if is_in_doubt => Err(Error::Unknown(Cause::TimedOut).into()),
             Ok(_) => Err(BrokerError::StaleReceipt),
             Err(error) => Err(error.clone()),

@@ -1,35 +1,42 @@
-//! The verdict of a flush.
+//! Decides whether a producer's `flush` succeeds, by counting which of its messages have failed.
 //!
-//! If a flush cleared the error of its producer, the flush of a clone would confirm a message that has failed. So the error stays,
-//! and each handle remembers how far it has flushed. A new handle begins after the failures that some caller has received.
+//! Clones of a producer share one `Tally`. If a flush cleared the error, a later flush by another clone would
+//! report success although one of its messages had failed. So the error is kept, and each handle remembers a
+//! `FlushMark` for how far it has flushed. A new handle skips past failures that have been *reported*,
+//! meaning that the application has received them from a reply or a flush.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
 use crate::events::broker::BrokerError;
 
-/// The most failures of one kind that their own replies can still report. Only a flush reports an older one.
+/// The most unreported failures that a `Failures` tracks individually. Older ones are merged into `evicted`,
+/// which only a flush can clear, not the reply of the failed message.
 const MAX_UNREPORTED: usize = 1024;
-/// A flush knows so many failures by their numbers. It takes any older one after its start for its own.
+/// How many failures we remember by item number. If a flush starts before a failure that we have forgotten,
+/// it conservatively fails, although that failure may be beyond its range.
 const MAX_RECENT: usize = 1024;
 
-/// A point in the calls of a producer: the numbers of items that it has queued, and that it has refused at once.
+/// A point in a producer's sequence of publishes: how many items had been queued by then, and how many had
+/// been rejected without being queued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FlushMark {
     queued: u64,
     refused: u64,
 }
 
-/// Names an item of a producer. Each kind counts from 1.
+/// Identifies one item submitted to a producer. Queued and refused items are numbered separately, each from
+/// 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "only the driver and the models use it")]
 pub enum ItemNumber {
-    /// It has entered the queue.
+    /// The item was accepted into the queue.
     Queued(u64),
-    /// It has failed before the queue.
+    /// The item was rejected before it could be queued.
     Refused(u64),
 }
 
-/// The results of a [`Backlog`](super::Backlog). Items end in order, so a count tells which have ended.
+/// Counts the results of a [`Backlog`](super::Backlog). Queued items finish in order, so `ended` alone tells
+/// which have finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tally {
     ended: u64,
@@ -38,21 +45,21 @@ pub struct Tally {
     error: Option<BrokerError>,
 }
 
-/// The numbers of the items of one kind that have failed.
+/// The item numbers that have failed, among either the queued or the refused items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Failures {
     last: u64,
     recent: VecDeque<u64>,
-    /// The last one before those.
+    /// The newest failure that has been dropped from `recent`, or 0.
     last_forgotten: u64,
-    /// Those that no caller has received.
+    /// The failures that the application has not yet received from a reply or a flush.
     unreported: BTreeSet<u64>,
-    /// The last one that has left that set for lack of room.
+    /// The newest failure that was dropped from `unreported` because of `MAX_UNREPORTED`.
     evicted: Option<u64>,
 }
 
 impl Tally {
-    /// The oldest item has ended, perhaps with an error.
+    /// Records that the oldest unfinished item in the queue has finished, with `error` if it failed.
     pub fn end(&mut self, error: Option<BrokerError>) {
         self.ended += 1;
         if let Some(error) = error {
@@ -61,7 +68,7 @@ impl Tally {
         }
     }
 
-    /// An item has failed before the queue.
+    /// Records an item that was rejected before it could be queued, and returns its number.
     pub fn refuse(&mut self, error: BrokerError) -> ItemNumber {
         let number = self.refused.last + 1;
         self.refused.add(number);
@@ -70,18 +77,20 @@ impl Tally {
     }
 
     fn retain(&mut self, error: BrokerError) {
-        // A named producer expires because of its first error, which tells more.
+        // After its first error, a named producer fails every later message with `ProducerExpired`. Don't let
+        // that overwrite the first error, which names the real cause.
         if self.error.is_none() || error != BrokerError::ProducerExpired {
             self.error = Some(error);
         }
     }
 
-    /// The end of a flush that begins after `queued` items.
+    /// The mark for a flush that is called now, when `queued` items have been queued in total. The flush
+    /// covers the items up to this mark.
     pub const fn mark(&self, queued: u64) -> FlushMark {
         FlushMark { queued, refused: self.refused.last }
     }
 
-    /// A caller has received the error of `item`.
+    /// Records that the application has received the error of `item` through the item's own reply.
     pub fn report(&mut self, item: ItemNumber) {
         match item {
             ItemNumber::Queued(number) => self.queued.unreported.remove(&number),
@@ -89,12 +98,15 @@ impl Tally {
         };
     }
 
-    /// Where a new handle begins: after all failures, unless one of them has reached no caller.
+    /// The mark from which a new handle's first flush starts. It is after all past failures if the
+    /// application has received them all. Otherwise it is before an unreported one, so that the flush fails
+    /// and reports it.
     pub fn reported(&self) -> FlushMark {
         FlushMark { queued: self.queued.start(), refused: self.refused.start() }
     }
 
-    /// Once the items up to `end` have ended: whether all that have ended after `start` have succeeded.
+    /// The result of a flush that covers the items after `start` and up to `end`: the latest error if any of
+    /// them may have failed. Returns `None` while some are unfinished.
     pub fn flush(&mut self, start: FlushMark, end: FlushMark) -> Option<Result<(), BrokerError>> {
         if self.ended < end.queued {
             return None;
@@ -130,7 +142,8 @@ impl Failures {
         self.evicted = self.evicted.filter(|number| *number > end);
     }
 
-    /// The number before an unreported failure. Without one, that of the last failure.
+    /// The item number after which a new handle starts: just before a failure that is still unreported, or at
+    /// the last failure if all have been reported.
     fn start(&self) -> u64 {
         let unreported = self.evicted.or_else(|| self.unreported.first().copied());
         unreported.map_or(self.last, |number| number - 1)

@@ -1,4 +1,5 @@
-//! The cursor of a subscriber without a group, and the encoding of messages.
+//! Subscriptions to topics that use no consumer group and simply read the stored messages in order, and the
+//! encoding of a message's value.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
@@ -21,12 +22,16 @@ type Found = Stepped<(MessageId, Arc<TopicMessage>), BrokerError>;
 pub struct TopicCursor {
     filter: String,
     after: MessageId,
-    /// Evictions up to this message are no news. A reader from the start takes the value of its first page.
+    /// The highest evicted id that the subscriber already knows about or does not care about. Only evictions
+    /// beyond it cause `BrokerError::Missed`. It is `None` until the first page if we subscribed from
+    /// `MessageId::START`, since that asks only for whatever is still stored.
     reported: Option<MessageId>,
     page: VecDeque<(MessageId, Arc<TopicMessage>)>,
-    /// The last message of the cluster, while a cursor beyond this node's log is checked.
+    /// The cluster's last message id, from a linearizable read. We fetch it when the cursor is ahead of this
+    /// node's replica, to find out whether the cursor is invalid.
     last: Option<MessageId>,
-    /// Whether a page has arrived. Only the cursor of the first one can be older than a restore.
+    /// Whether we have received a page yet. Only the cursor that the application passed in can date from
+    /// before a restore, so only the first page is checked for `CursorLost`.
     has_begun: bool,
 }
 
@@ -37,7 +42,7 @@ impl TopicCursor {
         Self { filter: filter.into(), after, reported, page: VecDeque::new(), last: None, has_begun: false }
     }
 
-    /// The changes that must end its waits.
+    /// The kind of change that must wake this subscription from a `Call::Wait`.
     pub fn interest(&self) -> Interest {
         Interest::Topics(self.filter.clone())
     }
@@ -48,7 +53,9 @@ impl TopicCursor {
             Outcome::Begin => Ok(self.page.pop_front().map_or(Next::Call(Call::Watch), Next::Done)),
             Outcome::Watching(applied) => self.read(applied),
             Outcome::Woken(quiet) => {
-                // Messages of other topics have not woken it. Unless it passes them, their eviction would count as a loss.
+                // No message up to the log entry `quiet` matched our filter, so move the cursor past them.
+                // Otherwise, once retention evicted those unrelated messages, `receive` would report them as
+                // `Missed`.
                 if quiet > self.after.index {
                     self.after = MessageId { index: quiet, offset: u32::MAX };
                 }
@@ -68,7 +75,9 @@ impl TopicCursor {
 
     fn read(&mut self, applied: Index) -> Found {
         let last = self.last.take();
-        // This node may lag behind the one that issued the cursor. After a restore, all old cursors are behind the log.
+        // The cursor is ahead of our replica. It may come from a node that is further along, so get the last
+        // message id with a linearizable read before we reject it. A cursor from before a restore never gets
+        // here, because a restore makes the log index jump past it.
         if self.after.index > applied {
             let Some(last) = last else { return Ok(Next::Call(Call::read_broker(BrokerQuery::Status))) };
             if self.after > last {
@@ -94,7 +103,8 @@ impl TopicCursor {
     }
 }
 
-/// Whether a subscriber or a consumer continues after `error`.
+/// Whether `error` affects only particular messages, so that the subscriber or consumer can continue after
+/// returning it.
 pub const fn concerns_only_messages(error: &BrokerError) -> bool {
     matches!(
         error,
@@ -102,7 +112,7 @@ pub const fn concerns_only_messages(error: &BrokerError) -> bool {
     )
 }
 
-/// The message with `value` as its content.
+/// Builds a message whose content is `value` in the self-describing encoding.
 pub fn encode<T: Data>(topic: &str, key: Option<&str>, value: &T) -> Result<TopicMessage, BrokerError> {
     match Encoding::SelfDescribing.encode(value) {
         Ok(data) => Ok(TopicMessage::new(topic, key, data)),
@@ -110,7 +120,7 @@ pub fn encode<T: Data>(topic: &str, key: Option<&str>, value: &T) -> Result<Topi
     }
 }
 
-/// The value of a message, without the fields that `T` lacks.
+/// Decodes the content of `message` as a `T`, ignoring fields that `T` does not have.
 pub fn decode<T: Data>(id: MessageId, message: &TopicMessage) -> Result<Received<T>, BrokerError> {
     match Encoding::decode_message(&message.data) {
         Ok(value) => Ok(Received { id, topic: message.topic.clone(), key: message.key.clone(), value }),

@@ -90,11 +90,12 @@ pub enum EventError {
 }
 
 impl EventError {
-    /// Whether an append with [`since`](Append::since) that gets this error has failed for good, even if another attempt has an
-    /// unknown outcome and is still on its way.
+    /// Whether this error proves that no attempt of an append with [`since`](Append::since) can succeed, not
+    /// even an earlier one that has an unknown outcome and is still in flight.
     #[must_use]
     pub fn refuses_all_attempts(&self) -> bool {
-        // Versions only grow.
+        // The stream is already past the expected version. Versions only grow, so a delayed attempt would
+        // conflict too.
         matches!(self, Self::Conflict { expected, actual } if actual > expected)
     }
 }

@@ -1,4 +1,5 @@
-//! Events, their places, and the request to append them.
+//! The event store's public value types: events, positions and versions, appends and their results, and
+//! limits.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -166,7 +167,8 @@ impl Append {
         Self { stream: stream.into(), expected: expected.into(), events, since: None }
     }
 
-    /// The checks that need no state.
+    /// Checks the length of the stream's name, and the number and size of the events. This needs no state, so
+    /// the client can do it before sending.
     pub(crate) fn validate(&self) -> Result<(), EventError> {
         let (name, events) = (self.stream.len(), self.events.len());
         if !(1..=Self::MAX_STREAM_BYTES).contains(&name) {

@@ -1,4 +1,5 @@
-//! Deduplication: the ids of the most recent appends, with their results.
+//! Deduplication of appends. `IdWindow` remembers the event ids and the results of the most recent appends,
+//! so that a retry gets the first attempt's result instead of storing the events again.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -12,13 +13,15 @@ use crate::raft::Index;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct IdWindow {
-    /// Oldest first.
+    /// The appends that we still remember, oldest first, and so sorted by position.
     pub(super) appends: VecDeque<Receipt>,
-    /// For each of their ids, the position of its receipt.
+    /// Maps each event id in `appends` to the `position` of its `Receipt`, by which a binary search finds the
+    /// receipt.
     positions: BTreeMap<EventId, EventPosition>,
 }
 
-/// One append without its content. Version and position are those of its last event.
+/// What we remember about one append in order to answer a retry. `version` and `position` belong to its last
+/// event, and `index` is the log entry that applied it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::events) struct Receipt {
     pub(super) stream: Arc<str>,
@@ -29,7 +32,8 @@ pub(in crate::events) struct Receipt {
 }
 
 impl IdWindow {
-    /// The result of the earlier attempt, or `None` if all ids are new.
+    /// If `append` is a retry (the same stream and exactly the same ids), returns the first attempt's result.
+    /// Returns `None` if all its ids are new and distinct, and `IdReused` in any other case.
     pub(super) fn recognise(&self, append: &Append) -> Result<Option<Appended>, EventError> {
         let ids = append.events.iter().map(|event| event.id);
         let Some((id, position)) = ids.clone().find_map(|id| Some((id, *self.positions.get(&id)?))) else {
@@ -48,7 +52,8 @@ impl IdWindow {
         self.appends.push_back(receipt);
     }
 
-    /// Removes the oldest appends, as long as `window` ids remain. Returns the entry of the last removed one.
+    /// Forgets the oldest appends, as long as at least `window` ids remain. Returns the log index of the
+    /// newest append that it removed, if any.
     pub(super) fn trim(&mut self, window: usize) -> Option<Index> {
         let mut removed = None;
         while let Some(oldest) = self.appends.front()

@@ -1,7 +1,7 @@
-//! The format of history: a page is a byte for the format, followed by whole appends in postcard.
+//! The on-disk format of a page of events: one format byte, followed by whole appends encoded with postcard.
 //!
-//! The node's store adds the checksum. An append states the size of its events, so a reader skips other streams without decoding
-//! or copying their events.
+//! A page has no checksum of its own, because the node's store adds one. The events of each append are
+//! length-prefixed, so a reader can skip the appends of other streams without decoding or copying them.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,16 +13,16 @@ use serde_bytes::Bytes;
 use super::{EventId, EventPosition, NewEvent, StoredEvent, StreamVersion};
 
 const FORMAT: u8 = 1;
-/// The most bytes of a [`Batch`] besides its stream and its events.
+/// An upper bound on the encoded size of a [`Batch`], not counting the stream's name and the events.
 pub(super) const MAX_HEADER_BYTES: usize = 40;
 
 /// One append in a page.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Batch<'a> {
     pub(super) stream: &'a str,
-    /// The version of the stream before it.
+    /// The version that the stream had before this append.
     pub(super) version: u64,
-    /// The position before its first event.
+    /// The position just before the first event of this append.
     pub(super) position: u64,
     /// The page with the previous append of the stream, if there is one.
     pub(super) previous_page: u64,
@@ -31,7 +31,7 @@ pub(super) struct Batch<'a> {
     pub(super) events: &'a Bytes,
 }
 
-/// Id, kind, data and metadata.
+/// The encoded form of one event: its id, kind, data and metadata.
 type Fields<'a> = ([u8; 16], &'a str, &'a Bytes, &'a Bytes);
 
 pub(super) fn encode_events(events: &[NewEvent]) -> Vec<u8> {
@@ -45,11 +45,11 @@ pub(super) fn encode_events(events: &[NewEvent]) -> Vec<u8> {
 }
 
 fn extend(bytes: &mut Vec<u8>, value: &impl Serialize) {
-    // Numbers, text and bytes always have an encoding.
+    // Serializing numbers, strings and bytes into a `Vec` cannot fail, so the default is never used.
     *bytes = postcard::to_extend(value, mem::take(bytes)).unwrap_or_default();
 }
 
-/// The appends of `page`. `None` stands for bytes that are not an append, and is the last item.
+/// Iterates over the appends in `page`. If the bytes are corrupt, it yields one `None` and then stops.
 pub(super) fn batches(page: &[u8]) -> impl Iterator<Item = Option<Batch<'_>>> {
     let mut rest = Some(page.strip_prefix(&[FORMAT]));
     iter::from_fn(move || {
@@ -68,7 +68,8 @@ impl Batch<'_> {
         extend(page, self);
     }
 
-    /// Adds the events after the first `skip` to `out`. `None` if the bytes are not `count` events.
+    /// Decodes the events of this append, and adds all but the first `skip` to `out`. Returns `None` if the
+    /// bytes do not decode as exactly `count` events.
     pub(super) fn read(&self, skip: u64, out: &mut Vec<StoredEvent>) -> Option<()> {
         let (stream, mut rest) = (Arc::<str>::from(self.stream), &**self.events);
         for number in 1..=self.count {

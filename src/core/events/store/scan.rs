@@ -1,4 +1,5 @@
-//! Reads of history. A query cannot wait for the disk, so it returns a scan that asks its caller for pages.
+//! Reading events that may be on disk. A query to the state machine cannot do I/O, so it returns a `Scan`,
+//! which tells the caller which pages to load from the archive.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,16 +15,18 @@ use super::{EventError, EventPosition, StoredEvent};
 pub struct Scan {
     range: Range,
     page: Option<u64>,
-    /// Those of a stream are in reverse order, since its pages are found from its newest to its oldest.
+    /// The events found so far. For a single stream they are in reverse order, because we follow the stream's
+    /// pages from newest to oldest.
     events: Vec<StoredEvent>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Range {
-    /// The rest of one page. Further ones of the `archived` pages follow up to `wanted_bytes`, or small pages would cost a view many
-    /// small transactions.
+    /// The events of all streams that follow `after` in one page. The scan goes on to the next of the
+    /// `archived` pages until it has read `wanted_bytes`. Otherwise small pages would make a projection
+    /// commit many tiny transactions.
     All { after: EventPosition, wanted_bytes: usize, archived: u64 },
-    /// The versions that are still missing.
+    /// The events of one stream that we have yet to find: those with versions in `after + 1..=upto`.
     Stream { stream: String, after: u64, upto: u64 },
 }
 
@@ -78,7 +81,8 @@ impl Scan {
     }
 }
 
-/// Returns the last position of the page.
+/// Adds the events of a page that come after `after` to `found`, and returns the position of the last one.
+/// `None` if the page is corrupt or has no such event.
 fn read_all(bytes: &[u8], after: EventPosition, found: &mut Vec<StoredEvent>) -> Option<EventPosition> {
     for batch in batches(bytes) {
         let batch = batch?;
@@ -90,7 +94,9 @@ fn read_all(bytes: &[u8], after: EventPosition, found: &mut Vec<StoredEvent>) ->
     found.last().map(|event| event.position)
 }
 
-/// Lowers `upto` by the events of this page. Returns the page with the earlier ones, or `None` inside if all are found.
+/// Adds this page's events of `stream` with versions in `after + 1..=upto` to `found`, and lowers `upto` by
+/// their number. Returns `Some(Some(page))` with the page that holds the preceding events, `Some(None)` if
+/// all have been found, and `None` if the page is corrupt.
 fn read_stream(
     page: u64,
     bytes: &[u8],

@@ -73,7 +73,8 @@ impl EventNode {
             verdicts: Batcher::new(self, Settler::new(group)),
         });
         let consumer = Consumer { lobby: Lobby::of(self, group), shared };
-        // One message in each step, so that only those which the application has received count as attempts.
+        // Yield one message at a time rather than a batch. Messages that the application has not asked for
+        // must stay in `Prefetch`, which can release them without using up an attempt.
         Subscription::unfold(consumer, |consumer| async move { step(consumer.next().await, consumer) })
     }
 }
@@ -131,7 +132,8 @@ impl<T> Deref for Delivery<T> {
     }
 }
 
-/// One unit of a consumer's credit, until its verdict.
+/// The application's hold on one delivered message. Dropping it frees one unit of the consumer's credit, and
+/// sends `Verdict::Retry` if no verdict was given.
 struct Claim {
     receipt: Receipt,
     has_verdict: bool,
@@ -160,11 +162,13 @@ impl fmt::Debug for Claim {
     }
 }
 
-/// The state of a consumer, its deliveries and its fetches.
+/// The state shared by a consumer, the deliveries that it has handed out, and its background fetch jobs.
 struct Shared {
     group: String,
     prefetch: Monitor<Prefetch>,
-    /// How often the prefetch was found empty. The job of a fetch waits here, so that no single message wakes it.
+    /// Incremented when the consumer has run out of prefetched messages or is dropped. After a fetch, its job
+    /// waits for this or for the release deadline. Waiting on `prefetch` instead would wake the job for every
+    /// message.
     emptied: Monitor<u64>,
     verdicts: Arc<Batcher<Settler>>,
 }
@@ -188,14 +192,16 @@ impl Shared {
         result
     }
 
-    /// Fetches in the background. The application may stop polling, and the messages must still be released in time.
+    /// Starts a fetch as a background job, which afterwards releases any messages that stay prefetched for
+    /// too long. It cannot run in the consumer's own future, because the application may stop polling that.
     fn fetch(self: &Arc<Self>, place: Place) -> Result<(), BrokerError> {
         let background = &self.verdicts.node.background;
         let ticket = self.verdicts.node.service().drain().accept().ok_or(STOPPED)?;
         let mut fetching = self.change(|it| it.fetch(&self.group, background.executor.now()));
         let round = self.emptied.read(|it| *it);
         let shared = Arc::clone(self);
-        // The ticket outlives the releases, so a clean stop waits for them.
+        // However the job exits, release the prefetched messages if that is due or the node is stopping. The
+        // closure owns `ticket`, so a clean stop keeps waiting until those releases have been queued.
         let releases = OnDrop(move || {
             let _ticket = &ticket;
             let node = &shared.verdicts.node;

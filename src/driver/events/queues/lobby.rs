@@ -1,4 +1,6 @@
-//! The [`Line`] of a group's idle consumers. While any of them waits, one job watches the group for all.
+//! A `Lobby` is where the idle consumers of one group wait at this node. It wraps the core's [`Line`], which
+//! decides whom to wake. While any consumer waits, one background job watches the group on behalf of all of
+//! them.
 
 use core::future::pending;
 use core::mem::replace;
@@ -16,7 +18,7 @@ use crate::internal::events::{Interest, Line, PlaceId, Readiness};
 #[derive(Default)]
 pub(in super::super) struct Lobbies(BTreeMap<String, Weak<Lobby>>);
 
-/// Whether a consumer is woken.
+/// Set to true to wake one waiting consumer.
 type Signal = Arc<Monitor<bool>>;
 
 /// The state that the consumers of one group share.
@@ -32,7 +34,8 @@ struct State {
     has_job: bool,
 }
 
-/// A place in the line. Drop it when the fetch has ended.
+/// A consumer's entry in the `Line`. Keep it until the fetch has finished, because the line counts the
+/// consumer's credit as reserved until this is dropped.
 pub(super) struct Place {
     lobby: Arc<Lobby>,
     id: PlaceId,
@@ -50,7 +53,8 @@ impl Lobby {
         lobby
     }
 
-    /// Waits until the group has messages for a consumer with this free credit.
+    /// Waits until the group has messages for a consumer that can take `credit` more. The consumer should
+    /// then fetch, and drop the returned `Place` afterwards.
     pub(super) async fn wait(self: &Arc<Self>, credit: u32) -> Result<Place, BrokerError> {
         loop {
             let signal = Signal::default();
@@ -78,10 +82,12 @@ impl Lobby {
         self.watch.node.run(None, |outcome| readiness.step(outcome)).await
     }
 
-    /// It ends with the last waiter, because its handle keeps the node running.
+    /// The background job that wakes consumers when the group has ready messages. It exits when no consumer
+    /// is waiting, because it holds a handle that would otherwise keep the node running.
     fn job(self: Arc<Self>) -> impl Future<Output = ()> {
         let lobby = Arc::clone(&self);
-        // However the job ends, the waiters read the group themselves. They get its error, or start another job.
+        // However the job exits, wake all waiting consumers so that they read the group themselves. They then
+        // either hit the same error as the job, or rejoin the line and start a new job.
         let dismisses = OnDrop(move || {
             wake(lobby.state.change(|it| {
                 it.has_job = false;
@@ -95,11 +101,13 @@ impl Lobby {
         }
     }
 
-    /// Ends if the group is deleted, or the node stops.
+    /// Repeatedly reads how many messages are ready, and wakes enough consumers to take them. Returns only if
+    /// that read fails, for example because the group was deleted or the node has stopped.
     async fn call_consumers(&self) {
         let executor = &self.watch.node.background.executor;
         loop {
-            // The watch precedes the read, so no entry falls between the read and the wait.
+            // Start watching before we read. Otherwise a message that became ready between the read and the
+            // wait would not wake us.
             self.watch.begin();
             let round = self.state.change(|it| it.line.begin_round(executor.now()));
             let Ok(ready) = self.count_ready().await else { return };
@@ -121,7 +129,8 @@ impl Lobby {
 impl Drop for Lobby {
     fn drop(&mut self) {
         let mut lobbies = lock(&self.watch.node.background.lobbies);
-        // A new consumer may have replaced the entry already.
+        // A new consumer may have created another lobby for this group since our last `Arc` was dropped.
+        // Remove the entry only if it is still a dead one.
         if lobbies.0.get(&self.group).is_some_and(|lobby| lobby.strong_count() == 0) {
             lobbies.0.remove(&self.group);
         }

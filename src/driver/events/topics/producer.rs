@@ -1,4 +1,4 @@
-//! The handle of a producer.
+//! `Producer`, the handle through which an application publishes messages.
 
 use core::fmt;
 use std::sync::{Arc, Mutex};
@@ -47,7 +47,8 @@ use crate::replicated::Data;
 /// Clone a producer instead of creating one for each request, because its first publish takes a second entry of the log.
 pub struct Producer {
     batcher: Arc<Batcher<Publisher>>,
-    /// The end of the last flush of this handle.
+    /// How far this handle has flushed. Its next flush reports only failures after this mark. Each clone has
+    /// its own.
     flushed: Arc<Mutex<FlushMark>>,
 }
 
@@ -111,7 +112,8 @@ impl Producer {
         let end = self.batcher.mark();
         let tally = Arc::clone(&self.batcher.tally);
         let flushed = Arc::clone(&self.flushed);
-        // Lazy, because a flush that is dropped has reported nothing.
+        // Do nothing until the future is polled. A flush that is dropped unread has told the application
+        // nothing, so it must neither advance `flushed` nor mark failures as reported.
         EventReply::lazy(async move {
             let result = tally.until(|it| it.flush(start, end)).await;
             let mut flushed = lock(&flushed);
@@ -129,7 +131,8 @@ impl Producer {
         let tally = Arc::clone(&self.batcher.tally);
         let (reply, item) =
             self.batcher.submit_numbered(message, |drain| Some(Reply::reported(drain.accept()?, |_| true)));
-        // Lazy, because only a caller that polls receives the error.
+        // The message is already queued. Mark a failure as reported only when the caller polls the reply and
+        // really receives the error, so that a dropped reply leaves it for a flush to report.
         EventReply::lazy(async move { reply.await.inspect_err(|_| tally.change(|it| it.report(item))) })
     }
 }
