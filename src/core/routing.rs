@@ -1,4 +1,5 @@
-//! Where a request goes: consistent hashing, load balancing, health checks, failover, and single-flight cache loads.
+//! Choosing where to send a request: consistent hashing, load balancing, health checks, failover, and
+//! single-flight cache loads.
 //!
 //! [`docs/systems/routing.md`] is the guide.
 //!
@@ -114,7 +115,8 @@ id!(
     EndpointId(u64), "endpoint-"
 );
 
-/// Sorts endpoints by name, so that nothing depends on their order, and removes those of weight 0.
+/// Sorts `endpoints` by name, so that the order in which they were listed has no effect, and removes those of
+/// weight 0. Fails if a name occurs twice.
 fn normalize(endpoints: impl IntoIterator<Item = Endpoint>) -> Result<Vec<Endpoint>, ConfigError> {
     let mut endpoints = Vec::from_iter(endpoints);
     endpoints.sort_unstable();
@@ -125,7 +127,8 @@ fn normalize(endpoints: impl IntoIterator<Item = Endpoint>) -> Result<Vec<Endpoi
     Ok(endpoints)
 }
 
-/// A clock that only advances: the sum of the forward steps of the readings.
+/// Turns clock readings that may jump backwards into a monotonic time. `now` is the sum of all forward steps
+/// between readings, and a backward step counts as zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct SteadyClock {
     reading: Time,

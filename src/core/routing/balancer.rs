@@ -66,10 +66,12 @@ pub use machine::{Notice, Request};
 /// The latency that is assumed before any call has ended, in nanoseconds.
 const INITIAL_LATENCY: u64 = 1_000_000;
 
-/// After so many rejections without a success, an endpoint may be fast only because it does no work.
+/// An endpoint that has rejected this many requests without a success may be fast only because it does no
+/// work. Its speed then no longer wins it extra calls.
 const SUSPICIOUS_REJECTIONS: u8 = 8;
 
-/// After so many failures in a row, the earlier answers of an endpoint no longer show that the service works.
+/// After this many failures in a row, we treat an endpoint as dead even though it answered earlier (see
+/// `only_fails` in `evidence.rs`).
 const CONCLUSIVE_FAILURES: u8 = 5;
 
 /// One call to one endpoint. Must be [finished](Balancer::finish), or it counts as load for ever.
@@ -80,7 +82,8 @@ const CONCLUSIVE_FAILURES: u8 = 5;
 pub struct Token {
     endpoint: EndpointId,
     slot: usize,
-    /// Distinguishes the calls that use one slot.
+    /// A number unique to this call. Slots in `Balancer::calls` are reused, so this keeps a finished token
+    /// from matching a later call in the same slot.
     serial: u64,
 }
 
@@ -161,28 +164,35 @@ pub struct EndpointStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Balancer {
     config: Config,
-    /// The rate at which estimates decay.
+    /// `u64::MAX / half_life`, precomputed for `decay`, which ages the latency estimates.
     decay_rate: u64,
     health: Health,
-    /// Sorted by id, like the endpoints of `health`. A *position* is an index into this.
+    /// The current endpoints, sorted by id and so in the same order as in `health`. Throughout the balancer,
+    /// a *position* is an index into this vector.
     entries: Vec<Entry>,
-    /// Removed endpoints with calls in flight.
+    /// Endpoints that were removed but still have calls in flight. Each is dropped when its last call
+    /// finishes.
     draining: BTreeMap<EndpointId, Entry>,
     next_id: EndpointId,
     /// The positions of the eligible endpoints, in order.
     eligible: Vec<usize>,
     eligible_weight: u64,
-    /// The running sums of the weights of `eligible`. Empty if these weights are all equal.
+    /// The prefix sums of the weights of `eligible`, for picking one at random by weight. Empty if all those
+    /// weights are equal.
     weight_sums: Vec<u64>,
-    /// One period of weighted turns, as positions. Empty if the strategy needs none.
+    /// One full cycle of weighted round robin, as positions in `entries` (see `schedule.rs`). Empty if the
+    /// strategy does not use it.
     schedule: Vec<u32>,
-    /// Counts the turns. A change of the endpoints does not reset it, which would favour the first ones.
+    /// The round-robin counter, which indexes `schedule` modulo its length. It is not reset when the
+    /// endpoints change, because that would favour the start of the schedule.
     turn: u64,
-    /// For [`Strategy::Hash`]: the ring, and the position of each of its endpoints.
+    /// For [`Strategy::Hash`]: the hash ring, and for each of the ring's endpoints its position in `entries`.
     ring: Option<Shared<(Placement, Vec<usize>)>>,
-    /// The end of the last slow start.
+    /// When the latest slow start finishes. From then on, a pick need not look for endpoints that are warming
+    /// up.
     all_warm_at: Time,
-    /// Memory for the candidates of a pick; empty between picks.
+    /// A reusable buffer for the candidates of one pick, so that picking does not allocate. It is empty
+    /// between picks.
     scratch: Vec<usize>,
     calls: Vec<Option<Call>>,
     free_slots: Vec<usize>,
@@ -195,22 +205,26 @@ struct Entry {
     endpoint: Endpoint,
     in_flight: u32,
     is_eligible: bool,
-    /// The end of its slow start.
+    /// When this endpoint's slow start finishes, and it gets its full share of calls.
     warm_at: Time,
-    /// The peak EWMA in nanoseconds, and the time of its latest sample.
+    /// The latency estimate in nanoseconds, as of the time `sampled`. It is a peak EWMA: it jumps up to any
+    /// slower sample, and decays gradually towards faster ones.
     latency: u64,
     sampled: Time,
-    /// The rejections since its last success, up to [`SUSPICIOUS_REJECTIONS`].
+    /// How many requests it has rejected since its last success, capped at [`SUSPICIOUS_REJECTIONS`].
     rejections: u8,
-    /// Whether it has answered a call since it became eligible.
+    /// Whether it has answered any call, with a success or a rejection, since it last became eligible.
     has_answered: bool,
-    /// Its failed calls in a row, up to [`CONCLUSIVE_FAILURES`]. An ejection does not reset them.
+    /// How many of its calls have failed in a row, capped at [`CONCLUSIVE_FAILURES`]. An ejection does not
+    /// reset this.
     failures: u8,
-    /// The serial of the first call after its latest ejection began.
+    /// The value of `next_serial` when it was last ejected. Calls with a lower serial began before the
+    /// ejection, so their success does not show that it has recovered.
     ejected_from: u64,
-    /// Whether a retry has picked it despite an ejection, and none of its calls has ended since.
+    /// Whether a *trial* is in flight: a retry with nowhere else to go was sent to this endpoint although it
+    /// is ejected. Cleared when any of its calls finishes.
     is_on_trial: bool,
-    /// Whether such a retry has failed, and the endpoint has not answered since.
+    /// Whether a call sent to it during an ejection has failed, and it has not answered any call since.
     has_failed_trial: bool,
     /// See [`EndpointStatus::has_hung`].
     has_hung: bool,
@@ -219,7 +233,8 @@ struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Call {
     token: Token,
-    /// The position of the endpoint at the pick. An update may have changed it.
+    /// The endpoint's index in `entries` when it was picked. An update may have moved it since, so `finish`
+    /// checks the id.
     position: usize,
     began: Time,
 }
@@ -274,7 +289,8 @@ impl Balancer {
             .then(|| Placement::ring(endpoints.clone()))
             .transpose()?;
 
-        // The position of each of `endpoints`. Retained entries stay in the order of their ids, and new ones follow.
+        // `positions[i]` becomes the index in `entries` of `endpoints[i]`. Endpoints that we already had keep
+        // their order, and new ones are appended with higher ids, so `entries` stays sorted by id.
         let mut positions = alloc::vec![None; endpoints.len()];
         for entry in core::mem::take(&mut self.entries) {
             if let Some(at) = find(&entry) {
@@ -413,7 +429,7 @@ impl Balancer {
         self.entries.binary_search_by_key(&id, |entry| entry.id).ok()
     }
 
-    /// Adds an endpoint with a new id, and returns its position.
+    /// Adds an endpoint with a new id and the initial `latency` estimate, and returns its index in `entries`.
     fn add(&mut self, endpoint: Endpoint, latency: u64) -> usize {
         let (id, sampled) = (self.next_id, self.health.now());
         self.next_id.0 += 1;
@@ -445,10 +461,12 @@ impl Balancer {
         entry.is_on_trial = false;
         let has_hung = || self.config.hang_after.is_some_and(|limit| now.since(began) >= limit);
         let outcome = if outcome == Outcome::Cancelled && has_hung() { Outcome::Failed } else { outcome };
-        // An endpoint that fails at once must not look fast.
+        // Count a failure as taking at least `failure_latency`. Otherwise an endpoint that fails immediately
+        // would look fast and attract more calls.
         let least = if outcome == Outcome::Failed { nanos(self.config.failure_latency) } else { 0 };
         let sample = (now.0 - began.0).max(least);
-        // A cancelled call shows only that the latency is at least its time.
+        // The duration of a cancelled call is only a lower bound on the latency, so it may raise the estimate
+        // but not lower it.
         if outcome != Outcome::Cancelled || sample > entry.latency {
             let excess =
                 decay(entry.latency.saturating_sub(sample), now.0 - entry.sampled.0, self.decay_rate);
@@ -473,7 +491,9 @@ impl Balancer {
         }
     }
 
-    /// Passes the result of the call `serial` to the health. Returns whether the eligible endpoints have changed.
+    /// Reports the outcome of call `serial` to `health`, which may eject the endpoint. If it is already
+    /// ejected, only the success of a call that began after the ejection brings it back early. Returns
+    /// whether the eligible endpoints have changed.
     #[inline]
     fn judge(&mut self, position: usize, outcome: Outcome, serial: u64) -> bool {
         let has_failed = outcome == Outcome::Failed;
@@ -499,9 +519,11 @@ impl Balancer {
         }
     }
 
-    /// Rebuilds what depends on the eligible endpoints, and begins the slow start of those that have become eligible.
+    /// Copies the set of eligible endpoints from `health`, and rebuilds the weights and the schedule for it.
+    /// Endpoints that have just become eligible begin their slow start.
     fn adopt_eligible(&mut self) {
-        // The first endpoints have no others to take their share.
+        // Skip the slow start if no endpoint was eligible before, because there are no others to take the
+        // load meanwhile.
         let warm_at = if self.eligible.is_empty() {
             Time::ZERO
         } else {

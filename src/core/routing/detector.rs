@@ -40,7 +40,7 @@ use crate::id::NodeId;
 use crate::machine::{Context, Input, InputOf, Machine, Never};
 use crate::time::{Delay, Time, nanos};
 
-/// `1000 * log10(e)`: the thousandths of phi for each mean interval.
+/// `1000 * log10(e)`: how much phi grows, in thousandths, during one mean heartbeat interval of silence.
 const MILLI_PHI_PER_INTERVAL: u128 = 434;
 
 /// How soon a detector suspects.
@@ -99,14 +99,15 @@ pub struct Detector {
     peers: BTreeMap<NodeId, Peer>,
 }
 
-/// Times are in nanoseconds.
+/// What we know about one peer's heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Peer {
-    /// The moving average of the intervals.
+    /// The moving average of the intervals between its heartbeats, in nanoseconds.
     mean: u64,
-    /// The latest heartbeat, moved forward by the pauses since.
+    /// When its latest heartbeat arrived. If our own process pauses, this is moved forward by the length of
+    /// the pause, so that the pause does not count as silence.
     heard: Time,
-    /// The end of the latest pause since that heartbeat.
+    /// When our own process last resumed from a pause, if that was after the latest heartbeat.
     resumed: Option<Time>,
     is_suspected: bool,
 }
@@ -143,7 +144,9 @@ impl Detector {
         self.peers.get(&peer).map(|peer| peer.milli_phi(self.clock.now))
     }
 
-    /// Advances the clock. Any input may be the first after a pause.
+    /// Advances the clock to `reading`. If more than a heartbeat interval has passed since the last step, our
+    /// own process was paused, and we don't hold that time against the peers. This runs for every input,
+    /// since any could be the first after a pause.
     fn advance(&mut self, reading: Time) -> Time {
         let before = self.clock.now;
         let now = self.clock.advance(reading);
@@ -161,7 +164,8 @@ impl Detector {
         let mean = match self.peers.get(&id) {
             None if self.peers.len() >= self.config.max_peers => return cx.notify(Notice::Refused(id)),
             None => floor,
-            // An outage or a pause is no sample of the usual interval.
+            // If the peer was suspected, or our process was paused, the gap since the last heartbeat is not a
+            // normal interval. Keep it out of the mean.
             Some(peer) if peer.is_suspected => {
                 cx.notify(Notice::Restored(id));
                 peer.mean

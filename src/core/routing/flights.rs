@@ -147,13 +147,17 @@ pub struct Flights<K, V> {
     config: Config,
     clock: SteadyClock,
     flights: BTreeMap<FlightId, Flight<K, V>>,
-    /// The flight that new callers of a key join. Every other flight is *detached*.
+    /// For each key, the flight (load in progress) that new callers join. A flight that is not listed here is
+    /// *detached*: it still answers its waiters, but gains no new ones and may no longer start a write to the
+    /// storage.
     attached: BTreeMap<K, FlightId>,
-    /// The flight of each loader and waiter.
+    /// Maps each caller, whether it is loading or waiting, to its flight.
     callers: BTreeMap<RequestId, FlightId>,
-    /// The writes that each invalidation waits for; never empty.
+    /// For each pending invalidation, the flights whose writes to the storage it still waits for. No set is
+    /// empty.
     invalidations: BTreeMap<RequestId, BTreeSet<FlightId>>,
-    /// The flights that write. Invariant: those with a value.
+    /// The flights that have loaded their value and are writing it to the storage. These are exactly the
+    /// flights whose `value` is set.
     writing: BTreeSet<FlightId>,
     next_flight: FlightId,
     pauses: Pauses<K>,
@@ -168,11 +172,12 @@ struct Flight<K, V> {
     key: K,
     loader: RequestId,
     waiters: BTreeSet<RequestId>,
-    /// When the load or the write is overdue.
+    /// When the current load, or the write that follows it, counts as overdue (see `expire`).
     deadline: Time,
-    /// The result while it is written. New callers receive it at once.
+    /// The loaded value, kept while it is being written to the storage. Callers that arrive meanwhile get it
+    /// immediately.
     value: Option<V>,
-    /// Whether a refresh began the flight.
+    /// Whether the flight was started by `Request::Refresh` rather than by a miss.
     is_refresh: bool,
 }
 
@@ -248,7 +253,8 @@ impl<K: Ord + Clone, V: Clone> Flights<K, V> {
         }
     }
 
-    /// The flight whose loader is `id`, if it is in this phase.
+    /// The flight that caller `id` is loading, provided that it is in the expected phase: writing the value
+    /// if `is_writing`, and still loading otherwise.
     fn led_by(&self, id: RequestId, is_writing: bool) -> Option<FlightId> {
         let at = *self.callers.get(&id)?;
         self.flights
@@ -267,6 +273,8 @@ impl<K: Ord + Clone, V: Clone> Flights<K, V> {
             self.callers.remove(&waiter);
             cx.notify(Notice::Answer(waiter, value.clone()));
         }
+        // Only an attached flight may store its value. If an invalidation has detached it, the value may have
+        // been read before the source changed, and storing it would undo the invalidation.
         if store && self.attached.get(&flight.key) == Some(&at) {
             (flight.value, flight.deadline) = (Some(value), deadline);
             self.writing.insert(at);
@@ -300,7 +308,9 @@ impl<K: Ord + Clone, V: Clone> Flights<K, V> {
         }
     }
 
-    /// Replaces an overdue loader. An overdue write is detached, so that its value is not served for ever.
+    /// Handles flight `at` if it has passed its deadline. A load is handed to the next waiter. A write cannot
+    /// be cancelled, so we detach its key instead; otherwise a hung write would serve its value to new
+    /// callers forever.
     fn expire(&mut self, at: FlightId, cx: &mut impl Context<Self>) {
         match self.flights.get(&at).filter(|flight| flight.deadline <= self.clock.now) {
             Some(Flight { value: None, .. }) => self.hand_over(at, cx),
@@ -318,7 +328,8 @@ impl<K: Ord + Clone, V: Clone> Flights<K, V> {
         cx.notify(Notice::Load(next));
     }
 
-    /// Removes a flight without waiters.
+    /// Removes flight `at`, which must have no waiters left. If it was a refresh that stored nothing,
+    /// refreshes of its key are paused for a while.
     fn end(&mut self, at: FlightId) {
         let Some(flight) = self.flights.remove(&at) else { return };
         self.callers.remove(&flight.loader);
@@ -346,7 +357,8 @@ impl<K: Ord + Clone, V: Clone> Flights<K, V> {
 
     fn invalidate(&mut self, id: RequestId, key: Option<&K>, cx: &mut impl Context<Self>) {
         self.detach(key);
-        // This includes the writes that an earlier invalidation has detached.
+        // Wait for every write of this key, not only the attached flight's. A write that was detached earlier
+        // could still land after the caller has removed the key.
         let is_affected =
             |at: &FlightId| key.is_none() || self.flights.get(at).map(|flight| &flight.key) == key;
         let writes: BTreeSet<_> = self.writing.iter().copied().filter(is_affected).collect();

@@ -59,7 +59,8 @@ pub struct Placement {
 enum Method {
     Ring(Ring),
     Ketama(Ring),
-    /// The hash of each name.
+    /// The hash of each endpoint's name, in the order of `endpoints`. It seeds that endpoint's score for a
+    /// key.
     Rendezvous(Vec<u64>),
 }
 
@@ -151,7 +152,8 @@ impl Placement {
         self.find(key, |endpoint| bound.has_room(load(endpoint), endpoint.weight))
     }
 
-    /// The position of the first accepted endpoint in the order of preference of `key`.
+    /// Goes through the endpoints in the order that `key` prefers them, and returns the index in `endpoints`
+    /// of the first one that `accept` allows.
     #[inline]
     pub(super) fn first(&self, key: &[u8], accept: impl FnMut(usize) -> bool) -> Option<usize> {
         match &self.method {
@@ -161,7 +163,9 @@ impl Placement {
         }
     }
 
-    /// The score is `weight / -log(hash)`, which wins in proportion to the weight (Schindelhauer and Schomaker 2005).
+    /// Rendezvous hashing: returns the accepted endpoint with the highest score for `key`. The score is
+    /// `weight / -log(hash)`, with which each endpoint wins in proportion to its weight (Schindelhauer and
+    /// Schomaker 2005).
     fn highest_score(
         &self,
         seeds: &[u64],
@@ -174,7 +178,8 @@ impl Placement {
             scores.map(|(at, (seed, endpoint))| (at, xxh3_64_with_seed(&key, *seed), endpoint.weight));
         let product = |weight: u32, hash| u128::from(weight) * u128::from(negative_log2(hash));
         let best = scores.max_by(|&(_, hash, weight), &(_, other_hash, other_weight)| {
-            // The logarithm is monotonic, so equal weights need none.
+            // With equal weights the higher hash has the higher score, so skip the logarithms and let the
+            // comparison of hashes below decide.
             let order = if weight == other_weight {
                 Ordering::Equal
             } else {
@@ -186,7 +191,8 @@ impl Placement {
     }
 }
 
-/// The limit of bounded-load hashing.
+/// The load limit of consistent hashing with bounded loads: an endpoint may carry at most `percent` of its
+/// weighted share of `total_load`, rounded up.
 pub(super) struct LoadBound {
     pub(super) percent: u32,
     pub(super) total_load: u32,
@@ -194,7 +200,8 @@ pub(super) struct LoadBound {
 }
 
 impl LoadBound {
-    /// Whether an endpoint may receive one more unit of load. The total includes that unit.
+    /// Whether an endpoint with this `load` and `weight` may take one more call. Its share is computed from
+    /// `total_load + 1`, to include that call.
     #[inline]
     pub(super) fn has_room(&self, load: u32, weight: u32) -> bool {
         let share =

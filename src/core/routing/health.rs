@@ -97,11 +97,13 @@ pub struct Health {
     clock: SteadyClock,
     /// Sorted by id.
     members: Vec<Member>,
-    /// The ready groups by priority, each with the time from which calls may fail back to it.
+    /// The priority groups that have enough healthy endpoints, best priority first. Each has the time at
+    /// which its failback delay expires, after which calls may return to it.
     ready: Vec<(u8, Time)>,
-    /// The group that receives the calls; one of `ready`.
+    /// The priority group that receives the calls. It is one of `ready`, or `None` if no group is ready.
     active: Option<u8>,
-    /// The next end of an ejection or of a `failing_until`, or failback.
+    /// The next time at which eligibility can change with no other input: an ejection, a `failing_until` or a
+    /// failback delay expires.
     due: Option<Time>,
 }
 
@@ -112,12 +114,16 @@ struct Member {
     is_down: bool,
     is_ejected: bool,
     is_eligible: bool,
-    /// The checks in a row that contradict `is_down`.
+    /// How many checks in a row have disagreed with the current state: passed while the endpoint is down, or
+    /// failed while it is up.
     contrary_checks: u32,
     failed_calls: u32,
-    /// Set while only the ceiling prevents its ejection. It expires, because after a failover no call could clear it.
+    /// Set if the endpoint has failed enough calls to be ejected, but `max_ejected_percent` does not allow
+    /// it. A successful call clears this. It also expires, because after a failover the endpoint gets no
+    /// calls that could clear it.
     failing_until: Option<Time>,
-    /// The length and the end of the latest ejection.
+    /// The duration of the latest ejection and the time at which it ends or ended. A repeated ejection
+    /// doubles this duration.
     ejection: (Duration, Time),
 }
 
@@ -222,12 +228,13 @@ impl Health {
         self.clock.now
     }
 
-    /// Whether each endpoint is eligible, by id.
+    /// Whether each endpoint is eligible, in the order of their ids.
     pub(super) fn eligibility(&self) -> impl Iterator<Item = bool> {
         self.members.iter().map(|member| member.is_eligible)
     }
 
-    /// Whether only the ceiling saves the endpoint at this position from ejection.
+    /// Whether the endpoint at index `at` is *failing*: it has failed enough calls to be ejected, but
+    /// `max_ejected_percent` prevents that.
     #[inline]
     pub(super) fn is_failing_at(&self, at: usize) -> bool {
         self.members.get(at).is_some_and(|member| member.failing_until.is_some())
@@ -238,14 +245,16 @@ impl Health {
         self.members.get(at).is_some_and(|member| member.is_ejected)
     }
 
-    /// Ends the ejection of the endpoint at this position early. A repeated ejection still lasts twice as long.
+    /// Lifts the ejection of the endpoint at index `at` early. Its duration is remembered, so a repeated
+    /// ejection still lasts twice as long. Returns whether the eligible endpoints have changed.
     pub(super) fn end_ejection_at(&mut self, at: usize) -> bool {
         let Some(member) = self.members.get_mut(at) else { return false };
         member.ejection.1 = self.clock.now;
         self.evaluate()
     }
 
-    /// [`called`](Self::called) for the endpoint at this position in the order of ids.
+    /// The same as [`called`](Self::called), for the endpoint at index `at` in `members`, and without
+    /// advancing the clock.
     #[inline]
     pub(super) fn called_at(&mut self, at: usize, succeeded: bool) -> bool {
         let Some(member) = self.members.get_mut(at).filter(|member| !member.is_ejected) else { return false };
@@ -291,7 +300,8 @@ impl Health {
         self.members.get(self.position(endpoint)?)
     }
 
-    /// Derives the eligible endpoints, and the next time at which they may change without an input.
+    /// Recomputes which endpoints are eligible, and `due`, the next time at which that may change by itself.
+    /// Returns whether any endpoint's eligibility has changed.
     fn evaluate(&mut self) -> bool {
         let now = self.clock.now;
         for member in &mut self.members {

@@ -1,10 +1,11 @@
-//! Logarithms and exponential decay in fixed point, with 32 fractional bits. The floating-point functions differ between
-//! platforms.
+//! Logarithms and exponential decay in fixed-point arithmetic, with 32 fractional bits. We avoid the
+//! floating-point functions because their results differ between platforms.
 #![allow(clippy::cast_possible_truncation, reason = "each product is shifted back into its range")]
 
 const FRACTION: u64 = (1 << 32) - 1;
 
-/// `log2(1 + i / 256)`. Squaring a number doubles its logarithm, which yields one bit at a time.
+/// A table of `log2(1 + i / 256)` in fixed point. Each entry is computed one bit at a time: squaring a number
+/// doubles its logarithm, so the next bit is 1 if the square reaches 2.
 const LOG2: [u64; 257] = {
     let mut table = [1 << 32; 257];
     let mut i = 0;
@@ -23,7 +24,8 @@ const LOG2: [u64; 257] = {
     table
 };
 
-/// `-log2(uniform / 2^64)`, which is exponentially distributed. It is above 0, and never grows with `uniform`.
+/// Computes `-log2(uniform / 2^64)` in fixed point, which turns a uniform random number into an exponentially
+/// distributed one. The result is above 0, and never increases as `uniform` does.
 #[inline]
 pub(super) fn negative_log2(uniform: u64) -> u64 {
     let zeros = (uniform | 1).leading_zeros();
@@ -33,7 +35,8 @@ pub(super) fn negative_log2(uniform: u64) -> u64 {
     (u64::from(zeros + 1) << 32) - log
 }
 
-/// Halves `value` for each half-life in `elapsed`, and interpolates linearly. `rate` is `u64::MAX / half_life`.
+/// Exponential decay: halves `value` for each whole half-life in `elapsed`, and interpolates linearly for the
+/// remainder. `rate` is `u64::MAX / half_life`.
 #[inline]
 pub(super) fn decay(value: u64, elapsed: u64, rate: u64) -> u64 {
     let half_lives = u128::from(elapsed) * u128::from(rate);

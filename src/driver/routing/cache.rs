@@ -1,4 +1,5 @@
-//! The awaitable form of [`Flights`], over a storage of the user.
+//! `Cache`, a read-through cache with single-flight loading. It runs the core's [`Flights`] machine on tokio,
+//! in front of a `Storage` that the user provides.
 
 use core::error::Error;
 use core::fmt;
@@ -101,14 +102,16 @@ impl<E: fmt::Debug + fmt::Display> Error for CacheError<E> {}
 pub struct Cache<K, V, E, S>(Arc<Inner<K, V, E, S>>);
 
 type Loaded<V, E> = Result<Option<V>, CacheError<E>>;
-/// The machine clones only this pointer, so no value is cloned under the lock.
+/// The result of a load, as `Flights` hands it to each waiter. It is in an `Arc` so that the user's `Clone`
+/// implementation never runs while we hold the lock.
 type SharedResult<V, E> = Arc<Loaded<V, E>>;
 type Mailbox<V, E> = Arc<Channel<Notice<SharedResult<V, E>>>>;
 
 struct Inner<K, V, E, S> {
     config: Config,
     storage: S,
-    /// One moment on the monotonic clock, and since the Unix epoch.
+    /// The same instant on the monotonic clock and as time since the Unix epoch. `now` adds the elapsed
+    /// monotonic time to the latter, which gives Unix time that never jumps.
     origin: (Moment, Time),
     state: Mutex<State<K, V, E>>,
 }
@@ -184,13 +187,16 @@ where
             }
         }
         let caller = Caller::new(&self.0, |id| Request::Get { id, key: key.clone() });
-        // The second round is for one replacement of a hung loader. All waiters would otherwise time out in turn.
+        // Wait for at most two timeouts: one for the current loader, and one for its replacement if it hangs.
+        // Without a bound, each waiter would in turn become the loader and time out, and the last would wait
+        // for all of them.
         for _ in 0..2 {
             match timeout(self.0.config.load_timeout, caller.mailbox.pop()).await {
                 Some(Some(Notice::Load(_))) => return detach(caller.load(key, Time::ZERO, loader)).await,
                 Some(Some(Notice::Answer(_, result))) => return Arc::unwrap_or_clone(result),
                 Some(_) => return Err(CacheError::Overloaded),
-                // A loader that blocks its thread cannot notice its own timeout.
+                // A loader that blocks its thread cannot notice its own timeout, so we ask the machine to
+                // replace it.
                 None => self.0.step(Request::Poll(caller.id)),
             }
         }
@@ -248,7 +254,8 @@ impl<K: Ord + Clone, V, E, S> Inner<K, V, E, S> {
         self.origin.1.after(self.origin.0.elapsed())
     }
 
-    /// Steps the machine, and delivers its notices after the lock is released.
+    /// Passes `request` to the `Flights` machine, and puts each notice in its caller's mailbox. Delivery
+    /// wakes tasks, so it happens after the lock is released.
     fn step(&self, request: Request<K, SharedResult<V, E>>) {
         let mut deliveries = Vec::new();
         let mut state = lock(&self.state);
@@ -268,7 +275,8 @@ impl<K: Ord + Clone, V, E, S> Inner<K, V, E, S> {
     }
 }
 
-/// One caller of the machine. Dropping it ends its part, also in a panic.
+/// One get, refresh or invalidation that is registered with the `Flights` machine. Dropping it, even in a
+/// panic, unregisters it, so that other callers don't keep waiting for it.
 struct Caller<K: Ord + Clone, V, E, S> {
     cache: Arc<Inner<K, V, E, S>>,
     id: RequestId,
@@ -297,8 +305,9 @@ where
         caller
     }
 
-    /// Loads the key, unless the storage now has a fresh entry that expires after `seen`. That is the expiry of the entry to
-    /// refresh, or zero after a miss.
+    /// Runs `loader`, and stores the result if the machine permits that. If another flight has meanwhile
+    /// stored a fresh entry that expires after `seen`, returns that instead. `seen` is the expiry of the
+    /// entry that we are refreshing, or zero after a miss.
     async fn load<F>(self, key: K, seen: Time, loader: impl FnOnce() -> F) -> Loaded<V, E>
     where
         F: Future<Output = Result<Option<V>, E>>,
@@ -318,7 +327,8 @@ where
             Ok(None) if is_new => cache.config.absent_for,
             _ => Duration::ZERO,
         };
-        // A result that is not stored still outdates the entry, which would otherwise be served until `stale_for` ends.
+        // A refresh may succeed with a result that must not be cached. We then have to remove the old entry,
+        // or it would be served until `stale_for` runs out.
         let outdates_entry = is_new && result.is_ok() && seen > Time::ZERO;
         cache.step(Request::Loaded {
             id: self.id,
@@ -328,12 +338,13 @@ where
         if let (Some(Notice::Store(_)), Ok(value)) = (self.mailbox.pop().await, &result) {
             let now = cache.now();
             let entry = Entry::new(value.clone(), now.after(fresh_for), now.since(began));
-            // The task owns the caller, so the machine learns of the end of the write only when it has ended. A slow
-            // storage delays the result for at most the timeout.
+            // Write in a detached task that owns `self`, whose drop reports `Stored`. So an invalidation
+            // waits until the write has really finished, even if we stop waiting for it after `load_timeout`.
             let limit = cache.config.load_timeout;
             let write = async move {
                 if fresh_for.is_zero() {
-                    // If this fails, the next read refreshes again.
+                    // We can ignore a failure: the stale entry stays, and the next read starts another
+                    // refresh.
                     _ = self.cache.storage.remove(&key).await;
                 } else {
                     self.cache.storage.put(key, entry).await;
@@ -347,7 +358,8 @@ where
 }
 
 impl<K: Ord + Clone, V, E, S> Drop for Caller<K, V, E, S> {
-    /// The machine ignores the request that does not apply.
+    /// We don't track whether this caller is waiting, loading or writing, so send both `Cancel` and `Stored`.
+    /// The machine ignores whichever does not apply.
     fn drop(&mut self) {
         self.cache.step(Request::Cancel(self.id));
         self.cache.step(Request::Stored(self.id));

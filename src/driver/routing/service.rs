@@ -79,7 +79,8 @@ impl<E: fmt::Display> fmt::Display for BalanceError<E> {
     }
 }
 
-/// `E` need not implement [`Error`], so it is never the source.
+/// To accept any endpoint error, we don't require that `E` implements [`Error`]. So `source` cannot return
+/// it.
 impl<E: fmt::Debug + fmt::Display> Error for BalanceError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
@@ -90,7 +91,8 @@ impl<E: fmt::Debug + fmt::Display> Error for BalanceError<E> {
     }
 }
 
-/// The source of [`BalanceError::NotSent`]. A classifier recognises it without knowing the type of the endpoint's error.
+/// The marker that `Error::source` returns for [`BalanceError::NotSent`]. A classifier can find it in the
+/// chain of causes, and so learn that nothing was sent without knowing the endpoint's error type.
 #[derive(Debug)]
 pub(crate) struct Unsent;
 

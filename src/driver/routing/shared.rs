@@ -1,4 +1,5 @@
-//! A balancer that threads and tasks share, with a target of yours for each endpoint.
+//! `SharedBalancer`: a balancer behind a mutex, for use from many threads and tasks. It stores a user-defined
+//! target, such as an address or a connection pool, for each endpoint.
 
 use core::fmt;
 use core::ops::Deref;
@@ -25,7 +26,7 @@ struct Inner<T> {
 
 struct State<T> {
     balancer: Balancer,
-    /// Sorted by id.
+    /// The target of each current endpoint, sorted by id for binary search.
     targets: Vec<(EndpointId, Arc<T>)>,
     rng: Rng,
 }
@@ -49,7 +50,8 @@ impl<T> SharedBalancer<T> {
         let (endpoints, targets): (Vec<_>, Vec<_>) = endpoints.into_iter().unzip();
         let names = endpoints.iter().map(|endpoint| Arc::clone(&endpoint.name));
         let mut targets: BTreeMap<_, _> = names.zip(targets.into_iter().map(Arc::new)).collect();
-        // Targets are code of the user, so they are dropped after the lock is released.
+        // Dropping a target runs user code, which could use this balancer and deadlock. So return the old
+        // targets from the closure, and drop them after the lock is released.
         let _old = self.step(|state, now| {
             state.balancer.update(endpoints, now)?;
             let current = state.balancer.status().filter(|status| !status.is_draining);
@@ -74,7 +76,7 @@ impl<T> SharedBalancer<T> {
     pub fn pick_for(&self, key: Option<&[u8]>, avoid: &[EndpointId]) -> Result<Picked<T>, Refusal> {
         self.step(|State { balancer, targets, rng }, now| {
             let token = balancer.pick_for(key, avoid, now, |upto| choose(rng, upto))?;
-            // Each current endpoint has a target.
+            // The index is valid, because `update` stores a target for every endpoint that can be picked.
             let target = Arc::clone(&targets[targets.partition_point(|(id, _)| *id < token.endpoint())].1);
             Ok(Picked { balancer: self.clone(), target, token, outcome: Outcome::Cancelled })
         })
@@ -116,7 +118,8 @@ impl<T> SharedBalancer<T> {
             let began = Moment::now();
             let targets = lock(&self.0.state).targets.clone();
             let begin = |(endpoint, target)| {
-                // A check can panic before it returns its future, and while that future runs.
+                // The user's `check` may panic here while it creates its future, or below while that future
+                // runs. Both count as a failed check.
                 let begun = catch_unwind(AssertUnwindSafe(|| check(target))).ok();
                 async move {
                     let Some(running) = begun else { return (endpoint, false) };
@@ -130,7 +133,8 @@ impl<T> SharedBalancer<T> {
         }
     }
 
-    /// Tells apart the balancers that exist at one time.
+    /// An id based on the balancer's address, which is unique among the balancers that are alive at the same
+    /// time.
     #[cfg(feature = "driver-tower")]
     pub(super) fn id(&self) -> BalancerId {
         BalancerId(Arc::as_ptr(&self.0).addr())
@@ -141,7 +145,8 @@ impl<T> SharedBalancer<T> {
         read(&lock(&self.0.state).balancer)
     }
 
-    /// Reads the clock under the lock, so that the machine receives the readings in order.
+    /// Calls `step` with the locked state and the current time. The clock is read under the lock, so that the
+    /// balancer never sees time go backwards.
     fn step<R>(&self, step: impl FnOnce(&mut State<T>, Time) -> R) -> R {
         let mut state = lock(&self.0.state);
         step(&mut state, Time::ZERO.after(self.0.origin.elapsed()))

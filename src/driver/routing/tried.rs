@@ -1,4 +1,6 @@
-//! Shares the record of a request's attempts between a balancer and the policies above and below it. The core decides what they mean.
+//! `Tried`, the shared record of one request's attempts. Through it, a balancer exchanges information with
+//! the admission policy that wraps it and with the policies of its endpoints. The logic is in
+//! `core/routing/tried.rs`.
 
 use std::sync::{Arc, Mutex};
 
@@ -31,19 +33,22 @@ impl Tried {
     }
 }
 
-/// One attempt at one endpoint. It ends when it is dropped, also by a timeout.
+/// One attempt in flight at one endpoint. Dropping it records the attempt as finished, so that also happens
+/// if a timeout cancels it.
 pub(super) struct Running<S> {
-    // The fields are dropped in this order. So the balancer has counted the attempt before the note asks about its endpoint.
+    // The order of these fields matters, because it is their drop order. `picked` must report the attempt to
+    // the balancer before `note` asks the balancer whether the failure is isolated.
     picked: Picked<S>,
     note: Option<Note<S>>,
 }
 
-/// Notes the end of an attempt when it is dropped.
+/// A guard that records the end of an attempt in the request's `Tried` when it is dropped.
 struct Note<S> {
     tried: Tried,
     balancer: SharedBalancer<S>,
     endpoint: EndpointId,
-    /// `None` after a timeout.
+    /// Set by `Running::finish`. It stays `None` if the attempt was dropped unfinished, as happens on a
+    /// timeout.
     outcome: Option<Outcome>,
     is_unsent: bool,
 }
@@ -63,7 +68,8 @@ impl<S> Running<S> {
         let picked = picked.inspect_err(|_| attempts.refuse())?;
         let endpoint = picked.id();
         attempts.begin(balancer.id(), endpoint);
-        // This pick may have used the last alternative, which a hedge must know.
+        // This pick may have taken the last untried endpoint. Update the flag now, because a hedge may start
+        // before this attempt finishes.
         if attempts.has_alternative() {
             note_alternative(&mut attempts, balancer);
         }
@@ -81,7 +87,8 @@ impl<S> Running<S> {
         &self.picked
     }
 
-    /// Whether the policy of the endpoint has sent nothing, if it has reported that.
+    /// Whether this attempt has certainly sent nothing, according to the endpoint's own policy. `None` if
+    /// there is no such report.
     pub(super) fn is_unsent(&self) -> Option<bool> {
         lock(&self.note.as_ref()?.tried.0).is_unsent()
     }

@@ -47,7 +47,8 @@ impl Strategy {
         !matches!(self, Self::PeakEwma)
     }
 
-    /// Whether weights with too long a period are refused, and not rounded.
+    /// Whether the strategy must follow the weights exactly. If so, `update` rejects weights whose
+    /// round-robin cycle would be too long, instead of rounding them.
     pub(super) const fn has_exact_turns(self) -> bool {
         !matches!(self, Self::PeakEwma | Self::RoundRobin)
     }

@@ -1,40 +1,54 @@
-//! What a failure or a timeout at one endpoint means for a policy above the balancer.
+//! Interprets a failure or a timeout at one endpoint for an admission policy that wraps the balancer. That
+//! policy's circuit breaker covers the whole service, so it should not open because a single endpoint is
+//! down.
 
 use super::{Balancer, CONCLUSIVE_FAILURES, Config, Entry, Outcome, Token};
 use crate::routing::EndpointId;
 use crate::routing::math::decay;
 
-/// Whether a failure, which the balancer has counted, shows nothing about the service. That is so if its endpoint receives no
-/// more calls, or is dead while another one works. It is also so while a retry is finding out whether an ejected endpoint works.
+/// Whether a failure at `endpoint` is confined to that endpoint, so that the service's circuit breaker should
+/// ignore it. The balancer must already have recorded the failure.
 ///
-/// Scattered errors make no endpoint dead, so they count. In a total outage, failures count once no endpoint seems to work.
+/// That is the case if the endpoint no longer receives calls. It is also the case if the endpoint is *dead*
+/// (the request did not reach it, or it only fails), and either another endpoint works or a retry is testing
+/// whether an ejected one has recovered.
+///
+/// Occasional errors don't make an endpoint dead, so the breaker still sees them. In a total outage, it sees
+/// the failures once no endpoint appears to work.
 #[must_use]
 pub fn is_isolated_failure(balancer: &Balancer, endpoint: EndpointId, is_unsent: bool) -> bool {
     let Some(at) = balancer.position(endpoint).filter(|at| balancer.entries[*at].is_eligible) else {
         return true;
     };
-    // In a large fleet, the few failures before each ejection would fill the window of a breaker.
+    // Treat an endpoint as dead even before it is ejected. In a large fleet, the few failures that lead up to
+    // each ejection would otherwise be enough to open the breaker.
     let is_dead = is_unsent || only_fails(&balancer.entries[at]) || balancer.health.is_failing_at(at);
-    // Without ejections, failed calls never move to a standby.
+    // If ejection is disabled, failing calls never cause a failover. A healthy endpoint in a standby group is
+    // then of no use, so it does not count as working.
     let can_fail_over = balancer.config.health.eject_after > 0;
     let works = |other: &Entry| !only_fails(other) && (other.is_eligible || can_fail_over);
-    // Under load, the refused connections would open a breaker sooner than a restarted server can answer.
+    // A retry may be in flight to an ejected server that has restarted. Wait for its answer, because under
+    // load the refused connections at other endpoints would open the breaker before it arrives.
     let awaits_trial = || balancer.entries.iter().any(|other| other.is_on_trial);
     is_dead && (healthy(balancer).any(|other| other.id != endpoint && works(other)) || awaits_trial())
 }
 
-/// Whether a pick that avoids `tried` would find another endpoint, which may be an ejected one.
+/// Whether there is an endpoint outside `tried` that a retry could go to, even if it is an ejected one.
 #[must_use]
 pub fn has_untried(balancer: &Balancer, tried: &[EndpointId]) -> bool {
     balancer.entries.iter().any(|entry| balancer.takes_retry(entry, tried))
 }
 
-/// The outcome of a call whose policy has timed it out. The balancer must have been polled.
+/// Decides how to record a call that a policy has timed out. The balancer must have been polled, so that its
+/// clock is current.
 ///
-/// The call has failed if a working endpoint would have answered sooner. So a caller with a hopeless deadline ejects nothing.
+/// The call counts as `Failed` if it took longer than the latency of the fastest working endpoint, and as
+/// `Cancelled` otherwise. So a caller whose deadline is too short for any endpoint does not get endpoints
+/// ejected.
 #[must_use]
 pub fn outcome_of_timeout(balancer: &Balancer, token: &Token) -> Outcome {
-    // A raised limit declares that long waits are normal.
+    // By raising or disabling `hang_after`, the user has declared that long waits are normal. Don't count the
+    // timeout as a failure then; `record` still applies `hang_after` itself.
     let hang_after = balancer.config.hang_after;
     if hang_after.is_none() || hang_after > Config::default().hang_after {
         return Outcome::Cancelled;
@@ -42,12 +56,14 @@ pub fn outcome_of_timeout(balancer: &Balancer, token: &Token) -> Outcome {
     let Some(Some(call)) = balancer.calls.get(token.slot) else { return Outcome::Cancelled };
     let now = balancer.health.now().0;
     let working = healthy(balancer).filter(|entry| entry.has_answered && entry.failures == 0);
-    // The estimates decay, so an old peak cannot hide a hang for ever.
+    // Age each latency estimate to the present. Otherwise one old spike would keep it above the timeout
+    // forever, and a hanging endpoint would never count as failed.
     let latencies = working.map(|entry| decay(entry.latency, now - entry.sampled.0, balancer.decay_rate));
     if now - call.began.0 > latencies.min().unwrap_or(0) { Outcome::Failed } else { Outcome::Cancelled }
 }
 
-/// Whether the endpoint has no recent answer to set against its failures.
+/// Whether the endpoint appears dead: its last `CONCLUSIVE_FAILURES` calls have failed, or it has failed
+/// without ever answering since it became eligible.
 pub(super) const fn only_fails(entry: &Entry) -> bool {
     entry.failures >= if entry.has_answered { CONCLUSIVE_FAILURES } else { 1 }
 }

@@ -1,8 +1,10 @@
-//! One period of smooth weighted round robin. It is laid out once, so a pick takes constant time.
+//! Precomputes the order of picks for one full cycle (*period*) of smooth weighted round robin, so that a
+//! pick takes constant time.
 //!
-//! This is proportionate-fair scheduling (Baruah et al. 1996). Turn `k` of an endpoint with the share `s` may not come before
-//! pick `k / s`, and must come before pick `(k + 1) / s`. Taking the earliest deadline first meets all these windows, so no
-//! endpoint is ever a whole pick from its share.
+//! This is proportionate-fair scheduling (Baruah et al. 1996). If an endpoint has the fraction `s` of the
+//! total weight, its `k`-th turn must not come before pick `k / s`, and must come before pick `(k + 1) / s`.
+//! Always choosing the earliest deadline satisfies all these windows, so no endpoint is ever a whole pick
+//! away from its share.
 #![allow(clippy::cast_possible_truncation, reason = "MAX_PERIOD bounds positions and turns")]
 
 use alloc::collections::BinaryHeap;
@@ -13,10 +15,12 @@ use crate::config::{ConfigError, require};
 use crate::routing::Endpoint;
 
 const MAX_PERIOD: u64 = 1 << 20;
-/// The period of rounded weights, apart from the errors of rounding. Each change of the eligible endpoints lays it out again.
+/// If exact weights would need a cycle longer than `MAX_PERIOD`, they are scaled to add up to about this. It
+/// is much smaller, because the schedule is recomputed whenever the eligible endpoints change.
 const ROUNDED_PERIOD: u64 = 1 << 16;
 
-/// Checks that the period is short enough. The period of a subset is never longer.
+/// Checks that one round-robin cycle over `endpoints` has at most `MAX_PERIOD` picks. That also covers any
+/// subset of them that may be eligible later, whose cycle cannot be longer.
 pub(super) fn check(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     let (_, period) = reduce(endpoints.iter().map(|endpoint| endpoint.weight));
     require!(
@@ -27,7 +31,9 @@ pub(super) fn check(endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The position for each pick of a period, from pairs of a position and a weight above 0. Rounds weights that [`check`] refuses.
+/// Computes one round-robin cycle: for each pick, the endpoint's index in `Balancer::entries`. `weights` has
+/// pairs of such an index and a weight above 0. Weights that [`check`] would reject are rounded to get a
+/// shorter cycle.
 pub(super) fn lay_out(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Vec<u32> {
     let (divisor, period) = reduce(weights.clone().map(|(_, weight)| weight));
     if period <= MAX_PERIOD {
@@ -39,7 +45,8 @@ pub(super) fn lay_out(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Ve
 
 fn lay_out_exactly(weights: impl Iterator<Item = (usize, u32)> + Clone) -> Vec<u32> {
     let (divisor, period) = reduce(weights.clone().map(|(_, weight)| weight));
-    // Both heaps hold the next turn of an endpoint: by its first pick, or by its deadline.
+    // Each endpoint's next turn is in one of two heaps. It waits in `early`, ordered by the first pick at
+    // which it is allowed, and then moves to `due`, ordered by its deadline.
     let mut early: BinaryHeap<_> =
         weights.map(|(at, weight)| Reverse((0, at as u32, 0, u64::from(weight / divisor)))).collect();
     let (mut due, mut schedule) = (BinaryHeap::new(), Vec::with_capacity(period as usize));

@@ -1,4 +1,9 @@
-//! The choice of an endpoint: first the candidates, then the strategy among them.
+//! Chooses the endpoint for one call. First we narrow the eligible endpoints to the *candidates*, leaving out
+//! those that a retry should avoid and those that slow start excludes from this pick. Then the strategy
+//! chooses among the candidates.
+//!
+//! An endpoint is *failing* if it has failed often enough to be ejected, but `max_ejected_percent` prevents
+//! that (see `health.rs`).
 
 use core::cmp::Ordering;
 
@@ -11,11 +16,13 @@ use crate::routing::hashing::LoadBound;
 use crate::routing::math::decay;
 use crate::time::nanos;
 
-/// Slow start advances in this many steps. An endpoint begins at the first one, so it receives calls at once.
+/// During slow start, an endpoint's share of picks grows in this many equal steps. It begins at the first
+/// step rather than at zero, so it gets some calls immediately.
 const WARMTH_STEPS: u32 = 10;
 
 impl Balancer {
-    /// The position of the endpoint for a call; `None` only if none is eligible.
+    /// Chooses the endpoint for a call, and returns its index in `entries`. `None` only if no endpoint is
+    /// eligible.
     #[inline]
     pub(super) fn select(
         &mut self,
@@ -49,7 +56,8 @@ impl Balancer {
         position
     }
 
-    /// Puts the eligible endpoints into `scratch` that are not avoided and, if there are such, warm enough for this pick.
+    /// Fills `scratch` with the candidates for this pick: the eligible endpoints that the retry need not
+    /// avoid. Endpoints in slow start are then left out of some picks, unless that would leave no candidate.
     fn narrow(&mut self, key: Option<&[u8]>, avoid: &[EndpointId], choose: &mut impl FnMut(u32) -> u32) {
         let (now, entries) = (self.health.now(), &self.entries);
         for &at in &self.eligible {
@@ -58,7 +66,9 @@ impl Balancer {
             }
         }
         if now < self.all_warm_at {
-            // A key always draws the same step, so it moves to a warming endpoint once.
+            // `step` says how far into its slow start an endpoint must be to take part in this pick. With a
+            // key, derive it from the key's hash, so that the key moves to a warming endpoint once instead of
+            // flapping.
             let step = key.map_or_else(|| choose(WARMTH_STEPS).into(), xxh3_64) % u64::from(WARMTH_STEPS);
             let most_left = nanos(self.config.slow_start) / u64::from(WARMTH_STEPS);
             let most_left = most_left * (u64::from(WARMTH_STEPS) - step);
@@ -69,8 +79,9 @@ impl Balancer {
         }
     }
 
-    /// For a retry that has tried all eligible endpoints: a healthy one of the best priority that it has not tried, or else
-    /// an ejected one, which may have recovered.
+    /// Chooses an endpoint for a retry that has run out of eligible ones. It takes an untried healthy
+    /// endpoint from the best priority group that has one, or else an ejected endpoint, which may have
+    /// recovered.
     fn in_another_group(
         &self,
         key: Option<&[u8]>,
@@ -90,7 +101,9 @@ impl Balancer {
         }
     }
 
-    /// Whether a retry may go to this endpoint once it has tried the better ones.
+    /// Whether a retry that has already been to `tried` may use `entry`, at least as a last resort. An
+    /// ejected endpoint whose last call hung is excluded, because the retry would spend its whole deadline
+    /// there.
     pub(super) fn takes_retry(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
         if tried.contains(&entry.id) || !self.health.is_up(entry.id) {
             return false;
@@ -98,15 +111,19 @@ impl Balancer {
         !(self.is_passed_over(entry, tried) || (entry.has_hung && self.health.is_ejected(entry.id)))
     }
 
-    /// Whether a failed trial keeps this retry from the endpoint. The end of its ejection does not show that it works again.
+    /// Whether this retry should skip `entry` because it failed a call during an ejection and has not
+    /// answered since. That still applies after the ejection has expired, which is no evidence of recovery.
+    /// The exception is when all eligible endpoints are dead.
     fn is_passed_over(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
-        // A server that has just stopped does not count as dead yet. So a first retry, or a first trial, does not wait for that.
+        // It takes several failures before a server that has just stopped counts as dead. So let a request's
+        // first retry, or an endpoint's first trial, go ahead without waiting for `are_others_dead`.
         let is_worth_a_trial = tried.len() <= 1 || !entry.has_failed_trial;
         let are_others_dead = || self.eligible.iter().all(|at| only_fails(&self.entries[*at]));
         !is_worth_a_trial && !are_others_dead()
     }
 
-    /// The positions that this pick chooses from, in order. Never empty.
+    /// The indexes in `entries` of the endpoints that this pick chooses from, ascending. It is never empty:
+    /// if `narrow` has not run or has left nothing, these are all eligible endpoints.
     #[inline]
     fn candidates(&self) -> &[usize] {
         if self.scratch.is_empty() { &self.eligible } else { &self.scratch }
@@ -124,7 +141,8 @@ impl Balancer {
         if self.scratch.is_empty() { self.eligible_weight } else { weights.sum() }
     }
 
-    /// Skips the turns of other endpoints than the candidates, so no neighbour inherits them.
+    /// Advances the round robin to the next turn that belongs to a candidate. The turns of other endpoints
+    /// are consumed on the way, so that the endpoint after them does not get their share.
     #[inline]
     fn next_turn(&mut self) -> Option<usize> {
         let period = self.schedule.len();
@@ -148,13 +166,15 @@ impl Balancer {
         one_of(turns.filter(|at| self.is_candidate(*at)), choose)
     }
 
-    /// A tie goes to the endpoint whose turn it is, so an idle balancer follows the weights.
+    /// Picks the candidate with the fewest calls in flight per unit of weight. Ties go to the endpoint that
+    /// is next in the round robin if it is among them, so that an idle balancer still follows the weights.
     fn least_loaded(&mut self, choose: &mut impl FnMut(u32) -> u32) -> Option<usize> {
         let turn = self.next_turn()?;
         if self.entries[turn].in_flight == 0 && !self.health.is_failing_at(turn) {
             return Some(turn);
         }
-        // A dead endpoint has no load, so by its load alone it would beat a healthy one that is busy.
+        // Rank failing endpoints last. An endpoint that fails immediately has no calls in flight, so by load
+        // alone it would beat a healthy one that is busy.
         let cost = |of: usize, beside: usize| {
             let load =
                 u64::from(self.entries[of].in_flight) * u64::from(self.entries[beside].endpoint.weight);
@@ -178,7 +198,8 @@ impl Balancer {
         }
         let (first, second) = (below(candidates.len(), choose), below(candidates.len() - 1, choose));
         let (first, second) = (candidates[first], candidates[second + usize::from(second >= first)]);
-        // A dead endpoint has no load, so by its latency alone it would beat a healthy one that is busy.
+        // Rank failing endpoints last. An endpoint that fails immediately has no calls in flight, so by
+        // latency times load alone it could beat a healthy one that is busy.
         let cost = |at: usize| {
             let entry = &self.entries[at];
             let wait = u128::from(self.decayed_latency(entry)) * (u128::from(entry.in_flight) + 1);
@@ -187,7 +208,8 @@ impl Balancer {
         if cost(second) < cost(first) && !self.only_seems_better(second, first) { second } else { first }
     }
 
-    /// Whether `rival` rejects all calls while `drawn` serves some. The rival is then fast and idle, but must not exceed its share.
+    /// Whether `rival` has rejected all its recent requests while `drawn` is serving them. `rival` then looks
+    /// fast and idle only because it does no work, so it must not take a call away from `drawn`.
     #[inline]
     fn only_seems_better(&self, rival: usize, drawn: usize) -> bool {
         self.only_rejects(rival) && !self.only_rejects(drawn) && !self.health.is_failing_at(drawn)
@@ -198,14 +220,16 @@ impl Balancer {
         self.entries[at].rejections == SUSPICIOUS_REJECTIONS
     }
 
-    /// The estimate of an idle endpoint decays, so it is tried again. That of an endpoint that hangs does not.
+    /// The endpoint's latency estimate. It decays while the endpoint is idle, so that one that was slow is
+    /// eventually tried again. It does not decay while calls are in flight, because those may be hanging.
     #[inline]
     fn decayed_latency(&self, entry: &Entry) -> u64 {
         let idle = if entry.in_flight == 0 { self.health.now().0 - entry.sampled.0 } else { 0 };
         decay(entry.latency, idle, self.decay_rate).max(1)
     }
 
-    /// Draws an endpoint by weight, and replaces it only with a random rival that is far better.
+    /// The power of two choices for unequal weights: picks an endpoint at random by weight, and switches to a
+    /// second, random one only if that is far better.
     fn weighted_two_choices(&self, choose: &mut impl FnMut(u32) -> u32) -> Option<usize> {
         let candidates = self.candidates();
         if let [only] = candidates {
@@ -219,7 +243,8 @@ impl Balancer {
         };
         let other = below(candidates.len() - 1, choose);
         let rival = candidates[other + usize::from(candidates[other] >= drawn)];
-        // An endpoint that only the ceiling saves from ejection has no claim to its share, nor to that of a busy one.
+        // If exactly one of the two is failing (it would be ejected but for `max_ejected_percent`), take the
+        // other, regardless of weight and load.
         match (self.health.is_failing_at(drawn), self.health.is_failing_at(rival)) {
             (true, false) => return Some(rival),
             (false, true) => return Some(drawn),
@@ -232,15 +257,18 @@ impl Balancer {
     fn is_far_better(&self, rival: &Entry, drawn: &Entry) -> bool {
         let lighter = u128::from(rival.endpoint.weight.min(drawn.endpoint.weight));
         let heavier = u128::from(rival.endpoint.weight.max(drawn.endpoint.weight));
-        // A call loads the heavier endpoint less, so loads in proportion to the weights cost the same.
+        // The cost is latency times load, with the calls in flight scaled by weight. Two endpoints whose
+        // loads are in proportion to their weights then cost the same.
         let cost = |entry: &Entry, latency: u64| {
             let latency = u128::from(latency);
             latency + latency * u128::from(entry.in_flight) * lighter / u128::from(entry.endpoint.weight)
         };
-        // The rival's estimate does not decay. A light endpoint is often idle, and must not look faster for that.
+        // Don't decay the rival's latency estimate. An endpoint with a small weight is often idle, and decay
+        // would make it look faster than it is.
         let rival_cost = cost(rival, rival.latency.max(1));
         let drawn_cost = cost(drawn, self.decayed_latency(drawn));
-        // A broken canary may answer "not found" at once. So speed alone never raises the share of a lighter endpoint.
+        // A lighter endpoint is often a canary, and a broken canary may answer "not found" very quickly. So
+        // it never wins a call just by being fast: `drawn` must also be as slow as a failure.
         if rival.endpoint.weight < drawn.endpoint.weight
             && drawn_cost < self.config.failure_latency.as_nanos()
         {
@@ -278,13 +306,16 @@ impl Balancer {
         if !self.only_rejects(found) || !self.only_seems_better(found, self.first_on_ring(key, |_| true)?) {
             return Some(found);
         }
-        // An endpoint that only rejects always has room, and would receive every overflow. So the others share the load.
+        // The key's own endpoint is full, and the call has overflowed to one that rejects everything. That
+        // one is never busy, so it would absorb all overflow. Recompute the load bound over only the
+        // endpoints that serve requests, and use one of those.
         let serving = self.candidates().iter().filter(|at| !self.only_rejects(**at));
         let serving_weight = serving.map(|at| u64::from(self.entries[*at].endpoint.weight)).sum();
         self.first_on_ring(key, |at| !self.only_rejects(at) && has_room(at, serving_weight)).or(Some(found))
     }
 
-    /// The first candidate from `key` on that `accepts`.
+    /// Walks the ring clockwise from `key`, and returns the index in `entries` of the first candidate that
+    /// `accepts` allows.
     #[inline]
     fn first_on_ring(&self, key: &[u8], accepts: impl Fn(usize) -> bool) -> Option<usize> {
         let (ring, positions) = self.ring.as_deref()?;
@@ -296,14 +327,16 @@ impl Balancer {
     }
 }
 
-/// A random point below `total`, which is above 0. A total beyond the range of `choose` is covered in equal steps.
+/// A random number below `total`, which must be above 0. `choose` covers only the range of a `u32`, so for a
+/// larger `total` the result is one of evenly spaced values.
 fn point_below(total: u64, choose: &mut impl FnMut(u32) -> u32) -> u64 {
     let step = total.div_ceil(u32::MAX.into());
     let steps = u32::try_from(total / step).unwrap_or(u32::MAX);
     (total - 1).saturating_sub(u64::from(choose(steps)) * step)
 }
 
-/// A random number below `count`, even if `choose` returns a larger one.
+/// A random number below `count`. It is clamped, so that a faulty `choose` cannot cause an index out of
+/// bounds.
 #[inline]
 fn below(count: usize, choose: &mut impl FnMut(u32) -> u32) -> usize {
     (choose(u32::try_from(count).unwrap_or(u32::MAX)) as usize).min(count.saturating_sub(1))

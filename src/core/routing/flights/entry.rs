@@ -91,7 +91,9 @@ impl Config {
         }
         let left = entry.expires.since(now).as_nanos();
         let mean = entry.load_time.as_nanos() * u128::from(self.early_refresh_percent) / 100;
-        // 32 random bits never yield more than 23 times the mean.
+        // An early refresh happens if the time left is below a random, exponentially distributed lead. With
+        // 32 random bits, that lead is less than 23 times `mean` (33 × ln 2), so beyond that we can skip the
+        // random number.
         if left > mean * 23 {
             return Freshness::Fresh;
         }

@@ -1,4 +1,5 @@
-//! The keys whose refreshes pause after a failure.
+//! The set of cache keys that must not be refreshed for a while, because their last refresh failed. Otherwise
+//! every read of a stale value would call the failing source again.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -7,7 +8,8 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pauses<K> {
     keys: BTreeSet<K>,
-    /// The same keys with the ends of their pauses. All pauses are equally long, so the oldest ends first.
+    /// The same keys, each with the time at which its pause expires. All pauses have the same length, so this
+    /// queue is in order of expiry.
     ends: VecDeque<(Time, K)>,
 }
 
@@ -20,7 +22,8 @@ impl<K: Ord + Clone> Pauses<K> {
         self.keys.contains(key)
     }
 
-    /// Begins a pause. Beyond `max_keys`, the oldest pause ends early, which only costs a load.
+    /// Pauses refreshes of `key` until `end`. If more than `max_keys` would be paused, the oldest pause is
+    /// lifted early, which at worst causes an extra load.
     pub(super) fn begin(&mut self, key: K, end: Time, max_keys: usize) {
         if self.keys.insert(key.clone()) {
             self.ends.push_back((end, key));

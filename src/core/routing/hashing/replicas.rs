@@ -1,4 +1,5 @@
-//! Replicas in distinct failure domains, and the plan of moves between two placements.
+//! Places the replicas of a key in distinct failure domains, and plans the moves that take replicas from one
+//! placement to another.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -45,14 +46,15 @@ pub struct Move<'a, K> {
     pub wave: usize,
 }
 
-/// The tree of failure domains.
+/// The hierarchy of failure domains (such as zones, then racks), parsed from each endpoint's `domain`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Domains {
-    /// For each level from the top, the domain of each endpoint. A domain is named by the position of its first endpoint.
+    /// `levels[depth][endpoint]` is the endpoint's domain at that depth, where depth 0 is the largest. A
+    /// domain is identified by the index of its first endpoint.
     levels: Vec<Vec<usize>>,
     /// The number of domains at the top level.
     roots: usize,
-    /// The domains at the lowest level.
+    /// The distinct domains at the lowest level, each identified by the index of its first endpoint.
     leaves: Vec<usize>,
 }
 
@@ -80,7 +82,8 @@ impl Domains {
         Self { roots: distinct(levels.first()).len(), leaves: distinct(levels.last()), levels }
     }
 
-    /// For each level from the top, how many of `chosen` share the domain of `endpoint`.
+    /// For each level from the top, how many of the endpoints already `chosen` are in the same domain as
+    /// `endpoint`. Fewer is better for the next replica.
     fn crowding(&self, endpoint: usize, chosen: &[usize]) -> impl DoubleEndedIterator<Item = usize> {
         self.levels.iter().map(move |level| chosen.iter().filter(|at| level[**at] == level[endpoint]).count())
     }
@@ -133,7 +136,8 @@ impl Placement {
             let (old, new) = (self.replicas(&key, replicas)?, next.replicas(&key, replicas)?);
             let (mut leaving, mut arriving) = (difference(&old, &new), difference(&new, &old));
             let mut earliest = 0;
-            // The closest pair moves first, so no domain has two copies in between.
+            // Pair each leaving replica with the arriving one whose domain is closest, best match first.
+            // Otherwise a domain could hold two copies of the key partway through the plan.
             while let Some((from, to)) = closest(&leaving, &arriving) {
                 let (from, to) = (leaving.remove(from), arriving.remove(to));
                 let wave = waves.reserve([&from.name, &to.name], earliest);
@@ -150,7 +154,8 @@ fn difference<'a>(these: &[&'a Endpoint], those: &[&Endpoint]) -> Vec<&'a Endpoi
     these.iter().filter(|this| those.iter().all(|that| this.name != that.name)).copied().collect()
 }
 
-/// The positions of the pair whose domains have the most levels in common.
+/// The indexes in `leaving` and `arriving` of the two endpoints whose failure domains have the most levels in
+/// common.
 fn closest(leaving: &[&Endpoint], arriving: &[&Endpoint]) -> Option<(usize, usize)> {
     let pairs = (0..leaving.len()).flat_map(|from| (0..arriving.len()).map(move |to| (from, to)));
     pairs.max_by_key(|&(from, to)| {
@@ -162,14 +167,16 @@ fn closest(leaving: &[&Endpoint], arriving: &[&Endpoint]) -> Option<(usize, usiz
 #[derive(Default)]
 struct Waves<'a> {
     max_moves: usize,
-    /// The moves of an endpoint in a wave.
+    /// How many moves each endpoint takes part in, by its name and the wave.
     moves: BTreeMap<(&'a str, usize), usize>,
-    /// All waves of an endpoint before this one are full.
+    /// For each endpoint, the first wave that may still have capacity. In all earlier waves it already has
+    /// `max_moves` moves.
     first_free: BTreeMap<&'a str, usize>,
 }
 
 impl<'a> Waves<'a> {
-    /// Adds a move to the first wave from `earliest` in which both endpoints have room.
+    /// Schedules a move between the two endpoints in `pair`, in the first wave from `earliest` on in which
+    /// both have fewer than `max_moves` moves. Returns that wave.
     fn reserve(&mut self, pair: [&'a str; 2], earliest: usize) -> usize {
         let is_full = |name, wave| self.moves.get(&(name, wave)) == Some(&self.max_moves);
         let mut wave = earliest;

@@ -1,4 +1,5 @@
-//! The hash ring: sorted virtual nodes, and an index by their leading bits that replaces the binary search.
+//! The hash ring: a sorted list of virtual nodes (*points*). A table indexed by the leading bits of a
+//! position leads close to the right point, so a look-up needs no binary search.
 #![allow(clippy::cast_possible_truncation, reason = "MAX_POINTS bounds all counts")]
 
 use alloc::format;
@@ -11,10 +12,11 @@ use super::POINTS_PER_WEIGHT;
 use crate::config::{ConfigError, require};
 use crate::routing::Endpoint;
 
-/// 128 MiB, with the index.
+/// The most virtual nodes on a ring. This many take 128 MiB, including the index.
 const MAX_POINTS: u128 = 1 << 23;
 
-/// A virtual node. It owns the positions after the previous one, up to its own.
+/// A virtual node of one endpoint. It owns the part of the ring after the previous point, up to and including
+/// `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Point {
     position: u32,
@@ -23,9 +25,11 @@ struct Point {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Ring {
-    /// Sorted. The first is repeated at the highest position, so a search needs no wrap-around.
+    /// The virtual nodes, sorted by position. The first one is repeated at position `u32::MAX`, so that a
+    /// search never has to wrap around.
     points: Vec<Point>,
-    /// For each value of `position >> shift`, the first point at or after it.
+    /// Divides the ring into buckets by `position >> shift`, and gives the index of the first point at or
+    /// after the start of each bucket.
     index: Vec<u32>,
     shift: u32,
 }
@@ -36,7 +40,8 @@ pub(super) const fn position(hash: u64) -> u32 {
 }
 
 impl Ring {
-    /// A point depends only on its endpoint's name and its own number, so a new weight only adds or removes points.
+    /// Builds the ring. A point's position depends only on the endpoint's name and the point's number, so
+    /// changing a weight adds or removes points without moving any.
     pub(super) fn new(endpoints: &[Endpoint], points_per_weight: u32) -> Result<Self, ConfigError> {
         let mut points = reserve(endpoints, points_per_weight)?;
         for (endpoint, Endpoint { name, weight, .. }) in (0..).zip(endpoints) {
@@ -44,12 +49,14 @@ impl Ring {
             let hashes = (0..weight * points_per_weight).map(|n| xxh3_64_with_seed(&n.to_le_bytes(), seed));
             points.extend(hashes.map(|hash| Point { position: position(hash), endpoint }));
         }
-        // Points with equal positions all remain, in the order of their names.
+        // If points collide on a position, keep them all. They sort by endpoint, and so by name, which makes
+        // the winner deterministic.
         points.sort_unstable();
         Ok(Self::indexed(points))
     }
 
-    /// Each point is the CRC-32 of the host, a zero byte, the port, and the previous point.
+    /// Builds a ring that is compatible with nginx's ketama. Each point's position is the CRC-32 of the host,
+    /// a zero byte, the port, and the position of that endpoint's previous point.
     pub(super) fn ketama(endpoints: &[Endpoint]) -> Result<Self, ConfigError> {
         let (mut points, mut addresses) = (reserve(endpoints, POINTS_PER_WEIGHT)?, Vec::new());
         for (endpoint, Endpoint { name, weight, .. }) in (0..).zip(endpoints) {
@@ -86,11 +93,13 @@ impl Ring {
         Self { index: index.collect(), points, shift }
     }
 
-    /// The first accepted endpoint, clockwise from `position`.
+    /// Walks the ring clockwise from `position`, and returns the index of the first endpoint that `accept`
+    /// allows.
     #[inline]
     pub(super) fn first(&self, position: u32, mut accept: impl FnMut(usize) -> bool) -> Option<usize> {
         let mut at = *self.index.get((position >> self.shift) as usize)? as usize;
-        // Few buckets have more than one point, so one step without a branch makes the loop predictable.
+        // Few buckets hold more than one point. So do the first step without a branch: the loop below then
+        // rarely iterates, and the CPU predicts it well.
         at += usize::from(self.points.get(at)?.position < position);
         while self.points.get(at)?.position < position {
             at += 1;
