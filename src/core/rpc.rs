@@ -93,7 +93,8 @@ pub use config::{Config, Incarnation};
 pub use error::{CallError, Cause};
 pub use message::{CallId, Message, Notice, Request, RunId, SessionId, Timer};
 
-/// The only durable cell: the id of the latest run.
+/// The node's only durable state: the `RunId` of its latest incarnation, from which the next restart derives
+/// a different one.
 const RUN: CellId = CellId(0);
 
 /// One node that makes and serves calls. Requests and answers are payloads `P`. See the [module](self).
@@ -155,7 +156,9 @@ impl<P: Payload> Machine for RpcNode<P> {
     type Notice = Notice<P>;
 
     fn step(&mut self, input: InputOf<Self>, cx: &mut impl Context<Self>) {
-        // No effect is immediate, so no id of this run leaves before this record is durable.
+        // Persist our `RunId` before anything else. This machine never uses `send_immediate` or
+        // `notify_immediate`, so no call or session id of this incarnation leaves before the record is
+        // durable. Otherwise a crash could make us use the same ids again.
         if !core::mem::replace(&mut self.is_run_persisted, true) {
             cx.persist(Record::Put { cell: RUN, value: self.run });
         }
@@ -194,7 +197,8 @@ impl<P: Payload> Recover for RpcNode<P> {
         _applied: u64,
     ) -> Result<Self, RecoverError> {
         config.validate().map_err(|error| RecoverError::Config(error.to_string()))?;
-        // Adding the same odd number visits all 2^64 ids before one repeats.
+        // Derive the new id by adding an odd number to the stored one. Even if `entropy` is the same at every
+        // start, that cycles through all 2^64 values before an id repeats.
         let run = RunId(stored.cell(RUN)?.unwrap_or_default().0.wrapping_add(entropy | 1));
         let (caller, callee) = (Caller::new(Shared(config.clone()), run), Callee::new(Shared(config), run));
         Ok(Self { caller, callee, run, is_run_persisted: false })
@@ -206,7 +210,8 @@ impl<P: Payload> Recover for RpcNode<P> {
     }
 }
 
-/// Checks that a request or an answer of `call` can be sent.
+/// Checks that `payload`, the request or the answer of `call`, can be sent: it fits in a message, is within
+/// `max_payload_bytes`, and can be encoded.
 fn check_payload<P: Payload>(
     config: &Config,
     call: CallId,

@@ -46,13 +46,15 @@ pub use crate::rpc::{CallError, Cause};
 pub use call::Call;
 pub use handler::Incoming;
 
-/// An encoded answer, or a request: the name of its method, [`NAME_END`], and the encoded value.
+/// The payload of a message. An answer is just the encoded value. A request is the method's name, then
+/// [`NAME_END`], then the encoded value.
 type Bytes = Arc<[u8]>;
-/// No UTF-8 text contains this byte.
+/// Separates the method's name from the value in a request. It cannot occur in a name, because it is never
+/// valid in UTF-8.
 const NAME_END: u8 = 0xff;
-/// An upper bound of the bytes in a message beside its payload or its list of calls.
+/// An upper bound on the size of a message, not counting its payload or its list of open calls.
 const HEADER_BYTES: usize = 128;
-/// The longest encoding of a sequence number.
+/// The most bytes that one sequence number takes in a message.
 const SEQUENCE_BYTES: usize = 10;
 
 /// A named procedure with requests `Q` and answers `A`. Define it once, as a constant that caller and callee share.
@@ -175,7 +177,9 @@ impl Setup {
         let Self { mut options, config, encoding, own, handlers } = self;
         let is_reachable = own.is_reachable(&options);
         own.listen(&mut options)?;
-        // A reply or a cancellation must never be refused. `Calls` and `max_running` bound the queue instead.
+        // Make the event loop's request queue unbounded, because a reply or a cancellation must never be
+        // rejected. `Calls` enforces the configured limit on outgoing calls instead, and `max_running` bounds
+        // the replies.
         let max_open = core::mem::replace(&mut options.limits.requests, usize::MAX).max(1);
         let presumed_live = config.retry_interval.saturating_mul(2);
         let store = MemoryStore::new();
@@ -196,7 +200,7 @@ impl Setup {
         Ok(Rpc(Arc::new(Owner(node))))
     }
 
-    /// Whether the node lists its callees, and serves nothing.
+    /// Whether this node only makes calls: it has peers configured, but no handlers.
     fn is_pure_client(&self) -> bool {
         self.handlers.is_empty() && !self.options.peer_endpoints().is_empty()
     }
@@ -331,7 +335,8 @@ impl fmt::Debug for Rpc {
     }
 }
 
-/// Stops the node when it is dropped. Calls and handlers share only the [`Node`], so they do not keep it running.
+/// Shared by all `Rpc` handles, and stops the node when the last one is dropped. Calls and handlers hold only
+/// the inner [`Node`], so they do not keep it running.
 struct Owner(Arc<Node>);
 
 impl Drop for Owner {
@@ -346,20 +351,24 @@ struct Node {
     encoding: Encoding,
     /// Whether other nodes can connect to this one.
     is_reachable: bool,
-    /// Whether an unknown callee may still introduce itself.
+    /// Whether nodes that are not configured as peers may connect to us. If so, a call to an unknown node
+    /// waits for that instead of failing immediately.
     expects_guests: bool,
-    /// How long after an answer a caller sends calls without confirming its session. A clean stop waits, to refuse them.
+    /// For this long after our last answer, a caller assumes that we are live and sends calls without
+    /// checking. A clean stop keeps running that long, to reject those calls with `NotRun` rather than leave
+    /// their outcome unknown.
     presumed_live: Duration,
     calls: Mutex<Calls>,
 }
 
 impl Node {
-    /// A handler can start just before `launch` returns, and then waits for a moment.
+    /// The event loop's handle. It is set only when `launch` returns, and a handler may start just before
+    /// that, so this can block briefly.
     fn handle(&self) -> &Handle<RpcNode<Bytes>> {
         self.handle.wait()
     }
 
-    /// Checks that a request can leave for `to`, and that its answer can arrive.
+    /// Checks that we can send a request to `to`, and that `to` can connect back to deliver the answer.
     fn check_route(&self, to: NodeId) -> Result<(), Cause> {
         let shared = &self.handle().shared;
         if to == shared.peers.me() {
@@ -371,7 +380,7 @@ impl Node {
         if self.is_reachable { Ok(()) } else { Err(Cause::NoListener) }
     }
 
-    /// The time of the machine.
+    /// The current time on the clock that the `RpcNode` machine uses for deadlines.
     fn now(&self) -> Time {
         self.handle().shared.inbox.loop_handle.now()
     }

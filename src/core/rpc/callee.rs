@@ -1,4 +1,8 @@
-//! The serving side: sessions, deduplication of retries, and retained answers.
+//! The server side of RPC. It keeps a session for each incarnation (*run*) of a caller, runs each call at
+//! most once, and keeps the answer for retries until the caller acknowledges it.
+//!
+//! A call is *over* once the caller has reported, by leaving it out of a `Progress` message, that it no
+//! longer waits for the answer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,11 +16,14 @@ use crate::machine::Context;
 use crate::shared::Shared;
 use crate::time::{Delay, Time};
 
-/// Ids of runs have no order. With only one session, a late `Open` of an earlier run would end that of the current run.
+/// We cannot tell which of two `RunId`s of a caller is newer. If we kept only one session per caller, a
+/// delayed `Open` from before its restart would replace the session that it is using now.
 const SESSIONS_PER_CALLER: usize = 2;
-/// A caller with open calls sends a message in each interval. After this many intervals without one, a new caller may replace it.
+/// A caller with calls in flight sends a message every `retry_interval`. After this many intervals of silence
+/// we assume that it has left, and may evict it to make space for a new caller.
 const DEPARTED_INTERVALS: u32 = 10;
-/// This fraction of `max_running` is reserved for callers with few running calls.
+/// One in this many of the `max_running` slots is reserved for callers that have few calls running, so that
+/// one busy caller cannot starve the others.
 const RESERVED_SHARE: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,27 +35,32 @@ pub(super) struct Callee<P> {
     next: SessionId,
     /// The sessions of each caller, the oldest first.
     callers: BTreeMap<NodeId, Vec<Session<P>>>,
-    /// The calls for which the application owes a reply. They may outlive their session.
+    /// The calls that we have passed to the application, and that it has not replied to yet. A call stays
+    /// here even if its session is dropped, so that it still counts against `max_running`.
     running: BTreeSet<(NodeId, CallId)>,
 }
 
-/// The calls of one run of one caller.
+/// The calls that one incarnation of one caller has made to us.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 struct Session<P> {
     id: SessionId,
-    /// Every call before this one is over, unless it is in `open`. Invariant: a call that is over stays over.
+    /// The caller no longer waits for any call below this id, except for those in `open`. Once a call is over
+    /// it must stay over: we have dropped its entry in `calls`, so a delayed copy would run again.
     horizon: CallId,
-    /// Ascending sequence numbers, at most `max_calls`.
+    /// The calls below `horizon` that the caller still waits for, as ascending sequence numbers. There are at
+    /// most `max_calls`.
     open: Vec<u64>,
-    /// The calls that have arrived and are not over, by sequence number.
+    /// The calls that have arrived and that the caller may still be waiting for, by sequence number. This is
+    /// how we recognise a retry.
     calls: BTreeMap<u64, Stage<P>>,
-    /// The time since the caller's last message. It counts sweeps, so a pause of this node ends no session.
+    /// The time since the caller's last message. Each sweep adds `retry_interval` instead of reading the
+    /// clock, so that sessions don't expire just because our own process was paused.
     silence: Duration,
 }
 
-/// A call at its callee.
+/// The state of a call at the callee: its handler is running, or we hold its result for retries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
@@ -126,14 +138,16 @@ impl<P: Payload> Callee<P> {
         cx.send(from, Message::Opened { nonce, session: Some(id) });
     }
 
-    /// Forgets one silent caller without a running call. Returns whether there was one.
+    /// Makes space for a new caller by evicting one that has been silent for `DEPARTED_INTERVALS` and has no
+    /// call running. Returns whether there was one.
     fn forget_departed_caller(&mut self) -> bool {
         let min_silence = self.config.retry_interval.saturating_mul(DEPARTED_INTERVALS);
         let departed = self.callers.iter().filter_map(|(caller, sessions)| {
             let silence = sessions.iter().map(|session| session.silence).min()?;
             let stages = || sessions.iter().flat_map(|session| session.calls.values());
             let has_left = silence >= min_silence && stages().all(|stage| matches!(stage, Stage::Done(_)));
-            // A caller that has acknowledged all answers loses nothing, so it goes first.
+            // Prefer a caller that has acknowledged all its answers, since evicting it loses nothing. Among
+            // equals, take the one that has been silent longest.
             has_left.then(|| ((stages().next().is_none(), silence), *caller))
         });
         let Some((_, caller)) = departed.max() else { return false };
@@ -159,8 +173,9 @@ impl<P: Payload> Callee<P> {
             None if session.is_over(call.sequence) => return,
             None => {}
         }
-        // Without room the call counts as lost. A refusal that is not retained would be a false `NotRun`: another copy might run.
-        // The oldest open calls always have room, so the caller makes progress.
+        // If the session's table is full, drop the call as if the network had lost it, and let the caller
+        // resend it. We must not reply `NotRun` without recording that, because another copy of the call
+        // could run later. Calls below `horizon` are exempt, so the caller's oldest calls always get through.
         if call >= session.horizon && session.calls.len() >= self.config.max_calls.saturating_mul(2) {
             return;
         }
@@ -175,7 +190,9 @@ impl<P: Payload> Callee<P> {
         cx.notify(Notice::Called { from, call, deadline, request });
     }
 
-    /// Whether another call of `caller` may run. A running call cannot be displaced, so the reserve exists before others ask for it.
+    /// Whether we may start another call from `caller`. When only the reserved slots are left, a caller gets
+    /// one only if it has fewer calls running than there are free slots. Running calls cannot be preempted,
+    /// so we hold these slots back before any other caller needs them.
     fn has_place_for(&self, caller: NodeId) -> bool {
         let free = self.config.max_running.saturating_sub(self.running.len());
         let has_others = self.callers.len() > 1;
@@ -223,13 +240,15 @@ impl<P: Payload> Callee<P> {
             return cx.notify(Notice::Rejected { from });
         }
         let Some(session) = resume(&mut self.callers, (from, id), next.run, cx) else { return };
-        // A prefix of a list that is too long is still true.
+        // If the list is longer than we want to store, truncate it and lower `next` to the first call that we
+        // cut off. What remains is still true; it only says less.
         if let Some(first_omitted) = open.get(self.config.max_calls) {
             next.sequence = *first_omitted;
             open.truncate(self.config.max_calls);
             open.shrink_to_fit();
         }
-        // Of two lists with the same horizon, the shorter one is the later one.
+        // `Progress` messages may arrive out of order, and an older one must not revive calls that are over.
+        // A message is newer if it has a higher `next`, or the same `next` and fewer open calls.
         if (next, Reverse(open.len())) > (session.horizon, Reverse(session.open.len())) {
             session.release(from, |sequence| is_over(sequence, next, &open), cx);
             (session.horizon, session.open) = (next, open);
@@ -262,7 +281,8 @@ impl<P: Payload> Callee<P> {
     }
 }
 
-/// The session of a message from the caller's `run`. If there is none, informs the caller.
+/// Looks up the session that a message from incarnation `run` of the caller refers to, and resets its
+/// silence. If we don't have it, replies with `SessionLost` and returns `None`.
 fn resume<'a, P: Payload>(
     callers: &'a mut BTreeMap<NodeId, Vec<Session<P>>>,
     (from, id): (NodeId, SessionId),
@@ -289,7 +309,8 @@ impl<P> Session<P> {
 }
 
 impl<P: Payload> Session<P> {
-    /// Forgets the calls that `is_released` selects, and abandons those of them that run.
+    /// Forgets the calls that `is_released` selects. For those whose handler is still running, tells the
+    /// application that the answer is no longer needed.
     fn release(
         &mut self,
         from: NodeId,
@@ -305,7 +326,8 @@ impl<P: Payload> Session<P> {
         });
     }
 
-    /// Abandons late calls. They stay in the table: the caller's clock may be slower, so a retry may follow.
+    /// Abandons the running calls whose deadline has passed. They stay in the table as timed out, because the
+    /// caller's clock may be slower than ours, and a retry must not run the handler again.
     fn time_out(&mut self, from: NodeId, cx: &mut impl Context<RpcNode<P>>) {
         for (&sequence, stage) in &mut self.calls {
             if matches!(stage, Stage::Running { deadline } if *deadline <= cx.now()) {

@@ -1,4 +1,5 @@
-//! The calling side: open calls, their deadlines, and retries.
+//! The client side of RPC. It tracks each call until it has an answer or its deadline passes, and resends
+//! calls that were lost. `rpc.rs` explains sessions, probes and barriers.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -12,9 +13,12 @@ use crate::machine::room::{number_bytes, payload_room};
 use crate::shared::Shared;
 use crate::time::{Delay, Time};
 
-/// An acknowledgement lists all open calls. One for each eighth of them keeps the cost of a call constant.
+/// A `Progress` message acknowledges answers by listing all calls that are still open, so it grows with their
+/// number. We send one once the finished calls exceed an eighth of the open ones, which keeps the cost per
+/// call constant.
 const OPEN_PER_ACKNOWLEDGED: usize = 8;
-/// The sequence number in the nonce of a barrier. No call has it.
+/// A sequence number that no call has. An `Open` whose nonce has it is a barrier (see
+/// `Link::awaits_barrier`), not a request for a new session.
 const BARRIER: u64 = u64::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -25,22 +29,24 @@ pub(super) struct Caller<P> {
     config: Shared<Config>,
     next: CallId,
     links: BTreeMap<NodeId, Link<P>>,
-    /// When the deadline timer expires. Invariant: no open call has an earlier deadline.
+    /// When `Timer::Deadline` will fire, if it is set. No open call has an earlier deadline.
     alarm: Option<Time>,
 }
 
-/// The calls to one callee.
+/// Our session with one callee, and our open calls to it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "check", derive(crate::id::Permute))]
 struct Link<P> {
-    /// Invariant: every call that was sent was sent in this session.
+    /// `None` until the callee has answered our `Open`. Every call in `calls` that was sent was sent in this
+    /// session. We never resend a call in another session, where the callee could run it again.
     session: Option<SessionId>,
-    /// The nonce of the latest `Open`. Within a session, it shows whether a [barrier](Self::awaits_barrier) is open.
+    /// The nonce of our latest `Open`, which the reply must echo. Once we have a session, its sequence number
+    /// says whether we are waiting for a [barrier](Self::awaits_barrier).
     nonce: CallId,
-    /// By sequence number.
+    /// The calls that have not finished, by sequence number.
     calls: BTreeMap<u64, Outgoing<P>>,
-    /// Calls that have ended since the last `Progress`.
+    /// How many answers we have received since we last sent a `Progress` to acknowledge them.
     unreported: usize,
     #[cfg_attr(feature = "serde", serde(rename = "silence"))]
     contact: Contact,
@@ -93,7 +99,8 @@ impl<P: Payload> Caller<P> {
         cx: &mut impl Context<RpcNode<P>>,
     ) {
         if self.links.len() >= self.config.max_peers && !self.links.contains_key(&to) {
-            // A callee that stops must not keep its callers from another one.
+            // We are at `max_peers`. An idle link to a stopping callee lingers for many retry intervals, so
+            // drop such links rather than let them block a call to another callee.
             self.links.retain(|_, link| !link.contact.is_stopping() || !link.calls.is_empty());
         }
         if let Err(cause) = self.admit(to, &request, cx) {
@@ -112,7 +119,9 @@ impl<P: Payload> Caller<P> {
         if let Some(session) = link.session.filter(|_| link.contact.is_live()) {
             outgoing.send(to, session, call, cx);
         }
-        // The reply to one probe decides all calls that are held back.
+        // While the callee is stopping, new calls are held back. Probe it to learn whether it has restarted
+        // (so we can send them) or not (so they fail). One reply settles all held calls, so probe only for
+        // the first.
         let is_probe =
             link.contact.is_stopping() && link.calls.values().next_back().is_none_or(|it| it.was_sent);
         link.calls.insert(call.sequence, outgoing);
@@ -125,7 +134,8 @@ impl<P: Payload> Caller<P> {
     }
 
     fn admit(&self, to: NodeId, request: &P, cx: &impl Context<RpcNode<P>>) -> Result<(), Cause> {
-        // One message lists all open calls.
+        // A `Progress` message must list all open calls to this callee, so we cannot have more than fit in
+        // one message.
         let max_listed = payload_room(0, cx) / number_bytes(self.next.sequence);
         let has_room = match self.links.get(&to) {
             Some(link) => link.calls.len() < self.config.max_calls.min(max_listed),
@@ -150,7 +160,8 @@ impl<P: Payload> Caller<P> {
         }
     }
 
-    /// Ends the calls whose deadline has passed.
+    /// Fails the calls whose deadline has passed, tells their callees, and sets the timer for the next
+    /// deadline.
     pub(super) fn expire(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         let now = cx.now();
         for (to, link) in &mut self.links {
@@ -165,7 +176,8 @@ impl<P: Payload> Caller<P> {
         }
     }
 
-    /// Probes each callee that has open calls, and forgets idle ones.
+    /// Runs every `retry_interval`. Probes each callee that we have open calls to, so that lost messages are
+    /// detected, and drops the links that are idle and silent.
     pub(super) fn retry(&mut self, cx: &mut impl Context<RpcNode<P>>) {
         self.links.retain(|to, link| {
             link.contact.age();
@@ -173,7 +185,8 @@ impl<P: Payload> Caller<P> {
             if is_waiting && (link.session.is_none() || link.awaits_barrier()) {
                 cx.send(*to, Message::Open { nonce: link.nonce });
             } else {
-                // Also without open calls: the last acknowledgement or cancellation may be lost.
+                // Send `Progress` even if no call is open, because our last acknowledgement or cancellation
+                // may have been lost.
                 link.report(*to, self.next, is_waiting, cx);
             }
             is_waiting || !link.contact.is_silent()
@@ -203,7 +216,8 @@ impl<P: Payload> Caller<P> {
         }
     }
 
-    /// The callee has confirmed `session`. Sends the `listed` calls, and those that were held back.
+    /// Handles a reply that shows that the callee still has `session`. Resends the `listed` calls, which the
+    /// callee is not running, and sends the calls that we have held back.
     pub(super) fn resend(
         &mut self,
         from: NodeId,
@@ -247,7 +261,9 @@ impl<P: Payload> Caller<P> {
         }
     }
 
-    /// Ends the calls that were sent in `session`. Those that were held back continue in a new one.
+    /// Handles the callee's report that it does not know `session`. Calls that we sent in that session fail,
+    /// because they may have run and a new session could not deduplicate them. Calls that were never sent
+    /// wait for a new session.
     pub(super) fn session_lost(
         &mut self,
         from: NodeId,
@@ -272,13 +288,15 @@ impl<P: Payload> Caller<P> {
 }
 
 impl<P: Payload> Link<P> {
-    /// Whether requests were sent after probes that list them. The replies to those probes are outdated, and precede the reply to
-    /// the barrier.
+    /// Whether we have resent calls and are waiting for the reply to a barrier (a repeated `Open`). Replies
+    /// to earlier probes may still be in flight and list those calls as lost. They arrive before the
+    /// barrier's reply, so we ignore the lists until then.
     const fn awaits_barrier(&self) -> bool {
         self.nonce.sequence == BARRIER
     }
 
-    /// The callee has confirmed the session. Sends the `lost` calls and those that were held back. Returns whether there were any.
+    /// Called when the callee has confirmed our session. Resends the `lost` calls, and sends those that were
+    /// held back, or fails the latter if the callee is stopping. Returns whether there was anything to send.
     fn resume(&mut self, to: NodeId, next: CallId, lost: &[u64], cx: &mut impl Context<RpcNode<P>>) -> bool {
         let Some(session) = self.session else { return false };
         self.contact.confirm();
@@ -295,7 +313,8 @@ impl<P: Payload> Link<P> {
         has_sent
     }
 
-    /// Receives an `Opened` within a session, and sends the probe that the barrier has replaced.
+    /// Handles an `Opened` that arrives while we already have a session, which is the reply to a barrier.
+    /// `retry` sent the barrier instead of a probe, so send that probe now.
     fn pass_barrier(
         &mut self,
         to: NodeId,
@@ -307,7 +326,8 @@ impl<P: Payload> Link<P> {
             return;
         }
         self.nonce.sequence = 0;
-        // In another session a call could run again. If the callee has lost this one, it replies so to the probe.
+        // Don't adopt a different session, because the callee could run our calls again in it. If the callee
+        // has lost ours, it answers the probe below with `SessionLost`.
         if offered == self.session {
             self.resume(to, next, &[], cx);
         }
@@ -315,7 +335,8 @@ impl<P: Payload> Link<P> {
         self.report(to, next, is_probe, cx);
     }
 
-    /// Ends the calls that `is_affected` selects. Returns whether there were any.
+    /// Fails the calls that `is_affected` selects: with `MayHaveRun` if they were sent, and with `NotRun`
+    /// otherwise. Returns whether there were any.
     fn fail(
         &mut self,
         cause: Cause,
@@ -335,7 +356,8 @@ impl<P: Payload> Link<P> {
         self.calls.len() < before
     }
 
-    /// Sends the list of open calls, if there is a session.
+    /// Sends a `Progress` message with our open calls, which acknowledges or cancels all others. With
+    /// `is_probe`, the callee replies with the calls that we should resend. Does nothing without a session.
     fn report(&mut self, to: NodeId, next: CallId, is_probe: bool, cx: &mut impl Context<RpcNode<P>>) {
         let Some(session) = self.session else { return };
         self.unreported = 0;

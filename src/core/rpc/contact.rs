@@ -1,13 +1,18 @@
-//! Whether a callee is live, silent or stopping. A caller sends new calls only to a live one.
+//! A caller's view of whether a callee is *live* (it has replied recently), *silent* (it has not), or
+//! *stopping* (it has rejected a call because it is shutting down). New calls are sent immediately only to a
+//! live callee, and are held back otherwise.
 
-/// A callee is silent after this many expiries of the retry timer without a message: at least one full interval.
+/// A callee counts as silent once the retry timer has fired this many times without a reply. Two firings
+/// guarantee that at least one full interval has passed.
 const SILENT: u8 = 2;
-/// A callee counts as stopping for this many expiries: by default, twice as long as a clean stop. The limit is for an application
-/// that has replied with [`Cause::Stopped`](super::Cause::Stopped), and continues.
+/// A callee counts as stopping until the retry timer has fired this many times, which by default is twice as
+/// long as a clean stop may take. Without a limit, we would shun forever an application that replied with
+/// [`Cause::Stopped`](super::Cause::Stopped) but kept running.
 const STOPPING: u8 = 50;
 
-/// Each expiry of the retry timer moves the number towards [`SILENT`]: up for a live callee, and down for a stopping one. It is one
-/// byte in a serialized node.
+/// The state of a callee, packed into one counter. Values below [`SILENT`] mean live, and count up each time
+/// the retry timer fires. Values above it mean stopping, and count down. Either way the callee ends up
+/// silent. A serialized node stores this as one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub(super) struct Contact(u8);
@@ -28,7 +33,7 @@ impl Contact {
         self.0 > SILENT
     }
 
-    /// The retry timer has expired.
+    /// Moves the counter one step towards `SILENT`. Called each time the retry timer fires.
     pub(super) const fn age(&mut self) {
         if self.is_live() {
             self.0 += 1;
@@ -37,7 +42,8 @@ impl Contact {
         }
     }
 
-    /// The callee has replied within its session. A stopping one does so too, until it exits.
+    /// Marks the callee as live, because it has replied in our session. A stopping callee stays stopping,
+    /// since it keeps replying until it exits.
     pub(super) const fn confirm(&mut self) {
         if !self.is_stopping() {
             *self = Self::LIVE;

@@ -1,4 +1,5 @@
-//! A call in progress, and the table of those that wait for the machine.
+//! `Call`, the future of an outgoing call, and the table through which the event loop hands each call its
+//! result.
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -25,13 +26,15 @@ type Slot = Arc<Monitor<Option<Outcome>>>;
 #[must_use = "dropping a call cancels it"]
 pub struct Call<A> {
     outcome: Pin<Box<dyn Future<Output = Outcome> + Send + Sync>>,
-    /// `None` once the call has ended.
+    /// The node and the id that we need to cancel the call. `None` if it was never submitted, has finished,
+    /// or has been cancelled.
     open: Option<(Arc<Node>, RequestId)>,
     answer: PhantomData<fn() -> A>,
 }
 
 impl<A> Call<A> {
-    /// Without a `ticket`, the node is stopping and refuses the call.
+    /// Encodes `request` and submits the call to the event loop. `ticket` makes a clean stop wait for the
+    /// call. If it is `None`, the node is already stopping, and the call fails with `NotRun`.
     pub(super) fn begin<Q: Serialize + DeserializeOwned>(
         node: &Arc<Node>,
         ticket: Option<Ticket>,
@@ -62,7 +65,7 @@ impl<A> Call<A> {
         if let Some((node, id)) = self.open.take()
             && lock(&node.calls).get(id).is_some()
         {
-            // An error means that the node has stopped, which ends the call too.
+            // This fails only if the node has stopped, and stopping fails all open calls anyway.
             let _ = node.handle().request(Request::Cancel { id });
         }
     }
@@ -100,10 +103,12 @@ impl<A> fmt::Debug for Call<A> {
     }
 }
 
-/// The calls that the machine has not ended yet.
+/// The outgoing calls that have no result yet. Each has the slot for its result, and the ticket that makes a
+/// clean stop wait for it.
 pub(super) type Calls = Callers<(Slot, Ticket)>;
 
-/// Wakers are code of the user, so these functions run them without the lock.
+/// Completing outgoing calls. Filling a slot runs the caller's waker, which is user code, so these functions
+/// release the `calls` lock first.
 impl Node {
     pub(super) fn end(&self, id: RequestId, outcome: Outcome) {
         let slot = lock(&self.calls).remove(id);
@@ -112,7 +117,7 @@ impl Node {
         }
     }
 
-    /// Ends all open calls, and refuses further ones.
+    /// Fails all open calls because the node has stopped, and rejects any further ones.
     pub(super) fn end_all(&self) {
         let open = lock(&self.calls).close();
         for (slot, _ticket) in open {

@@ -1,4 +1,5 @@
-//! Runs the application's handlers for the notices of the machine.
+//! The server side of the RPC driver: starts the application's handler when the machine reports an incoming
+//! call, and passes the result back.
 
 use core::fmt;
 use core::pin::Pin;
@@ -21,7 +22,8 @@ use crate::time::Time;
 use crate::wire::Encoding;
 
 type Answering = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
-/// For each running call, whether it is abandoned, and its ticket.
+/// The incoming calls whose handlers are running. Each has a flag that tells the handler that the call is
+/// abandoned, and the ticket that makes a clean stop wait for it.
 type Running = Arc<Mutex<BTreeMap<(NodeId, CallId), (Arc<Monitor<bool>>, Ticket)>>>;
 
 /// What a handler knows about its call.
@@ -68,7 +70,7 @@ impl fmt::Debug for Incoming {
     }
 }
 
-/// A handler without its types.
+/// A type-erased handler, which takes an encoded request and returns an encoded answer.
 #[derive(Clone)]
 pub(super) struct Handler {
     #[allow(clippy::type_complexity, reason = "it is used only here")]
@@ -113,7 +115,8 @@ impl Handler {
     }
 }
 
-/// Replies when it is dropped, so that the machine frees the call's place however its task ends.
+/// A guard that sends `result` to the machine when it is dropped. So however the handler's task exits, the
+/// call gets a reply and frees its slot in `max_running`.
 struct Responder {
     node: Arc<Node>,
     running: Running,
@@ -129,17 +132,19 @@ impl Drop for Responder {
             self.node.handle().drain().linger_for(self.node.presumed_live);
         }
         let (to, call) = self.key;
-        // An error means that the node has stopped.
+        // This fails only if the node has stopped, and then nobody needs the reply.
         let _ = self.node.handle().request(Request::Reply { to, call, result: self.result.clone() });
     }
 }
 
-/// Receives the notices inside the event loop. It runs no code of the application there, except for wakers.
+/// Handles the machine's notices on the event loop. Handlers run elsewhere, so that they cannot block the
+/// loop. The only application code that runs here is wakers.
 pub(super) struct Dispatcher {
     node: Arc<Node>,
     handlers: BTreeMap<&'static [u8], Handler>,
     running: Running,
-    /// The machine's `max_running` bounds its threads.
+    /// The threads for handlers. The pool has no limit of its own, because the machine starts at most
+    /// `max_running` calls.
     pool: Arc<Pool>,
 }
 
@@ -163,15 +168,17 @@ impl Dispatcher {
         let name = request.split(|byte| *byte == NAME_END).next().unwrap_or_default();
         let refuse = |cause| {
             let result = Err(CallError::NotRun(cause));
-            // An error means that the node is stopping.
+            // This fails only if the node is stopping, and then there is nothing more to do.
             let _ = shared.inbox.request(Request::Reply { to: key.0, call: key.1, result });
         };
         let Some(handler) = self.handlers.get(name).cloned() else { return refuse(Cause::NoHandler) };
-        // A call of this node to itself was accepted when it began.
+        // A call from this node to itself was already accepted on the calling side, so a clean stop should
+        // let it finish rather than reject it as new work.
         let is_own = key.0 == shared.peers.me();
         let ticket = if is_own { shared.drain.accept_follow_up() } else { shared.drain.accept() };
         let Some(ticket) = ticket else {
-            // The refusal must leave, and the caller may send more calls until it arrives.
+            // We are stopping. Stay up a little longer, so that this rejection gets sent, and so that we can
+            // also reject any calls that the caller sends before it arrives.
             shared.drain.linger(0);
             return refuse(Cause::Stopped);
         };
@@ -180,11 +187,13 @@ impl Dispatcher {
             Incoming { node: Arc::clone(&node), caller: key.0, deadline, is_abandoned: Arc::default() };
         lock(&running).insert(key, (Arc::clone(&incoming.is_abandoned), ticket));
         let may_block = handler.may_block;
-        // The task may be dropped before it begins, if there is no thread for it.
+        // If no thread can be started, the task is dropped without running. The `Responder` then sends this
+        // initial result.
         let responder = Responder { node, running, key, result: Err(CallError::NotRun(Cause::CalleeBusy)) };
         let task = Box::pin(async move {
             let mut responder = responder;
-            // The destructor of an abandoned future may panic too.
+            // `run` catches a panic in the handler, but not one in the destructor of an abandoned future. Set
+            // the result for that case first.
             responder.result = Err(CallError::MayHaveRun(Cause::Panicked));
             responder.result = handler.run(request.get(start..).unwrap_or_default(), incoming).await;
         });
