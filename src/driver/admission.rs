@@ -84,7 +84,8 @@ mod shared;
 mod shared_breaker;
 mod telemetry;
 
-// `tests/loom` compiles the files that share state with its own versions of these.
+// The submodules import these through `super`, so that `tests/loom` can compile the same files against loom's
+// versions of them.
 use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 

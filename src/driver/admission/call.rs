@@ -1,4 +1,5 @@
-//! Waiting for a permit, and calls with retries, hedges and a deadline. Written once, for threads and for tokio.
+//! Waiting for a permit, and making a call with retries, hedges and a deadline. The logic is written once as
+//! async code. The blocking methods run it with `block_on`.
 
 use core::error::Error;
 use core::future::{poll_fn, ready};
@@ -37,8 +38,9 @@ pub enum CallError<E> {
     Failed(E),
 }
 
-/// `E` is not consulted: it describes only the last attempt, and an earlier one may have run. As in [`Class::of`], each such error
-/// counts as transient. The error of your fallback describes only that fallback.
+/// We don't ask `E` whether the call may have run, because it describes only the last attempt, and an earlier
+/// one may have taken effect. As in [`Class::of`], every `Failed` error counts as transient. An error that
+/// your fallback returns describes only that fallback.
 impl<E> Retryable for CallError<E> {
     fn may_have_run(&self) -> bool {
         !matches!(self, Self::Refused(_))
@@ -183,8 +185,12 @@ impl SharedPolicy {
         }
     }
 
-    /// `explain` describes the attempt that has just ended, which has no result after a timeout. `has_alternative` is whether a
-    /// balancer below would send the next attempt to a new endpoint.
+    /// The retry loop behind all `call` methods. It starts attempts when the core's `Call` asks for them,
+    /// each under its own permit, and reports their results back.
+    ///
+    /// `explain` supplies extra facts about the attempt that has just finished, and gets `None` if it timed
+    /// out. `has_alternative` says whether a balancer inside `attempt` would send the next attempt to an
+    /// endpoint that has not been tried.
     pub(super) async fn run<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         runtime: &Runtime,
@@ -201,23 +207,26 @@ impl SharedPolicy {
         loop {
             let ended = match call.poll(self.now()) {
                 Next::Begin(kind) => {
-                    // Without a backoff, attempts that fail at once would never let another task run.
+                    // Yield before a retry or a hedge. With no backoff configured, attempts that fail
+                    // immediately would otherwise keep other tasks from running.
                     runtime.yield_if(|| kind != Attempt::First).await;
                     let asked = self.now();
                     let full = call.left(asked).saturating_add(waited).min(limit);
-                    // A hedge is only worth its load if there is spare capacity.
+                    // A hedge never queues for a permit. It adds load, which is only worthwhile if there is
+                    // spare capacity.
                     let max_wait = if kind == Attempt::Hedge { Duration::ZERO } else { call.left(asked) };
                     let admitted = self.admit(runtime, kind, max_wait, Some(full)).await;
                     if kind != Attempt::First && admitted.is_ok() && !call.left(self.now()).is_zero() {
                         number += 1;
                         self.report_retry(Retry { attempt: kind, number, after });
                     }
-                    // Listeners take time too.
+                    // Read the clock again, because the retry listeners may have been slow.
                     let now = self.now();
                     waited += now.since(asked);
                     match (admitted, call.left(now)) {
                         (Ok(permit), left) if !left.is_zero() => {
-                            // The last result may hold a connection that this attempt needs.
+                            // Drop the previous result first. It may hold a pooled connection that this
+                            // attempt needs.
                             last = None;
                             let running = Running { permit, began: now, given: left.min(limit), full };
                             running.permit.allow(running.given);
@@ -231,7 +240,8 @@ impl SharedPolicy {
                             last.get_or_insert(Err(CallError::Refused(refusal)));
                         }
                     }
-                    // A result that is already there counts, however long it took.
+                    // Poll the attempts before the deadline is checked again. A result that is ready counts
+                    // even if it is late, as a blocking attempt's may be.
                     poll_fn(|cx| Poll::Ready(take_ended(&mut in_flight, cx))).await
                 }
                 Next::Wait(wait) => {
@@ -253,7 +263,8 @@ impl SharedPolicy {
                 let class = class.unwrap_or(Class::Failed);
                 after = Some(class);
                 circumstances.report(class, &mut call, self.now(), jitter);
-                // A failure is never returned while another attempt runs, so it is dropped at once.
+                // While another attempt is in flight, we will never return this one's failure. So drop it now
+                // instead of keeping it in `last`.
                 if in_flight.is_empty() || class.outcome() != Outcome::Failed {
                     last = Some(result.map_or(Err(CallError::TimedOut), |it| it.map_err(CallError::Failed)));
                 }
@@ -261,7 +272,8 @@ impl SharedPolicy {
         }
     }
 
-    /// Ends the attempts that still run at the deadline.
+    /// Cancels the attempts that are still in flight at the deadline, and records each as timed out. They are
+    /// dropped inside `timing_out::scope`, so that a balancer can tell this from an ordinary cancellation.
     fn time_out<F>(&self, in_flight: InFlight<F>, config: &Config, explain: impl Fn() -> Circumstances) {
         for (attempt, running) in in_flight {
             timing_out::scope(|| drop(attempt));
@@ -269,7 +281,8 @@ impl SharedPolicy {
         }
     }
 
-    /// Ends an attempt, which has no `class` after a timeout.
+    /// Releases the permit of a finished attempt, with the outcome that the breaker and the adaptive limit
+    /// should see. `class` is `None` if the attempt timed out.
     fn finish(&self, running: Running, class: Option<Class>, circumstances: Circumstances, config: &Config) {
         let Circumstances { is_local, is_outage, outage_pause, is_excused } = circumstances;
         let outcome = match self.outcome(&running, class.unwrap_or(Class::Failed), config) {
@@ -281,11 +294,13 @@ impl SharedPolicy {
         permit.is_permanent = class == Some(Class::Permanent);
         let outcome = match (class, outage_pause) {
             (Some(Class::Overloaded { retry_after }), _) | (Some(Class::Failed), Some(retry_after)) => {
-                // The pause begins while the attempt holds its place, so no waiting call starts in between.
+                // Start the pause while we still hold the permit. Releasing it first would let a queued call
+                // start before the pause takes effect.
                 self.pause(retry_after);
                 permit.is_overloaded = !is_excused;
                 let has_failed = (is_outage || class == Some(Class::Failed)) && !is_excused;
-                // As a limit on the opening, a pause of zero would disable the breaker.
+                // `outage` caps how long the breaker stays open. A cap of zero would effectively disable the
+                // breaker, so ignore a `retry_after` of zero.
                 permit.outage = (has_failed && !retry_after.is_zero()).then_some(retry_after);
                 if has_failed { Outcome::Failed } else { Outcome::Ignored }
             }
@@ -295,7 +310,9 @@ impl SharedPolicy {
         permit.finish(outcome);
     }
 
-    /// What an attempt that ends now means for the health of the service.
+    /// The outcome that the breaker should record for an attempt that has just finished with `class`. Running
+    /// out of time is not held against the service if queueing explains it, or if the caller's deadline was
+    /// shorter than `attempt_timeout`.
     fn outcome(&self, running: &Running, class: Class, config: &Config) -> Outcome {
         let Running { began, given, full, .. } = *running;
         let took = self.now().since(began);
@@ -370,21 +387,25 @@ impl SharedBreaker {
     }
 }
 
-/// What the class of an attempt does not show.
+/// Facts about a finished attempt that its `Class` does not capture.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Circumstances {
-    /// Its result did not come from the service.
+    /// The result was produced locally, for example by an inner policy, and not by the service.
     pub(super) is_local: bool,
-    /// If it was declined, then so are the calls of all users.
+    /// If the result is `Overloaded`: the service is unavailable for everyone, rather than limiting just this
+    /// caller.
     pub(super) is_outage: bool,
-    /// If it has failed, then the service has asked for this pause.
+    /// If the result is `Failed`: how long the service has asked us to wait, as with HTTP 503 and
+    /// `Retry-After`.
     pub(super) outage_pause: Option<Duration>,
-    /// Its failure shows nothing about the service, as a balancer below has found.
+    /// An inner balancer has found that this failure says nothing about the service as a whole, so the
+    /// breaker should ignore it.
     pub(super) is_excused: bool,
 }
 
 impl Circumstances {
-    /// Reports the end of the attempt to its call.
+    /// Reports the finished attempt to the retry state machine `call`, which decides whether and when to try
+    /// again.
     fn report(self, class: Class, call: &mut Call, now: Time, choose: impl FnOnce(u32) -> u32) {
         if let (Class::Failed, Some(pause)) = (class, self.outage_pause) {
             return report_outage(call, pause, now, choose);
@@ -394,7 +415,8 @@ impl Circumstances {
     }
 }
 
-/// Awaits an attempt for at most `limit`. A balancer inside it learns of the timeout.
+/// Awaits `attempt` for at most `limit`. On a timeout it is dropped inside `timing_out::scope`, so that a
+/// balancer inside it can tell the timeout from an ordinary cancellation.
 async fn within<F: Future>(runtime: &Runtime, limit: Duration, attempt: F) -> Option<F::Output> {
     let mut attempt = pin!(Some(attempt));
     let running = attempt.as_mut().as_pin_mut()?;
@@ -405,17 +427,18 @@ async fn within<F: Future>(runtime: &Runtime, limit: Duration, attempt: F) -> Op
     result
 }
 
-/// An admitted attempt.
+/// The permit and the timing of one attempt in flight.
 struct Running {
     permit: Permit,
     began: Time,
-    /// The time that it has.
+    /// How long the attempt may take: the time until the call's deadline, capped at `attempt_timeout`.
     given: Duration,
-    /// The time that it would have if its call had never waited in the queue.
+    /// What `given` would have been if the call had not spent time waiting for permits.
     full: Duration,
 }
 
-/// The attempts of a call. Each is dropped before its permit, so the limit also holds during a cancellation.
+/// The attempts of a call that are in flight. The future comes first in the tuple, so it is dropped before
+/// its permit. The concurrency limit therefore holds even while a call is being cancelled.
 type InFlight<F> = SmallVec<[(Pin<Box<F>>, Running); 2]>;
 
 /// Polls the attempts, and removes the first one that has a result.

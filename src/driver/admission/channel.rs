@@ -1,4 +1,5 @@
-//! A bounded channel with a choice of backpressure.
+//! A bounded channel whose `Overflow` setting decides what happens when it is full: the sender blocks, or an
+//! item is rejected or dropped.
 
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
@@ -54,7 +55,8 @@ impl<T: fmt::Debug> core::error::Error for SendError<T> {}
 struct State<T> {
     buffer: Buffer<T>,
     is_closed: bool,
-    /// For each [`Role`], the futures that wait and have not been woken, by their tickets.
+    /// The wakers of the blocked senders and of the blocked receivers, indexed by [`Role`]. Each is keyed by
+    /// an increasing ticket number, and is removed when it is woken.
     waiting: [BTreeMap<u64, Waker>; 2],
     tickets: u64,
 }
@@ -65,12 +67,13 @@ enum Role {
     Receives,
 }
 
-/// Closes the channel when it is dropped.
+/// One end of the channel: the consumer, or all producers together. Dropping it closes the channel.
 #[derive(Debug)]
 struct Side<T>(Arc<Mutex<State<T>>>);
 
 impl<T> Side<T> {
-    /// Calls `attempt` until it returns a result. Each call wakes one future of the other role: waking all of them would
+    /// Calls `attempt` under the lock until it returns a result, sleeping in between. Each attempt wakes one
+    /// waiter of the other role, because it may have added an item or freed a slot. Waking them all would
     /// take quadratic time.
     async fn until<R>(&self, role: Role, mut attempt: impl FnMut(&mut State<T>) -> Option<R>) -> R {
         let mut waiter = Waiter { side: self, role, ticket: None };
@@ -92,11 +95,12 @@ impl<T> Drop for Side<T> {
     }
 }
 
-/// One `send` or `receive`. Wakers are code of the user, so they are cloned, woken and dropped outside of the lock.
+/// The waiting state of one `send` or `receive`. Wakers are user code, so they are cloned, woken and dropped
+/// only while the lock is not held.
 struct Waiter<'a, T> {
     side: &'a Side<T>,
     role: Role,
-    /// Set while it waits.
+    /// Our key in `State::waiting`. It is set from the first time that we have to wait until we complete.
     ticket: Option<u64>,
 }
 
@@ -119,7 +123,8 @@ impl<T> Waiter<'_, T> {
     }
 }
 
-/// A future that was woken and is then cancelled passes its turn on.
+/// Only one waiter is woken for each item or free slot. If that waiter is dropped before it acts, it must
+/// wake the next one, or the wake-up would be lost.
 impl<T> Drop for Waiter<'_, T> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
@@ -132,7 +137,9 @@ impl<T> Drop for Waiter<'_, T> {
     }
 }
 
-/// Drops the buffered items, outside of the lock. They may hold permits, or channels on which producers wait.
+/// Drops the buffered items now instead of when the last producer goes, because they may hold permits, or
+/// reply channels that producers are waiting on. Each is dropped outside the lock, since its destructor is
+/// user code.
 impl<T> Drop for Consumer<T> {
     fn drop(&mut self) {
         self.0.close();

@@ -60,7 +60,8 @@ impl SharedPolicy {
     }
 }
 
-/// Breaks with a result that needs no fallback.
+/// Decides whether a call needs its fallback. Returns `Continue` if it was rejected, timed out or failed, and
+/// `Break` if the result is a final answer, such as a success or a permanent error.
 fn answer<T, E>(
     called: Called<T, E>,
     classify: impl Fn(&Result<T, E>) -> Class,

@@ -75,7 +75,8 @@ pub fn classify_error(error: &(dyn Error + 'static)) -> Class {
             Some(error) if matches!(error.kind(), ConnectionRefused | AddrNotAvailable) => {
                 return Class::NotSent;
             }
-            // Its `source` skips the error that it wraps.
+            // `io::Error::source` skips the wrapped error and returns that error's source, so use `get_ref`
+            // to look at the wrapped error itself.
             Some(error) => error.get_ref().map(|wrapped| wrapped as _),
             None => cause.source().or_else(|| failed_attempt(cause)),
         };
@@ -83,7 +84,8 @@ pub fn classify_error(error: &(dyn Error + 'static)) -> Class {
     Class::Failed
 }
 
-/// The error inside a [`CallError`], if it has a known type.
+/// The error inside a [`CallError`], which `Error::source` does not expose. Downcasting needs the exact type,
+/// so this works only for an `io::Error` or a boxed error.
 fn failed_attempt<'a>(cause: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     if let Some(CallError::<io::Error>::Failed(error)) = cause.downcast_ref() {
         return Some(error);
@@ -102,12 +104,14 @@ pub fn retry_after(wait: Duration) -> HeaderValue {
 
 fn requested_pause(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    // Beyond the standard, servers send fractions, and proxies join repeated headers with commas.
+    // Accept more than the standard allows: some servers send fractional seconds, and proxies join repeated
+    // headers with commas.
     let number = text.split(',').next()?.trim_end();
     if number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return Some(Duration::try_from_secs_f64(number.parse().ok()?).unwrap_or(Duration::MAX));
     }
-    // The server's own clock is the better reference for its date.
+    // The header is a date. Measure it against the response's `Date` header if there is one, so that clock
+    // skew between us and the server does not matter.
     let sent = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
     let until = httpdate::parse_http_date(text).ok()?;
     Some(until.duration_since(sent.unwrap_or_else(crate::driver::runtime::wall_clock)).unwrap_or_default())

@@ -51,7 +51,8 @@ impl<K: Ord> SharedKeyedLimiter<K> {
         lock(&self.limiter).keys()
     }
 
-    /// Reads the clock under the lock. Readings out of order would count the same time twice, and replenish too much.
+    /// Calls `change` with the locked limiter and the current time. The clock is read under the lock, because
+    /// readings that arrived out of order would count some time twice and refill the quotas too fast.
     fn with_lock<R>(&self, change: impl FnOnce(&mut KeyedRateLimiter<K>, Time) -> R) -> R {
         let mut limiter = lock(&self.limiter);
         change(&mut limiter, Time::ZERO.after(self.origin.elapsed()))

@@ -147,7 +147,9 @@ where
         Box::pin(async move {
             let fallback = rules.fallback(&request);
             let (mut original, mut retries, rules) = (Some(request), 0..config.max_retries, &rules);
-            // An attempt may have sent the request, unless its result says otherwise. After a timeout it has no result.
+            // Counts the attempts that may have sent the request. Each attempt counts when it starts, and is
+            // subtracted only if its result is `NotSent`. So one that times out without a result stays
+            // counted.
             let possible_sends = &AtomicU32::new(0);
             let attempt = move |left, call: &mut Call| {
                 possible_sends.fetch_add(1, Relaxed);
@@ -158,7 +160,8 @@ where
                 });
                 let (mut inner, began) = (inner.clone(), super::Moment::now());
                 async move {
-                    // No attempt follows the one that takes the original, so there always is a request.
+                    // This cannot be `None`: the attempt that takes `original` calls `forbid_retries`, so no
+                    // attempt comes after it.
                     let Some(mut request) = request else { return pending().await };
                     poll_fn(|cx| inner.poll_ready(cx)).await?;
                     rules.set_time_left(&mut request, Duration::saturating_sub(left, began.elapsed()));
@@ -172,7 +175,9 @@ where
                 outage_pause: result.and_then(|result| rules.outage_pause(result)),
                 is_excused: tried.as_ref().is_some_and(Tried::take_excuse),
             };
-            // The retries of a policy below a balancer return to the same endpoint.
+            // If a balancer's attempt is already in flight, this policy belongs to a single endpoint below
+            // that balancer. Our retries then go to the same endpoint, so the balancer's other endpoints are
+            // no alternative for us.
             let balanced = tried.as_ref().filter(|tried| !tried.is_running());
             let has_alternative = || balanced.is_some_and(Tried::has_alternative);
             let classify = |result: &_| {
@@ -182,7 +187,8 @@ where
             };
             let called = policy.run(&runtime, config, classify, explain, has_alternative, attempt).await;
             if let Some(tried) = &tried {
-                // A fallback may send the request too.
+                // Tell an outer balancer whether the request was certainly not sent. We cannot promise that
+                // if there is a fallback, which might send it.
                 tried.report_delivery(possible_sends.load(Relaxed) == 0 && fallback.is_none());
             }
             match fallback {
@@ -193,7 +199,8 @@ where
     }
 }
 
-/// Without a balancer, no request has tried an endpoint.
+/// An uninhabited stand-in for `routing::Tried`, so that `call` compiles without the `routing` feature. An
+/// `Option` of it is always `None`.
 #[cfg(not(feature = "routing"))]
 enum Tried {}
 

@@ -53,7 +53,8 @@ impl AtomicLimiter {
     ) -> Result<Duration, Refusal> {
         let mut full_at = self.full_at.load(Acquire);
         loop {
-            // The clock is read after the state. With an older reading, a delayed thread would be refused without cause.
+            // Read the clock after loading `full_at`, and again on each retry. A delayed thread that compared
+            // an old time with newer state could be rejected although quota is available.
             let (next, wait) = self.quota.take(Time(full_at), cells, max_wait, clock())?;
             match self.full_at.compare_exchange_weak(full_at, next.0, AcqRel, Acquire) {
                 Ok(_) => return Ok(wait),

@@ -1,4 +1,5 @@
-//! Listeners for retries and for the transitions of a breaker. None runs under a lock.
+//! The user's listeners for retries and for state changes of a circuit breaker. They are never called while a
+//! lock is held.
 
 use core::fmt;
 use core::panic::AssertUnwindSafe;
@@ -10,7 +11,8 @@ use crate::driver::runtime::catch_unwind;
 use crate::resilience::breaker::{Change, State};
 use crate::resilience::retry::{Attempt, Class};
 
-/// The most transitions that wait for a listener that has not returned.
+/// The most transitions that are queued while a slow listener is running. Beyond this, each new one
+/// overwrites the last, so that the final state is still delivered.
 const MAX_PENDING: usize = 1024;
 
 /// A change of a breaker's state, by itself or by a new mode.
@@ -59,7 +61,8 @@ impl<E: Copy> Listeners<E> {
     pub(super) fn notify(&self, event: E) {
         let listeners = lock(&self.0).clone();
         for listener in listeners {
-            // The panic hook reports a panic. It must not escape, because this may run in a destructor.
+            // Swallow a listener's panic, which the panic hook has already reported. We may be inside a
+            // permit's destructor, where a second panic would abort the process.
             _ = catch_unwind(AssertUnwindSafe(|| listener(event)));
         }
     }
@@ -71,7 +74,8 @@ impl<E> fmt::Debug for Listeners<E> {
     }
 }
 
-/// Transitions are queued under the lock of their breaker, which orders them. One thread at a time delivers them.
+/// Delivers a breaker's state changes to its listeners in order. They are queued while the breaker is locked,
+/// which fixes the order, and delivered afterwards by one thread at a time.
 #[derive(Debug)]
 pub(super) struct Transitions {
     pub(super) listeners: Listeners<Transition>,
@@ -91,7 +95,8 @@ impl Transitions {
         Self { listeners: Listeners::new(), queue: Mutex::new(queue) }
     }
 
-    /// Call it under the lock of the breaker, and [`deliver`](Self::deliver) after it.
+    /// Queues a transition to `state`. Call this while holding the breaker's lock, and call
+    /// [`deliver`](Self::deliver) after releasing it.
     pub(super) fn push(&self, state: State) {
         let pending = &mut lock(&self.queue).pending;
         pending.truncate(MAX_PENDING - 1);

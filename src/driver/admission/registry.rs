@@ -45,7 +45,8 @@ impl Registry {
             if let Some(policy) = created {
                 return Ok(policies.entry(name.to_owned()).or_insert(policy).clone());
             }
-            // A new policy calls the recorder of metrics, which must not run under the lock.
+            // Creating a policy registers its metrics, which runs the user's recorder. Do that without the
+            // lock, then loop to check whether another thread has added the name meanwhile.
             drop(policies);
             created = Some(SharedPolicy::new(name, config)?);
         }

@@ -1,4 +1,8 @@
-//! A policy behind a mutex, and its permits.
+//! `SharedPolicy`, which puts the core's `Policy` machine behind a mutex, and the `Permit` that an admitted
+//! call holds.
+//!
+//! There is no background task. The caller at the front of the queue sleeps until the policy's timer is due,
+//! and then fires that timer for everyone.
 
 use core::ops::ControlFlow;
 use core::task::Waker;
@@ -21,8 +25,8 @@ use crate::resilience::retry::{Attempt, Budget};
 use crate::resilience::{Outcome, Token};
 use crate::time::Time;
 
-/// The longest sleep of a waiting caller that is not the first. The first one expires the timer for all, but it may be a future that
-/// nobody polls.
+/// The longest that a queued caller sleeps if it is not at the front. Normally the front caller fires the
+/// policy's timer for everyone, but its future may no longer be polled, so the others check now and then.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// A [`Policy`] for many threads and tasks. Clones refer to the same policy.
@@ -34,7 +38,7 @@ pub struct SharedPolicy(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     origin: Moment,
-    /// A copy, which calls read without the lock.
+    /// A copy of the breaker's configuration, so that `Permit::allow` can read it without taking the lock.
     breaker: Option<breaker::Config>,
     telemetry: Telemetry,
     transitions: Transitions,
@@ -45,18 +49,21 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Deadlines {
     shedder: Shedder,
-    /// The [full times](Shedder) of the attempts that had to wait. Other calls have no deadline, and are never shed.
+    /// For each attempt that was queued, its [full time](Shedder): how long it would have had without
+    /// queueing. Calls that are not listed, such as those from `acquire`, have no deadline and are never
+    /// shed.
     full_times: BTreeMap<Token, Duration>,
 }
 
 #[derive(Debug)]
 struct Callers {
     rng: Rng,
-    /// When the timer of the policy expires. The first waiting caller sleeps until then.
+    /// When the policy's timer is due. The caller at the front of the queue sleeps until then.
     timer: Time,
-    /// In the order of arrival.
+    /// The queued calls in order of arrival, each with the waker of its task.
     waiting: BTreeMap<Token, Option<Waker>>,
-    /// Waits that have ended, until their callers learn it.
+    /// The queued calls that the policy has now started or rejected. Each stays here until its caller polls
+    /// and picks up the decision.
     decided: BTreeMap<Token, Result<(), Refusal>>,
 }
 
@@ -89,17 +96,19 @@ pub struct Status {
 pub struct Permit {
     policy: SharedPolicy,
     token: Token,
-    /// How the call ends when the permit is dropped.
+    /// The outcome that `drop` reports to the policy.
     pub(super) outcome: Outcome,
-    /// Set while the call waits. Users only get permits of running calls.
+    /// While the call is queued, the time at which it gives up. This is internal: a user receives the permit
+    /// only after the call has started.
     waits_until: Option<Time>,
-    /// Set while the call runs.
+    /// When the call started. `None` while it is queued, or if it was rejected.
     began: Option<Time>,
     /// Whether the call timed out, or the service declined it.
     pub(super) is_overloaded: bool,
     /// Whether the result is a permanent error. Its latency may be far from that of a success, so an adaptive limit ignores it.
     pub(super) is_permanent: bool,
-    /// The pause with which an unavailable service has refused the call.
+    /// The `retry_after` with which the service reported itself unavailable. If the breaker opens, it stays
+    /// open for at most this long.
     pub(super) outage: Option<Duration>,
 }
 
@@ -234,8 +243,9 @@ impl SharedPolicy {
         })
     }
 
-    /// Requests a permit, which may still have to [wait](Permit::poll_start). With a [`full` time](Shedder), `max_wait`
-    /// is the deadline of the call.
+    /// Asks the policy for a permit. If the call is queued, the caller must [wait](Permit::poll_start) before
+    /// using the permit. Passing a [`full` time](Shedder) declares that `max_wait` is the call's deadline,
+    /// which lets the policy shed it.
     pub(super) fn enter(
         &self,
         attempt: Attempt,
@@ -243,7 +253,8 @@ impl SharedPolicy {
         full: Option<Duration>,
     ) -> Result<Permit, Refusal> {
         let request = Request::Acquire { id: RequestId(0), attempt, max_wait };
-        // The guard exists before any code of the user runs, so a panic there loses no place.
+        // Create the `Permit` inside the step, before any waker or listener runs. If one of those panics, the
+        // permit's destructor still frees the call's slot.
         self.step(Input::Request(request), |_, step, deadlines| {
             let permit = |token: &Token, waits_until: Option<Time>| {
                 Ok(Permit {
@@ -280,7 +291,8 @@ impl SharedPolicy {
         Time::ZERO.after(self.0.origin.elapsed())
     }
 
-    /// Changes the policy under the lock, without a step.
+    /// Calls `change` with the locked policy and the current time. This is for direct changes that produce no
+    /// notices or wake-ups.
     fn change(&self, change: impl FnOnce(&mut Policy, Time)) {
         let (policy, ..) = &mut *lock(&self.0.state);
         change(policy, self.now());
@@ -294,8 +306,9 @@ impl SharedPolicy {
         self.step_after(None, input, then)
     }
 
-    /// Adapts the limits to a call that has `ended`, steps the policy and calls `then`, under the lock. Wakes callers and
-    /// reports events after it.
+    /// Steps the policy with `input` and then calls `then`, both under the lock. If a call has `ended`, its
+    /// result first adjusts the breaker's open time and the adaptive limit. Wakers, listeners and telemetry
+    /// run after the lock is released.
     fn step_after<R>(
         &self,
         ended: Option<&Permit>,
@@ -307,7 +320,7 @@ impl SharedPolicy {
         let (policy, adaptive, callers, deadlines) = &mut *state;
         let (timer, first) = (callers.timer, callers.waiting.keys().next().cloned());
         let before = [policy.running(), policy.waiting()];
-        // The clock is read under the lock, so that the policy sees its readings in order.
+        // Read the clock under the lock, so that the policy never sees time go backwards.
         let mut step = Step { now: self.now(), callers, notices: &mut notices, wakers: &mut wakers };
         if let Some(Permit { token, outage: Some(pause), .. }) = ended {
             policy.limit_open_time(token, *pause);
@@ -319,6 +332,8 @@ impl SharedPolicy {
         policy.step_shedding(input, &mut step, |call| {
             deadlines.full_times.get(&call.token).is_some_and(|full| deadlines.shedder.sheds(call, *full))
         });
+        // The caller at the front of the queue sleeps until the policy's timer. Wake it if that timer has
+        // moved earlier, or if it has only just reached the front, so that it recomputes its sleep.
         if let Some((token, waker)) = step.callers.waiting.iter_mut().next()
             && (step.callers.timer < timer || first.as_ref() != Some(token))
         {
@@ -366,7 +381,8 @@ impl Permit {
         }
     }
 
-    /// The signal for an adaptive limit, and the start of the call. `None` if the call has not run, or has a permanent error.
+    /// What this call tells the adaptive limit, along with the time at which it started. `None` if it never
+    /// started, or if it got a permanent error, whose latency is not representative.
     fn signal(&self) -> Option<(Signal, Time)> {
         let signal = match self.outcome {
             _ if self.is_overloaded => Signal::Overloaded,
@@ -377,10 +393,12 @@ impl Permit {
         self.began.map(|began| (signal, began))
     }
 
-    /// Returns the end of the wait, or how long to sleep unless `waker` is woken.
+    /// Checks whether this queued call may start. Returns `Break` with the policy's decision, or `Continue`
+    /// with how long to sleep before checking again, unless `waker` is woken sooner.
     pub(super) fn poll_start(&mut self, waker: &Waker) -> ControlFlow<Result<(), Refusal>, Duration> {
         let Some(timeout) = self.waits_until else { return ControlFlow::Break(Ok(())) };
-        // Wakers are cloned and dropped outside of the lock.
+        // Cloning or dropping a waker runs user code. So clone it before taking the lock, and swap the old
+        // one into this variable, to be dropped after the lock is released.
         let mut waker = Some(waker.clone());
         self.policy.step(Input::Timer(()), |_, Step { now, callers, .. }, _| {
             if let Some(decision) = callers.decided.remove(&self.token) {
@@ -408,7 +426,8 @@ impl Drop for Permit {
     }
 }
 
-/// The context of one step. It collects what must happen after the lock is released.
+/// The `Context` for one step of the policy. It collects the notices and wakers that must be handled after
+/// the lock is released.
 struct Step<'a> {
     now: Time,
     callers: &'a mut Callers,

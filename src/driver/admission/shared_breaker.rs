@@ -1,18 +1,24 @@
 //! A circuit breaker whose closed state admits calls and counts successes without a lock.
 //!
-//! The pure [`Breaker`] is behind a mutex. One atomic word describes it:
+//! The core's [`Breaker`] is behind a mutex. One atomic word summarises its state for the fast path:
 //! ```text
 //! generation (45 bits) | ADMITS | COUNTS | room (17 bits)
 //! ```
-//! - `ADMITS`: the breaker is closed. A call only notes the generation.
-//! - `COUNTS`: no number of successes can open the breaker, so a success may be counted later. It takes one from `room`.
-//! - `room`: after this many successes, the window holds nothing else. A further one changes nothing, and only reads.
+//! - `generation` changes with the breaker's state, so the outcome of a call admitted in an earlier state is
+//!   ignored.
+//! - `ADMITS`: the breaker is closed. A call is admitted by just reading the word, and remembers the
+//!   generation.
+//! - `COUNTS`: no number of successes can open the breaker, so successes may be *deferred*. A success then
+//!   only decrements `room`, and the `Breaker` is told later.
+//! - `room`: after this many more successes, the breaker's window contains nothing but successes. At zero,
+//!   another success changes nothing, so it need not even write the word.
 //!
-//! All else takes the lock, and first passes the deferred successes to the pure breaker. If the state may change, it clears
-//! `COUNTS` meanwhile. So the pure breaker sees the outcomes in an order that respects real time: the shared one is
-//! linearizable.
+//! Every other operation takes the lock, and first passes the deferred successes to the `Breaker`. If the
+//! operation may change the state, it clears `COUNTS` while it runs. So the `Breaker` sees outcomes in an
+//! order that is consistent with real time, and the shared breaker is linearizable.
 //!
-//! A second word holds the end of the open time, so an open breaker also rejects without the lock.
+//! A second atomic holds the time until which the breaker is open, so an open breaker also rejects calls
+//! without the lock.
 
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use core::time::Duration;
@@ -32,7 +38,8 @@ const ROOM: u64 = 2 * MAX_WINDOW as u64 - 1;
 const COUNTS: u64 = ROOM + 1;
 const ADMITS: u64 = COUNTS << 1;
 const GENERATION: u64 = ADMITS << 1;
-/// How long a thread spins after it lost a race, so that the winner can go on.
+/// How many spin-loop iterations a thread waits after a failed compare-and-swap on `word`, to reduce
+/// contention.
 const BACKOFF_SPINS: u32 = 32;
 
 /// A circuit breaker alone, for many threads and tasks. Clones refer to the same breaker.
@@ -58,10 +65,10 @@ pub struct SharedBreaker(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     word: AtomicU64,
-    /// The breaker is open before this [`Time`]. The first rejection sets it under the lock. Only a new mode can end an open
-    /// time early, and clears it.
+    /// The breaker is known to be open until this [`Time`], so `admit` can reject calls without the lock. The
+    /// first rejected call sets it. Only `set_mode` can close the breaker sooner, and it resets this to 0.
     open_until: AtomicU64,
-    /// The outcome of a permit that is dropped.
+    /// The outcome to record for a permit that is dropped without `finish`.
     dropped: Outcome,
     origin: Moment,
     locked: Mutex<Locked>,
@@ -73,7 +80,8 @@ struct Shared {
 struct Locked {
     breaker: Breaker,
     rng: Rng,
-    /// The room that the word had before its deferred successes.
+    /// The value that we last stored in the word's `room` field. The difference from the field's current
+    /// value is the number of deferred successes.
     room: u64,
 }
 
@@ -91,7 +99,8 @@ pub struct BreakerPermit<'a> {
 
 #[derive(Debug)]
 enum Admission {
-    /// With the generation and `ADMITS`, as in the word.
+    /// Admitted while the breaker was closed. It holds the word's generation and `ADMITS` bits from that
+    /// moment, so that the outcome is ignored if the state has changed since.
     Closed(u64),
     Probe(Token),
 }
@@ -205,7 +214,8 @@ impl Shared {
         self.count(began, false);
     }
 
-    /// Waits briefly, so that the winner ends some calls while its core holds the word. Returns the word.
+    /// Spins briefly after a failed compare-and-swap, then reloads the word. That lets the winning thread
+    /// finish a few calls while the cache line is still on its core.
     #[cold]
     fn after_a_lost_race(&self) -> u64 {
         (0..BACKOFF_SPINS).for_each(|_| core::hint::spin_loop());
@@ -215,7 +225,8 @@ impl Shared {
     fn count(&self, began: u64, failed: bool) {
         let mut locked = lock(&self.locked);
         if locked.phase() == began && locked.survives_a_failure() {
-            // Other threads continue to count successes, which come after this outcome.
+            // This outcome cannot open the breaker, so leave `COUNTS` set. Other threads keep deferring
+            // successes without the lock, and those are ordered after this outcome.
             let window = locked.breaker.config().window.into();
             locked.catch_up(self.word.swap(began | COUNTS | window, AcqRel));
             locked.room = window;
@@ -271,7 +282,9 @@ impl Shared {
         });
     }
 
-    /// Brings the pure breaker up to date, calls `change`, and publishes the result. Reports transitions after the lock.
+    /// Calls `change` with the breaker locked and up to date. Deferring is switched off and the deferred
+    /// successes are applied first, and a new word is published afterwards. Listeners receive any transition
+    /// after the lock is released.
     fn with_lock<R>(&self, change: impl FnOnce(&mut Locked, &mut Changes) -> R) -> R {
         let (mut locked, mut changes) = (lock(&self.locked), Changes::new());
         locked.catch_up(self.word.fetch_and(!COUNTS, AcqRel));
@@ -298,20 +311,24 @@ impl Shared {
 }
 
 impl Locked {
-    /// Records the successes that `word` has counted.
+    /// Passes the deferred successes to the breaker. Their number is how far the `room` field of `word` has
+    /// dropped since we stored it.
     #[inline]
     fn catch_up(&mut self, word: u64) {
         let successes = u32::try_from(self.room - (word & ROOM)).unwrap_or(MAX_WINDOW);
         self.breaker.record(successes, false, || Time::ZERO, |_| 0);
     }
 
-    /// Whether the breaker stays closed after one more failure, among any number of successes.
+    /// Whether the breaker would stay closed after one more failure, however many successes come before or
+    /// after it.
     fn survives_a_failure(&self) -> bool {
         let (config, calls) = (self.breaker.config(), self.breaker.calls());
         calls >= config.min_calls && !config.threshold.is_reached_by(self.breaker.failures() + 1, calls)
     }
 
-    /// `acquire` and `finish` would do the same, but without returning the transitions.
+    /// Applies the transitions that time alone causes, such as half-opening, and adds them to `changes`.
+    /// `Breaker::acquire` and `finish` would apply them too, but without telling us, so listeners would miss
+    /// them.
     fn poll(&mut self, now: Time, changes: &mut Changes) {
         while let Some(event) = self.breaker.poll(now, |upto| self.rng.next_u32() % upto) {
             changes.extend(match event {
@@ -321,7 +338,7 @@ impl Locked {
         }
     }
 
-    /// The generation and `ADMITS`.
+    /// The generation and `ADMITS` bits of the word for the breaker's current state.
     fn phase(&self) -> u64 {
         let admits = if self.breaker.state() == State::Closed { ADMITS } else { 0 };
         self.breaker.generation().0.wrapping_mul(GENERATION) | admits
@@ -330,7 +347,8 @@ impl Locked {
     fn next_word(&mut self) -> u64 {
         let (config, calls, failures) =
             (self.breaker.config(), self.breaker.calls(), self.breaker.failures());
-        // A success opens the breaker if it completes `min_calls` after too many failures.
+        // A success can open the breaker if it brings the window up to `min_calls` while there are too many
+        // failures in it. Allow deferring only when that cannot happen.
         let counts = if failures == 0 || calls >= config.min_calls { COUNTS } else { 0 };
         self.room = config.window.saturating_sub(if failures == 0 { calls } else { 0 }).into();
         self.phase() | counts | self.room

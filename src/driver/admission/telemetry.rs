@@ -10,7 +10,7 @@ pub(super) struct Telemetry {
     name: String,
     #[cfg(feature = "driver-metrics")]
     counters: Counters,
-    /// Running and waiting calls.
+    /// The gauges for the numbers of running calls and of queued calls, in that order.
     #[cfg(feature = "driver-metrics")]
     gauges: [metrics::Gauge; 2],
 }
@@ -27,13 +27,15 @@ impl Telemetry {
         }
     }
 
-    /// Reports one step, with the numbers of running and waiting calls before and after it.
+    /// Emits the metrics and tracing events for the `notices` of one step. `before` and `after` hold the
+    /// numbers of running and of queued calls.
     #[cfg_attr(
         not(feature = "driver-metrics"),
         allow(unused_variables, reason = "only gauges need the numbers")
     )]
     pub(super) fn report(&self, notices: &[Notice], before: [usize; 2], after: [usize; 2]) {
-        // Threads report in any order, so gauges change by differences.
+        // This runs outside the policy's lock, so threads may report out of order. Adding differences gives
+        // the right total in any order, whereas setting the value could leave a stale one.
         #[cfg(feature = "driver-metrics")]
         for ((gauge, before), after) in self.gauges.iter().zip(before).zip(after) {
             if before != after {
@@ -64,7 +66,8 @@ impl Telemetry {
     }
 }
 
-/// Defines a counter for each pattern of notices. All are registered in advance, so counting does not allocate.
+/// Defines `Counters`, with one counter for each `name: pattern` pair, which counts the notices matching that
+/// pattern. All are registered up front, so that counting does not allocate.
 #[cfg(feature = "driver-metrics")]
 macro_rules! counters {
     ($($event:ident: $notice:pat,)+) => {

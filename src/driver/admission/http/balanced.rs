@@ -1,4 +1,5 @@
-//! The rules of HTTP for a load balancer, and the classes of its errors.
+//! Connects HTTP to the load balancer: what a response says about an endpoint's health, and how a retry
+//! policy should classify the balancer's errors.
 
 use core::error::Error;
 use core::iter::successors;
@@ -18,14 +19,16 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
     }
 
     fn outcome(&self, result: &Result<Response<R>, E>) -> Outcome {
-        // As a failure, one user's quota would eject healthy endpoints. As a fast success, it would attract calls to an overloaded one.
+        // Count a 429 as a rejection. If it were a failure, one user exceeding a quota would eject healthy
+        // endpoints. If it were a success, its speed would attract more calls to an overloaded endpoint.
         if result.as_ref().is_ok_and(|response| response.status() == StatusCode::TOO_MANY_REQUESTS) {
             return Outcome::Rejected;
         }
         match result.as_ref().map(|response| classify(response.status(), response.headers())) {
             Ok(Class::Succeeded) => Outcome::Succeeded,
             Ok(Class::Permanent) => Outcome::Rejected,
-            // The endpoint's own quota is used up. That says nothing about its health.
+            // The endpoint's own local policy rejected the call, for example because of a rate limit. Unless
+            // that was its circuit breaker, this says nothing about the endpoint's health.
             Err(error) if classify_error(error) == Class::Permanent && !is_from_breaker(error) => {
                 Outcome::Cancelled
             }
@@ -34,7 +37,8 @@ impl<B, R, E: Error + 'static> RouteRules<Request<B>, Response<R>, E> for HttpRu
     }
 
     fn is_unsent(&self, error: &E) -> bool {
-        // A permanent error is a refusal by the endpoint's own policy. Another endpoint may admit the request.
+        // `classify_error` returns `Permanent` only if a local policy rejected the call. Nothing was sent
+        // then, and another endpoint may accept the request.
         matches!(classify_error(error), Class::NotSent | Class::Permanent)
     }
 }
@@ -45,12 +49,14 @@ fn is_from_breaker(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// The class of one cause, if it comes from a balancer.
+/// Classifies one link in a chain of errors if it comes from a balancer, and returns `None` otherwise.
 pub(super) fn class_of(cause: &(dyn Error + 'static)) -> Option<Class> {
     if cause.is::<Unsent>() || cause.is::<Refusal>() {
         return Some(Class::NotSent);
     }
-    // Under other rules, the error of the endpoint is hidden. Only known types can be recovered.
+    // A balancer that does not use `HttpRules` reports even unsent requests as `Failed`, whose `source` hides
+    // the endpoint's error. Downcasting needs the exact type, so we can look inside only for these two common
+    // ones.
     if let Some(BalanceError::<io::Error>::Failed(error)) = cause.downcast_ref() {
         return Some(classify_error(error));
     }

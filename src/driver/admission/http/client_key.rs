@@ -1,4 +1,4 @@
-//! The client that a request is charged to.
+//! Identifies the client whose rate limit a request counts against, by IP address or by name.
 
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -6,7 +6,7 @@ use crate::driver::runtime::secret_hash;
 
 use http::{HeaderMap, HeaderName};
 
-/// The bits of an IPv6 address that name a client, by default.
+/// By default, IPv6 addresses that share this many leading bits count as one client.
 pub(super) const IPV6_PREFIX: u8 = 64;
 
 /// The key of a client in a rate limiter. Its size is fixed, and it is valid only within one process.
@@ -30,9 +30,11 @@ impl ClientKey {
     #[must_use]
     pub fn network(address: IpAddr, ipv6_prefix: u8) -> Self {
         let host_bits = u128::MAX.checked_shr(ipv6_prefix.into()).unwrap_or(0);
-        // A socket for both families reports IPv4 clients as `::ffff:a.b.c.d`, which all lie in one /64.
+        // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`. Those all lie in one /64 and would
+        // share a quota, so convert them back to IPv4.
         Self(Key::Address(match address.to_canonical() {
-            // So do the IPv4 clients of a translator with the prefix of RFC 6052.
+            // The same goes for IPv4 clients behind a NAT64 translator, which appear under the prefix
+            // `64:ff9b::/96` (RFC 6052).
             IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
                 let [.., a, b, c, d] = address.octets();
                 [a, b, c, d].into()

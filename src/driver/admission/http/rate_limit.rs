@@ -109,7 +109,8 @@ impl RateLimitLayer {
         Self { limiter, identify: Identify::Address { find, ipv6_prefix: IPV6_PREFIX } }
     }
 
-    /// The response to a request that is refused.
+    /// Charges the request to its client's quota. Returns `None` if it may proceed, and otherwise the error
+    /// response to send.
     fn refusal(&self, head: &Parts) -> Option<Response<&'static str>> {
         let key = match &self.identify {
             Identify::Key(find) => find(head),
@@ -122,7 +123,8 @@ impl RateLimitLayer {
             Ok(Err(Refusal::Limited { retry_after })) => {
                 ((StatusCode::TOO_MANY_REQUESTS, "too many requests"), Some(retry_after))
             }
-            // One cell never exceeds the burst, so the limiter is full.
+            // We ask for one unit, which never exceeds the burst size. So the only other error is that the
+            // limiter's table of clients is full.
             Ok(Err(_)) => {
                 ((StatusCode::SERVICE_UNAVAILABLE, "too many clients"), Some(Duration::from_secs(1)))
             }
