@@ -1,41 +1,48 @@
-//! Durability under synchronous replication: a result counts only once the standby has confirmed it.
+//! Durability under synchronous replication: we report a result only once the standby has confirmed it.
 //!
-//! PostgreSQL writes a commit, a prepare or the end of a prepared transaction to its own disk first. Then it waits for
-//! the standby (`SyncRepWaitForLSN` in `syncrep.c`). An interrupted wait undoes nothing. So the primary can show a
-//! result that a failover loses. These rules prevent a caller from relying on such a result.
+//! PostgreSQL first flushes a `COMMIT`, a `PREPARE TRANSACTION`, or the commit or rollback of a prepared
+//! transaction to its own disk. Then it waits for the standby (`SyncRepWaitForLSN` in `syncrep.c`).
+//! Interrupting that wait does not undo anything, so the primary can show a result that a failover would
+//! lose. Three rules keep a caller from relying on such a result.
 //!
-//! 1. **A call whose wait was cancelled fails.** After `pg_cancel_backend` or a `statement_timeout`, the server reports
-//!    success with a warning. The pool receives that warning: see [`is_cancelled_wait`]. A shutdown or
-//!    `pg_terminate_backend` closes the connection without a reply, so those calls fail by themselves.
-//! 2. **A result that a call only finds needs a barrier.** A missing branch may have ended in a wait that was cancelled,
-//!    or that a restart has ended. The barrier is a later commit on the same connection. A standby receives the
-//!    write-ahead log (WAL) in order, so it confirms the barrier only after everything that was visible before.
-//! 3. **The statements of a transaction cannot weaken rule 1.** `session.rs` restores the settings that it depends on.
+//! 1. **A call fails if its wait for the standby was cancelled.** After `pg_cancel_backend` or a
+//!    `statement_timeout`, the server reports success, with a warning. The pool watches for that warning: see
+//!    [`is_cancelled_wait`]. A shutdown or `pg_terminate_backend` closes the connection without a reply, so
+//!    those calls fail anyway.
+//! 2. **A call that finds its work already done needs a barrier.** If a prepared transaction is gone, an
+//!    earlier attempt may have finished it without the standby's confirmation, because its wait was cancelled
+//!    or the server restarted. The *barrier* is a dummy commit on the same connection. A standby receives the
+//!    write-ahead log (WAL) in order, so confirming the barrier also confirms everything that we could see
+//!    before it.
+//! 3. **The application's statements cannot weaken rule 1.** `session.rs` restores the settings that the rule
+//!    depends on.
 //!
-//! Without `synchronous_standby_names` there is no barrier, because the server syncs the end of a prepared transaction
-//! before it shows that end.
+//! Without `synchronous_standby_names` no barrier is needed, because the server fsyncs the commit or rollback
+//! of a prepared transaction before other sessions can see it.
 
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, Error};
 
 use crate::session::{Session, first_row};
 
-/// A commit waits only if its transaction has an id *and* has written WAL before (`RecordTransactionCommit` in
-/// `xact.c`), so `txid_current()` is no barrier. A transactional message does both. It needs no table, no privilege
-/// by default, and no particular `wal_level`.
+/// The dummy write that makes a barrier's commit wait for the standby. A commit waits only if its transaction
+/// has an id *and* has written WAL (`RecordTransactionCommit` in `xact.c`), so `txid_current()` is not
+/// enough. A transactional logical message does both, and needs no table, no privilege by default, and no
+/// particular `wal_level`.
 const WRITE: &str = "pg_logical_emit_message(true, 'quorate', '')";
 
-/// Whether `notice` is the warning of a cancelled wait. Its code is generic and its text is translated, so only its
-/// origin identifies it.
+/// Whether `notice` is the warning that the wait for the synchronous standby was cancelled. Its SQLSTATE is
+/// generic and its text may be translated, so we recognise it by the source location that raised it.
 pub(crate) fn is_cancelled_wait(notice: &DbError) -> bool {
     notice.routine() == Some("SyncRepWaitForLSN") || notice.file() == Some("syncrep.c")
 }
 
-/// The barrier of rule 2, on a connection of the pool.
+/// Waits until the synchronous standby has everything that this pooled session has seen (rule 2 in the module
+/// header).
 ///
-/// A session that waits for a standby does not notice that its client has left. A client that has crashed cancels
-/// nothing, so the server must end the wait after the timeout of a call. `statement_timeout` does
-/// not cover a plain `COMMIT`, but it covers one inside a `DO` block.
+/// A backend that waits for a standby does not notice that its client has gone, and a client that has crashed
+/// cannot cancel it. So the server itself must give up after our call timeout. `statement_timeout` does not
+/// cover a plain `COMMIT`, but it does cover one inside a `DO` block.
 pub(crate) async fn barrier(session: &Session) -> Result<(), Error> {
     let client = &session.client;
     if !has_synchronous_standby(client).await? {
@@ -50,8 +57,9 @@ pub(crate) async fn barrier(session: &Session) -> Result<(), Error> {
     Ok(())
 }
 
-/// The barrier of rule 2, on the application's client. Rule 1 cannot apply: only the owner of a connection receives its
-/// warnings. So this barrier uses a plain commit, whose wait no `statement_timeout` cancels.
+/// Like `barrier`, but on the application's own client. We cannot detect a cancelled wait there, because only
+/// the owner of a connection receives its warnings. So this uses a plain commit, whose wait
+/// `statement_timeout` cannot cancel.
 #[cfg(feature = "events")]
 pub(crate) async fn barrier_on(client: &Client) -> Result<(), Error> {
     if !has_synchronous_standby(client).await? {

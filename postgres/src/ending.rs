@@ -1,12 +1,22 @@
-//! Commits and rolls back prepared transactions, and detects those that are lost.
+//! Commits and rolls back prepared transactions, and detects those that have been lost.
 //!
-//! **The identity of a server only refuses.** A commit fails at another server than that of its receipt, and so does other work
-//! while that commit is due. An equal identity proves nothing, because physical copies share it: there the [receipt](crate::receipt) decides.
+//! A *branch* is this database's part of a distributed transaction, which PostgreSQL holds as a prepared
+//! transaction. If `COMMIT PREPARED` does not find it, either an earlier attempt has committed it or it was
+//! lost, for example in a failover. Reporting success for a lost branch would break atomicity, so these rules
+//! tell the two apart.
 //!
-//! **A branch that is missing at the first attempt is lost.** A refused connection is no attempt. A reloaded receipt counts as attempted
-//! before. So does that of a branch which the replicas of a coordinator share, because another replica may have committed it.
+//! **A different server identity is an error, but an equal one proves nothing.** If our address leads to
+//! another server than the one that prepared the branch, the commit fails. So do new prepares and scans, for
+//! as long as that commit is being retried. Physical copies of a server share its identity, so when it
+//! matches, the branch's [receipt](crate::receipt) has to decide.
 //!
-//! An abort needs no evidence. If it reaches another server, the scan aborts the branch once the right one is back.
+//! **A branch that is missing at our first attempt is lost**, since nobody else should have committed it.
+//! Failing to connect does not count as an attempt. We cannot know that an attempt is the first if we
+//! reloaded the receipt from the coordinator, or if the replicas of a coordinator share the branch, because
+//! another process may have committed it.
+//!
+//! An abort needs no such evidence. If it reaches the wrong server, the coordinator's periodic scan for
+//! orphaned branches aborts the branch once the right server is back.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,19 +30,24 @@ use crate::Error;
 use crate::receipt::{Finding, Receipt};
 use crate::session::{Session, literal};
 
-/// How long a shared branch is retained without an attempt to commit. Another replica may end it, and this process never learns that.
+/// How long we remember a branch that is shared by a coordinator's replicas, if we make no attempt to commit
+/// it. Another replica may finish it without our ever finding out, so the entry has to expire.
 const SHARED_LIFETIME: Duration = Duration::from_secs(3600);
-/// How long a commit counts as due after an attempt. A coordinator that still needs it repeats it far sooner.
+/// For how long after an attempt to commit a branch `check_server` assumes that the commit is still
+/// outstanding. A coordinator that still needs it retries much sooner.
 const DUE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The branches that this process has prepared or tried to commit, until they have ended.
+/// The branches that this process has prepared or tried to commit, by name. Each is kept until it is
+/// committed or rolled back.
 pub(crate) struct Branches {
     retained: Mutex<BTreeMap<String, Retained>>,
     accepted_server: Option<String>,
 }
 
 struct Retained {
-    /// `None` for a branch without a receipt, and for one that an operator has resolved.
+    /// What we need to tell whether the branch was lost. If this is `None`, a missing branch counts as
+    /// committed. That is so for a branch without a receipt, and for one that an operator has resolved by
+    /// hand.
     evidence: Option<Arc<Evidence>>,
     is_shared: bool,
     is_committing: bool,
@@ -40,10 +55,12 @@ struct Retained {
 }
 
 pub(crate) struct Evidence {
-    /// Several, if one resource has prepared the branch at several servers. Never empty.
+    /// The branch's receipts, at least one. There are several if one resource has prepared it at several
+    /// servers.
     receipts: Vec<Receipt>,
     has_reached_server: AtomicBool,
-    /// Once set, it remains set: later transactions can erase the evidence.
+    /// Set once we have found the branch to be lost. It is never cleared, because the server's later
+    /// transactions can make the receipt look as if it had committed.
     is_lost: AtomicBool,
 }
 
@@ -71,7 +88,9 @@ impl Branches {
         self.retained().insert(id.to_string(), Retained::new(id, vec![receipt], has_reached_server));
     }
 
-    /// The evidence for an attempt to commit.
+    /// Records that we are trying to commit branch `id`, and returns the evidence with which to check for its
+    /// loss. If we don't know the branch, for example after a restart, uses the receipts that the coordinator
+    /// has stored.
     pub(crate) fn begin_commit(&self, id: &BranchId) -> Option<Arc<Evidence>> {
         let reload = || {
             let has_reached_server = true;
@@ -84,7 +103,8 @@ impl Branches {
         branch.evidence.clone()
     }
 
-    /// Commits the branch `name`. The result is false if an earlier attempt has committed it.
+    /// Commits the branch `name`. Returns false if an earlier attempt had already committed it, and an error
+    /// if it is missing and we cannot show that it committed.
     pub(crate) async fn commit(
         &self,
         session: &Session,
@@ -93,7 +113,8 @@ impl Branches {
     ) -> Result<bool, Error> {
         let receipt = self.receipt_at(session, name, evidence)?;
         let is_first = !evidence.has_reached_server.swap(true, Ordering::SeqCst);
-        // This fails at a standby, which may only lag.
+        // A standby rejects this statement with an error. So we never examine the receipt at a standby, where
+        // the branch may be missing merely because of replication lag.
         if end(session, name, Outcome::Commit).await? {
             return Ok(true);
         }
@@ -112,7 +133,8 @@ impl Branches {
         }
     }
 
-    /// Refuses the server of `session` while a commit is due at another one.
+    /// Fails if we are still trying to commit a branch that was prepared at a different server from the one
+    /// that `session` has reached, unless the operator has accepted that server.
     pub(crate) fn check_server(&self, session: &Session) -> Result<(), Error> {
         for (name, branch) in self.retained().iter() {
             let is_due = branch.is_committing && branch.last_call.elapsed() < DUE_LIFETIME;
@@ -123,7 +145,8 @@ impl Branches {
         Ok(())
     }
 
-    /// The receipt of the server of `session`. `None` at another server that the operator has accepted.
+    /// The branch's receipt from the server that `session` is connected to. If the branch was prepared
+    /// elsewhere, this fails, or returns `None` if the operator has accepted this server as a replacement.
     fn receipt_at<'a>(
         &self,
         session: &Session,
@@ -134,7 +157,7 @@ impl Branches {
         if receipt.is_some() || self.accepted_server.as_ref() == Some(&session.server) {
             return Ok(receipt);
         }
-        // The next connection may reach the right server.
+        // Don't put this session back into the pool, because a new connection may reach the right server.
         session.set_reusable(false);
         let expected: Vec<&str> = evidence.receipts.iter().map(|receipt| receipt.server.as_str()).collect();
         Err(Error::OtherServer {
@@ -144,7 +167,9 @@ impl Branches {
         })
     }
 
-    /// An operator ends the branch. A commit that is being repeated must not reload its receipt.
+    /// Drops the evidence for branch `name`, because it is being aborted or an operator is resolving it by
+    /// hand. If its commit is being retried, keep an empty entry, or `begin_commit` would reload the receipt
+    /// and go on reporting the branch as lost.
     pub(crate) fn resolve(&self, name: &str) {
         let mut retained = self.retained();
         match retained.get_mut(name) {
@@ -166,17 +191,19 @@ impl Branches {
     }
 }
 
-/// Commits or rolls back the prepared transaction `name`. The result is false if there is none.
+/// Commits or rolls back the prepared transaction `name`. Returns false if there is no such transaction.
 ///
-/// While an earlier attempt still waits for the standby, the server answers that the transaction is busy, which is an error.
+/// If an earlier attempt is still waiting for the standby, the server reports that the transaction is busy,
+/// and we return that as an error.
 pub(crate) async fn end(session: &Session, name: &str, outcome: Outcome) -> Result<bool, Error> {
     let client = &session.client;
     let verb = if outcome == Outcome::Commit { "COMMIT" } else { "ROLLBACK" };
     let statement = format!("{verb} PREPARED {}", literal(name));
     let mut result = client.batch_execute(&statement).await;
     if result.as_ref().is_err_and(|error| error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)) {
-        // Another role owns the transaction, for example one that an earlier release prepared after `SET LOCAL ROLE`.
-        // The server lets this user assume that role only as a member of it.
+        // Only the owner of a prepared transaction may finish it, and this one belongs to another role. For
+        // example, an earlier release may have prepared it after `SET LOCAL ROLE`. Switch to that role and
+        // try again, which works only if our user is a member of it.
         session.set_reusable(false);
         let assume = "SELECT set_config('role', owner, false) FROM pg_prepared_xacts WHERE gid = $1";
         client.execute(assume, &[&name]).await?;

@@ -9,7 +9,8 @@ use tokio_postgres::error::SqlState;
 
 const REPAIR: &str = "check whether the data has its changes, then prepare the missing ones, or none, under that name as this user";
 
-/// pgbouncer sends one code for a refused login and for a server that is down. Only its texts differ, which it never translates.
+/// Fragments of the messages with which pgbouncer rejects a login. It uses the same SQLSTATE for that as for
+/// a server that is down, so only the text tells them apart. It never translates these messages.
 const POOLER_REFUSALS: [&str; 9] = [
     "authentication failed",
     "no such database",
@@ -90,7 +91,8 @@ impl Error {
             return !POOLER_REFUSALS.iter().any(|text| cause.message().contains(text));
         }
         match error.code().map(SqlState::code) {
-            // A failed connection, a server that starts or stops, and too many connections.
+            // Class 08 is a connection failure, 57P is a server that is starting or shutting down, and 53300
+            // is too many connections.
             Some(code) => code.starts_with("08") || code.starts_with("57P") || code == "53300",
             None => error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>()),
         }
@@ -100,7 +102,8 @@ impl Error {
         error.downcast().map_or_else(Self::Application, |error| Self::Database(*error))
     }
 
-    /// The application's own errors reach the caller of a transaction as they are.
+    /// Converts this to the error that the transaction's caller sees. An application error is unwrapped, so
+    /// that the caller can downcast it to its original type.
     pub(crate) fn into_resource_error(self) -> ResourceError {
         if let Self::Application(error) = self { error } else { self.into() }
     }
@@ -115,7 +118,8 @@ impl From<tokio_postgres::Error> for Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // The client's own text is only the kind of error.
+            // `tokio_postgres` displays only the kind of error. The server's message is in its source, so
+            // append that.
             Self::Database(error) => match error.source() {
                 Some(cause) => write!(f, "{error}: {cause}"),
                 None => error.fmt(f),

@@ -33,7 +33,8 @@ use server::Profile;
 use session::literal;
 pub use tokio_postgres;
 
-/// The limit of prepared branches until the server has answered once.
+/// The limit on prepared branches that we report until we have been able to read the server's
+/// `max_prepared_transactions`.
 const FIRST_MAX_PREPARED: usize = 2;
 
 /// The address of a database, and the limits of its connections.
@@ -171,7 +172,8 @@ impl<W: Work> Postgres<W> {
         Ok(Self { pool, apply, profile: Arc::default(), max_prepared, connections, branches })
     }
 
-    /// Checks the server now. If that fails, the first prepare repeats it.
+    /// Connects, and checks that the server is suitable for prepared transactions. If this fails, the first
+    /// prepare runs the check again.
     fn check(&self) -> Result<(), Error> {
         let profile = Arc::clone(&self.profile);
         self.pool
@@ -202,7 +204,9 @@ impl<W: Work> Postgres<W> {
         self.end(name.to_owned(), outcome, None)
     }
 
-    /// Ends the prepared transaction `name` durably. With the `evidence` of a commit, a loss is an error.
+    /// Commits or rolls back the prepared transaction `name`, and waits until that is durable. Returns false
+    /// if it was already gone. If `evidence` is given, which is only for commits, a lost transaction is an
+    /// error instead.
     fn end(&self, name: String, outcome: Outcome, evidence: Option<Arc<Evidence>>) -> Call<bool> {
         let branches = Arc::clone(&self.branches);
         self.pool.call(Lane::Ending, async move |session| {
@@ -231,7 +235,8 @@ impl<W: Work> Resource<W> for Postgres<W> {
             Receipt::of_branch(session, statements, query, &end).await
         });
         let receipt = match prepare.await {
-            // The statements are rolled back, so no abort is needed.
+            // The application has voted no. Its statements have already been rolled back and nothing is
+            // prepared, so there is nothing to abort later.
             Err(Error::Application(error)) if error.is::<VoteNo>() => return Ok(Vote::No),
             result => result.map_err(Error::into_resource_error)?,
         };
@@ -239,7 +244,8 @@ impl<W: Work> Resource<W> for Postgres<W> {
         Ok(Vote::Yes)
     }
 
-    /// A missing transaction counts as committed before only if its receipt shows that, or if it has no receipt.
+    /// If the prepared transaction is missing, this succeeds only if its receipt shows that an earlier
+    /// attempt committed it, or if there is no receipt to check.
     async fn commit(&self, id: &BranchId, _: &W) -> Result<(), ResourceError> {
         let name = id.to_string();
         let evidence = self.branches.begin_commit(id);
@@ -254,14 +260,16 @@ impl<W: Work> Resource<W> for Postgres<W> {
     }
 
     async fn prepared(&self, prefix: &str) -> Result<Vec<String>, ResourceError> {
-        // The view shows all databases of the server, but a session can finish only the transactions of its own.
+        // `pg_prepared_xacts` lists the transactions of all databases on the server, but we can finish only
+        // those of the database that we are connected to.
         let query =
             "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, $1)";
         let prefix = prefix.to_owned();
         let profile = Arc::clone(&self.profile);
         let branches = Arc::clone(&self.branches);
         let list = self.pool.call(Lane::Ending, async move |session| {
-            // A leader whose scans fail yields to a replica that may have the right address.
+            // Fail the scan if our address leads to the wrong server. A coordinator's leader whose scans keep
+            // failing hands over to another replica, which may have the right address.
             branches.check_server(session)?;
             profile.read_slots(&session.client).await?;
             let rows = session.client.query(query, &[&prefix]).await?;
@@ -284,7 +292,7 @@ impl<W: Work> Resource<W> for Postgres<W> {
 
 type Applying<'a> = Pin<Box<dyn Future<Output = Result<(), ResourceError>> + 'a>>;
 
-/// The user's function as a trait object.
+/// An object-safe form of the user's `apply` function, because an `AsyncFn` cannot be used as a trait object.
 trait Apply<W>: Send + Sync {
     fn apply<'a>(&'a self, client: &'a Client, id: &'a BranchId, work: &'a W) -> Applying<'a>;
 }

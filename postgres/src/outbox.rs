@@ -88,14 +88,17 @@ impl Outbox for PostgresOutbox<'_> {
     }
 
     async fn unsent_except(&mut self, limit: usize, held: &[String]) -> Result<Vec<OutboxRow>, Error> {
-        // Statistics from before a backlog show few unsent rows. With a limit that it knows, the planner would read and sort them all.
+        // The subquery hides the limit from the planner. Statistics from before a backlog built up show few
+        // unsent rows, so with a known limit it would read and sort all of them instead of walking the index.
         let select = "SELECT uuid_send(id), key, kind, data FROM quorate_outbox
             WHERE sent_at IS NULL AND key <> ALL ($2) ORDER BY number LIMIT (SELECT $1)";
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        // One round trip, without a named statement: a pooler may change the session between two of them.
+        // `query_typed` takes one round trip and uses no named prepared statement. That matters behind a
+        // pooler, which may switch the server session between two round trips.
         let rows = self.0.query_typed(select, &[(&limit, Type::INT8), (&held, Type::TEXT_ARRAY)]).await?;
         if !rows.is_empty() {
-            // A failover must not undo the cause of a published message.
+            // Wait until the standby has these rows before we publish them. Otherwise a failover could undo a
+            // transaction whose message has already gone out.
             wait_for_standby(self.0).await?;
         }
         let read = |row: &tokio_postgres::Row| {
@@ -106,10 +109,12 @@ impl Outbox for PostgresOutbox<'_> {
     }
 
     async fn mark_sent(&mut self, ids: &[EventId]) -> Result<(), Error> {
-        // Two relays lock their rows in the same order, so they cannot deadlock.
+        // `ORDER BY id FOR UPDATE` makes concurrent relays lock their rows in the same order, so they cannot
+        // deadlock.
         //
-        // Both scans must use the primary key. `sent_at IS NULL` would let the planner read the whole index of unsent rows, and a list
-        // of known length the whole table.
+        // The odd phrasing makes both scans use the primary key. With `sent_at IS NULL` instead of
+        // `num_nulls`, the planner might read the whole index of unsent rows. With a list whose length it
+        // knows, it might scan the whole table.
         let update = "UPDATE quorate_outbox SET sent_at = now() WHERE id = ANY (ARRAY(
             SELECT id FROM quorate_outbox WHERE id = ANY (ARRAY(SELECT unnest($1::text[]::uuid[]))) AND num_nulls(sent_at) = 1
             ORDER BY id FOR UPDATE))";
@@ -144,7 +149,8 @@ impl Inbox for PostgresInbox<'_> {
     }
 
     async fn commit(self) -> Result<(), Error> {
-        // If the handler has ignored an error, `COMMIT` would roll back and report success. This statement fails instead.
+        // If the handler has ignored an SQL error, the transaction is aborted, and `COMMIT` would roll it
+        // back but report success. This empty query fails in that state, so we notice.
         self.0.batch_execute("SELECT").await?;
         self.0.commit().await
     }

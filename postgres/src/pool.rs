@@ -1,7 +1,10 @@
-//! The connections of one database, on a thread of their own. So callers need no particular runtime.
+//! The connection pool of one database. It runs on its own thread with its own tokio runtime, so callers can
+//! use any runtime or none.
 //!
-//! A full server admits no further session. If work had all of ours, it could wait for a lock whose commit finds none. So one
-//! session is reserved for commits and rollbacks: unless one of them runs, work leaves the newest idle session alone.
+//! When the server is at its connection limit, we cannot open another session. If ordinary work held all of
+//! ours, it could wait for a lock held by a prepared transaction, whose commit could then never get a
+//! session. So one session is reserved for commits and rollbacks: work must leave the newest idle session
+//! alone, unless a commit or rollback already has one.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -24,7 +27,9 @@ use crate::server::require_own_sessions;
 use crate::session::Session;
 use crate::{Error, Options, hosts};
 
-/// Work may wait for locks that only the end of a prepared transaction releases, so each has its own connections.
+/// The kind of a call: `Work` runs the application's statements, and `Ending` commits, rolls back or lists
+/// prepared transactions. Each kind has its own connection limit, because work may be waiting for locks that
+/// only an `Ending` call can release.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Work,
@@ -35,24 +40,26 @@ type Job = Box<dyn FnOnce(Rc<Connections>) + Send>;
 type Connect = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<Session, Error>>>>>;
 type Cancel = Box<dyn Fn(CancelToken) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// Dropping it ends the thread, and closes the connections.
+/// The handle of the pool's thread. Dropping it stops that thread and closes the connections.
 pub(crate) struct Pool(mpsc::UnboundedSender<Job>);
 
 pub(crate) struct Connections {
     pub(crate) connect: Connect,
     pub(crate) cancel: Cancel,
-    /// Admits one connection beside the lanes, which ends abandoned sessions.
+    /// Held while we terminate an abandoned session, so that at most one extra connection is open for that
+    /// purpose.
     pub(crate) terminating: Mutex<()>,
-    /// Set once it is known that no pooler shares the sessions.
+    /// Set once we have verified that no pooler shares our server sessions with other clients.
     has_own_sessions: OnceCell<()>,
-    /// Each with the end of its last call.
+    /// The idle sessions, oldest first, each with the time at which it became idle.
     idle: RefCell<Vec<(Session, Instant)>>,
-    /// The calls of [`Lane::Ending`] that have a session.
+    /// How many [`Lane::Ending`] calls hold a session right now.
     endings: Cell<usize>,
-    /// The right to the reserved session.
+    /// The call that holds this lock may take the idle session that is reserved for commits and rollbacks.
     reserve: Mutex<()>,
     lanes: [Arc<Semaphore>; 2],
-    /// Ordinary transactions may wait for locks, so they leave a quarter of the connections for work to prepares.
+    /// Limits plain (not distributed) transactions to three quarters of the `Work` connections. They may be
+    /// blocked on locks, and must not take every connection away from prepares.
     ordinary: Semaphore,
     pub(crate) timeout: Duration,
 }
@@ -112,7 +119,8 @@ impl Pool {
         Ok(Self(sender))
     }
 
-    /// Runs `call` on a connection. It must leave no transaction open.
+    /// Runs `call` on a pooled session, within the connection limit of `lane`. `call` must not leave a
+    /// transaction open.
     pub(crate) fn call<T: Send + 'static>(
         &self,
         lane: Lane,
@@ -121,7 +129,8 @@ impl Pool {
         self.submit(async move |connections| connections.run(lane, Instant::now(), call).await)
     }
 
-    /// As [`call`](Self::call), for an ordinary transaction.
+    /// Like [`call`](Self::call), for a plain transaction that is not part of a distributed one. It also
+    /// counts against the `ordinary` limit.
     pub(crate) fn call_ordinary<T: Send + 'static>(
         &self,
         call: impl AsyncFnOnce(&Session) -> Result<T, Error> + Send + 'static,
@@ -139,7 +148,8 @@ impl Pool {
         job: impl AsyncFnOnce(&Rc<Connections>) -> Result<T, Error> + Send + 'static,
     ) -> Call<T> {
         let (reply, result) = oneshot::channel();
-        // The thread lives as long as the sender.
+        // The pool's thread runs until this sender is dropped, so the send should not fail. If it does,
+        // `reply` is dropped and the `Call` reports `Interrupted`.
         let _ = self.0.send(Box::new(move |shared| {
             spawn_local(async move {
                 let _ = reply.send(job(&shared).await);
@@ -150,7 +160,8 @@ impl Pool {
 }
 
 impl Connections {
-    /// After a timeout or a panic the session is abandoned, so its state never reaches another call.
+    /// Gets a session for `lane` and runs `call` on it, all within the timeout counted from `begun`. After a
+    /// timeout or a panic, the session's state is unknown, so it is terminated instead of being reused.
     async fn run<T>(
         self: &Rc<Self>,
         lane: Lane,
@@ -175,10 +186,12 @@ impl Connections {
             }
         };
         if session.has_cancelled_wait() {
-            // The server has reported success, but a failover could undo it.
+            // The wait for the synchronous standby was cancelled. The server has reported success, but a
+            // failover could still undo the call, so turn that into an error.
             return result.and(Err(Error::NotReplicated));
         }
-        // A failover may make the earlier primary read-only without closing its connections.
+        // Discard the session if its server is unavailable or has become read-only. A failover may demote the
+        // old primary without closing its connections.
         let is_useless = |error: &Error| {
             error.is_unavailable() || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
         };
@@ -188,7 +201,8 @@ impl Connections {
         result
     }
 
-    /// An idle session, or a new one. The caller holds the guard, if any, until it has returned that session.
+    /// Takes an idle session or opens a new one. If this also returns the `reserve` guard, the caller must
+    /// hold it until the session is back in the pool.
     async fn session_for(&self, lane: Lane) -> Result<(Session, Option<MutexGuard<'_, ()>>), Error> {
         let reserve = self.reserve.try_lock().ok().filter(|_| lane == Lane::Ending);
         if let Some(session) = self.take_idle(reserve.as_ref()) {
@@ -196,7 +210,9 @@ impl Connections {
         }
         match self.open().await {
             Ok(session) => Ok((session, reserve)),
-            // Without a queue, the rollbacks of refused prepares could take the session before each attempt of a commit.
+            // We cannot open a session, and another commit or rollback has the reserved one. Queue for it
+            // rather than fail. Otherwise a stream of rollbacks for failed prepares could take it before
+            // every retry of a commit.
             Err(error) if lane == Lane::Ending && reserve.is_none() => {
                 let reserve = self.reserve.lock().await;
                 let session = self.take_idle(Some(&reserve)).ok_or(error)?;
@@ -206,7 +222,8 @@ impl Connections {
         }
     }
 
-    /// The newest idle session that the caller may use.
+    /// Takes the newest idle session that the caller may use. The very newest is reserved for commits and
+    /// rollbacks, so it is skipped unless the caller holds `reserve`, or such a call already has a session.
     fn take_idle(&self, reserve: Option<&MutexGuard<'_, ()>>) -> Option<Session> {
         self.close_unused();
         let reserved = usize::from(reserve.is_none() && self.endings.get() == 0);
@@ -216,14 +233,16 @@ impl Connections {
         Some(session)
     }
 
-    /// Limits a part of the call that has `begun` at this time.
+    /// Awaits `part`, one stage of a call that started at `begun`. Fails if the timeout for the whole call
+    /// expires first.
     async fn in_time<T>(&self, begun: Instant, part: impl Future<Output = T>) -> Result<T, Error> {
         let remaining = self.timeout.saturating_sub(begun.elapsed());
         tokio::time::timeout(remaining, part).await.map_err(|_| Error::Timeout(self.timeout))
     }
 
-    /// Closes the sessions that were idle for the timeout of a call. A replica that no longer leads would otherwise retain the
-    /// connections that its successor needs. And once a server is silent, each of its sessions would cost one more call.
+    /// Closes the sessions that have been idle for longer than the call timeout. Otherwise a coordinator
+    /// replica that has lost the leadership would keep connections that the new leader needs. Also, if a
+    /// server stops responding, each old session would waste another call's timeout.
     fn close_unused(&self) {
         self.idle
             .borrow_mut()
@@ -260,7 +279,8 @@ impl<T> Call<T> {
     /// # Errors
     /// The error of the call.
     pub fn wait(mut self) -> Result<T, Error> {
-        // tokio's blocking receive would panic in asynchronous code, where programs may connect.
+        // Park the thread ourselves. tokio's `blocking_recv` panics inside a runtime, and programs may well
+        // call `Postgres::connect` from async code.
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         loop {
             match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {

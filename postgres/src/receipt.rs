@@ -1,17 +1,25 @@
-//! The receipt of a branch: the evidence that tells a repeated commit from a lost branch.
+//! Receipts. When `COMMIT PREPARED` does not find a branch (a prepared transaction), we must know whether an
+//! earlier attempt committed it or whether it was lost, for example in a failover. A *receipt* records the
+//! transaction id and the position in the write-ahead log (WAL) just before the prepare, so that we can tell.
 //!
-//! A branch that is missing at the server of its receipt is lost if one of these holds:
+//! If the server has the identity in the receipt but lacks the branch, the branch is lost if any of these
+//! rules applies:
 //!
-//! 1. **The server's write-ahead log ends before the prepare.**
-//! 2. **The server has recovered since the prepare, and its recovery ended before the prepare.** A standby that was
-//!    promoted too early is such a server. `pg_last_wal_replay_lsn()` retains the end of the last recovery.
-//! 3. **The transaction id of the branch has not committed.**
+//! 1. **The server's WAL ends before the prepare.**
+//! 2. **The server has gone through a recovery since the prepare, and that recovery stopped before the
+//!    prepare.** This happens to a standby that is promoted too early. `pg_last_wal_replay_lsn()` keeps
+//!    returning the position at which the last recovery stopped.
+//! 3. **The branch's transaction id has not committed.**
 //!
-//! A committed id alone proves nothing: a server that never saw the id gives it to another transaction. So on a new timeline, rule 2
-//! must have seen the promotion itself. A restart or a second promotion replaces that position, and the commit is then *unproven*.
+//! A committed transaction id alone proves nothing, because a server that never saw our transaction assigns
+//! the same id to another one. So if the server is on a new timeline, we accept the commit only if rule 2
+//! could check the promotion that began that timeline. A restart or a second promotion overwrites the
+//! position that rule 2 needs, and the commit is then *unproven*.
 //!
-//! One loss remains undetected. A copy of the server has the same timeline if it is started without a promotion, or if both were promoted from
-//! one primary. Once it has passed the position and committed the id, only rule 2 tells it from the original, and only until it restarts.
+//! One kind of loss goes undetected. A copy of the server is on the same timeline as the original if it was
+//! started without a promotion, or if both were promoted from one primary. Once its WAL has passed our
+//! position and it has committed another transaction with our id, only rule 2 can tell it from the original,
+//! and only until it restarts.
 
 use std::fmt;
 
@@ -22,32 +30,39 @@ use tokio_postgres::error::SqlState;
 use crate::Error;
 use crate::session::{Session, first_row, literal};
 
-/// The first word of a receipt. Coordinators store receipts, so another format needs another word.
+/// The first word of a receipt, which identifies its format. Coordinators store receipts durably, so a new
+/// format needs a different word.
 const FORMAT: &str = "postgres";
-/// The current timeline. The control file would show a promotion only after the next checkpoint.
+/// An SQL expression for the server's current timeline, taken from the name of the current WAL file. We don't
+/// use the control file, because it shows a promotion only after the next checkpoint.
 const TIMELINE: &str = "('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int8";
 
-/// Names the server's last recovery. Two standbys of one primary can end theirs at the same position, and get the same timeline.
+/// An SQL expression that identifies the server's last recovery: where WAL replay stopped, and when the
+/// server started. The position alone is not enough, because two standbys of one primary can be promoted at
+/// the same position and get the same timeline.
 const RECOVERY: &str = "pg_last_wal_replay_lsn() || '@' || extract(epoch FROM pg_postmaster_start_time())";
 
-/// The values of a receipt that differ between the branches of one session.
+/// The query for the parts of a receipt that change with each branch. The other parts stay the same for a
+/// whole session.
 const OF_BRANCH: &str = "SELECT txid_current(), pg_current_wal_insert_lsn()";
 
-/// What a server has shown just before it prepared a branch.
+/// The state of a server just before it prepared a branch. `examine` compares it with the server's later
+/// state if the branch is missing.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Receipt {
     /// The [identity](crate::server::identity) of the database.
     pub(crate) server: String,
-    /// The transaction id, with its epoch.
+    /// The branch's transaction id, in the 64-bit form that does not wrap around.
     xid: String,
-    /// A position in the write-ahead log between the branch's writes and its prepare. Empty if the server shows none.
+    /// A WAL position after the branch's writes and before its prepare record. Empty if the server does not
+    /// let us read WAL positions.
     position: String,
-    /// The server's last [recovery](RECOVERY) before the prepare. Empty if there was none.
+    /// The value of [`RECOVERY`] at the prepare. Empty if the server had not gone through a recovery.
     recovered: String,
     timeline: String,
 }
 
-/// What has become of a branch that is not prepared any more.
+/// What happened to a branch that the server no longer lists as prepared.
 pub(crate) enum Finding {
     Committed,
     Lost,
@@ -55,23 +70,28 @@ pub(crate) enum Finding {
 }
 
 impl Receipt {
-    /// The query that precedes a prepare at this server, and returns the values for [`new`](Self::new).
+    /// Builds the query to run just before each prepare, whose row has the values for [`new`](Self::new). It
+    /// first tests whether this server lets us read WAL positions.
     pub(crate) async fn query(client: &Client) -> Result<String, Error> {
         let positions = format!("pg_current_wal_insert_lsn(), {RECOVERY}, {TIMELINE}");
         let trial = format!("SELECT {positions}, pg_last_wal_receive_lsn()");
         let has_positions = match client.batch_execute(&trial).await.map_err(Error::from) {
             Ok(()) => true,
             Err(error) if error.is_unavailable() => return Err(error),
-            // A standby has them after its promotion. At a server that denies them, only rule 3 applies.
+            // This error means that the server is a standby, where the functions will work once it is
+            // promoted. After any other error we do without positions, and can check only the transaction id
+            // (rule 3).
             Err(error) => error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE),
         };
         Ok(format!("SELECT txid_current(), {}", if has_positions { &positions } else { "NULL, NULL, NULL" }))
     }
 
-    /// Runs `statements` in a transaction, and ends it with the statement `prepare`. `query` is the server's [query](Self::query).
+    /// Runs `statements` in a transaction, prepares it with the statement `prepare`, and returns its receipt.
+    /// `query` is the result of [`query`](Self::query) for this server.
     ///
-    /// Only the first branch of a session reads the recovery and the timeline. A primary changes them only by a restart, which ends
-    /// the session. They are not read when the session begins, because its server may then still be a standby.
+    /// Only the first branch of a session reads the recovery and the timeline, and later ones reuse them. On
+    /// a primary they change only with a restart, which closes the session. We don't read them when
+    /// connecting, because the server may still be a standby then.
     pub(crate) async fn of_branch(
         session: &Session,
         statements: impl Future<Output = Result<(), ResourceError>>,
@@ -84,7 +104,8 @@ impl Receipt {
         }
         let ((), row) = session.in_transaction(statements, query, prepare).await?;
         let receipt = Self::new(&session.server, row);
-        // A server that shows no position would refuse the shorter query.
+        // Later branches use `OF_BRANCH` once `history` is set. That query reads the WAL position, so don't
+        // set it if the server does not allow that.
         if !receipt.position.is_empty() {
             session.history.get_or_init(|| [receipt.recovered.clone(), receipt.timeline.clone()]);
         }
@@ -95,20 +116,24 @@ impl Receipt {
         Self { server: server.to_owned(), xid, position, recovered, timeline }
     }
 
-    /// `None` for the receipt of another kind of resource.
+    /// Parses the text form of a receipt. Returns `None` if `line` is in another format, such as the receipt
+    /// of a different kind of resource.
     pub(crate) fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
         let [FORMAT, server, xid, position, recovered, timeline] = words[..] else { return None };
         Some(Self::new(server, [xid, position, recovered, timeline].map(str::to_owned)))
     }
 
-    /// Applies the rules at a primary that has the identity of this receipt, and lacks its branch.
+    /// Finds out what happened to this receipt's branch, by the rules in the module header. `client` must be
+    /// connected to a primary that has the receipt's identity and no longer has the branch prepared.
     pub(crate) async fn examine(&self, client: &Client) -> Result<Finding, Error> {
         let mut is_same_history = true;
         if !self.position.is_empty() {
             let [position, recovered, timeline] =
                 [&self.position, &self.recovered, &self.timeline].map(|it| literal(it));
-            // Only a server that has been a standby since its last start shows a received position.
+            // The first column checks rules 1 and 2. The second checks that the server is on our timeline, or
+            // on the next one without a restart since its promotion. `pg_last_wal_receive_lsn()` shows the
+            // latter, because it is set only if the server has been a standby since it started.
             let query = format!(
                 "SELECT pg_current_wal_insert_lsn() < {position} OR (replayed <= {position} AND {RECOVERY} <> {recovered}),
                     {TIMELINE} = {timeline} OR ({TIMELINE} - 1 = {timeline} AND pg_last_wal_receive_lsn() IS NOT NULL)
@@ -123,11 +148,13 @@ impl Receipt {
         match first_row(client, &format!("SELECT txid_status({})", literal(&self.xid))).await {
             Ok([status]) => Ok(match status.as_str() {
                 "committed" if is_same_history => Finding::Committed,
-                // The server discards the status of a very old id.
+                // A commit in a different history may belong to another transaction with our id. An empty
+                // status means that the id is so old that the server has discarded its status.
                 "committed" | "" => Finding::Unproven,
                 _ => Finding::Lost,
             }),
-            // The id is in the server's future.
+            // `txid_status` rejects an id that the server has not assigned yet. So this server has never seen
+            // our transaction.
             Err(error) if error.code() == Some(&SqlState::INVALID_PARAMETER_VALUE) => Ok(Finding::Lost),
             Err(error) => Err(error.into()),
         }

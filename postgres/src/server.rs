@@ -1,5 +1,5 @@
-//! What the package learns about a server before its first branch: whether it can prepare, and whether a connection pooler
-//! shares its sessions.
+//! What we find out about a server before using it: whether it allows prepared transactions, its identity,
+//! and whether a connection pooler shares its sessions among clients.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,20 +11,22 @@ use crate::Error;
 use crate::receipt::Receipt;
 use crate::session::first_row;
 
-/// How often two connections are compared. Other clients of a busy pooler can hide the sharing in one round.
+/// How many times `require_own_sessions` repeats its check. On a busy pooler, other clients' traffic can make
+/// a single check pass by chance.
 const ROUNDS: usize = 4;
 
-/// The properties of a server. They are unknown until it has answered once.
+/// What we know about the server's capabilities. It is filled in the first time that we reach the server.
 #[derive(Default)]
 pub(crate) struct Profile {
-    /// The query whose result is the receipt of a branch.
+    /// The query to run just before each prepare, whose result becomes that branch's `Receipt`.
     receipt_query: OnceLock<String>,
     /// `max_prepared_transactions`; 0 while it is unknown.
     slots: AtomicUsize,
 }
 
 impl Profile {
-    /// Reads the properties, unless they are known.
+    /// The query that produces a branch's receipt at this server. The first call also checks that the server
+    /// allows prepared transactions. The result is cached.
     pub(crate) async fn receipt_query(&self, client: &Client) -> Result<&str, Error> {
         if let Some(query) = self.receipt_query.get() {
             return Ok(query);
@@ -49,7 +51,8 @@ impl Profile {
     }
 }
 
-/// The identity of a database: the `system_identifier` of its server, and its own oid. Standbys and other physical copies share it.
+/// Identifies the database as the server's `system_identifier` and the database's oid. Standbys and other
+/// physical copies have the same identity.
 pub(crate) async fn identity(client: &Client) -> Result<String, Error> {
     let database = "'/' || (SELECT oid FROM pg_database WHERE datname = current_database())";
     let denials =
@@ -66,10 +69,12 @@ pub(crate) async fn identity(client: &Client) -> Result<String, Error> {
     Ok(identity)
 }
 
-/// Checks that each of two connections has a server process of its own, and retains it. Changes no setting.
+/// Checks that each of two connections has its own backend process, and keeps it from one statement to the
+/// next. This changes no settings.
 ///
-/// A pooler in transaction mode gives the process that was used last to both connections, or rotates its processes. It would pass
-/// the settings of a session on to other clients, and lose those on which durability depends.
+/// A pooler in transaction mode fails this check: it gives both connections the most recently used backend,
+/// or rotates its backends. We cannot use such a pooler, because our session settings, on which durability
+/// depends, would be lost to us and leak to other clients.
 pub(crate) async fn require_own_sessions(first: &Client, second: &Client) -> Result<(), Error> {
     let of_first = process(first).await?;
     let of_second = process(second).await?;
@@ -77,7 +82,8 @@ pub(crate) async fn require_own_sessions(first: &Client, second: &Client) -> Res
         return Err(Error::SharedSessions);
     }
     for _ in 0..ROUNDS {
-        // This order differs from the one above, so it also finds a rotation of two processes.
+        // Query in the opposite order from above. Otherwise a pooler that alternates between two backends
+        // would happen to give each connection the same one again.
         if process(second).await? != of_second || process(first).await? != of_first {
             return Err(Error::SharedSessions);
         }
@@ -85,7 +91,8 @@ pub(crate) async fn require_own_sessions(first: &Client, second: &Client) -> Res
     Ok(())
 }
 
-/// Identifies a server process, also among several servers.
+/// Identifies the backend process that serves `client`. The server's start time is included, because
+/// different servers may use the same process id.
 async fn process(client: &Client) -> Result<[String; 2], Error> {
     Ok(first_row(client, "SELECT pg_backend_pid(), pg_postmaster_start_time()").await?)
 }

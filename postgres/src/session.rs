@@ -1,7 +1,8 @@
-//! One connection, and the transactions that the application's statements run in.
+//! One connection to the server, and how we run the application's statements in a transaction on it.
 //!
-//! **The statements may change settings that the end of a transaction depends on.** A plain `SET` even outlasts
-//! `PREPARE TRANSACTION`, and would reach the next call on the connection. So these settings are restored before the end:
+//! **The application's statements may change settings that our commit or prepare depends on.** A plain `SET`
+//! even survives `PREPARE TRANSACTION`, and would affect the next call on the connection. So we restore these
+//! settings before we finish the transaction:
 //!
 //! | setting | reason |
 //! |---|---|
@@ -9,12 +10,15 @@
 //! | `synchronous_commit` | a lower level skips the wait for the standby; a higher one is retained for this transaction |
 //! | `client_min_messages` | `error` hides the warning of a cancelled wait |
 //!
-//! They are restored even if they look unchanged, because a `SET LOCAL` can hide a plain `SET` until the end.
+//! We restore them even if they look unchanged, because a `SET LOCAL` can mask a plain `SET` until the
+//! transaction finishes.
 //!
-//! A deferred trigger runs later, and can change them again. Only `SET CONSTRAINTS ALL IMMEDIATE` runs it earlier, and that
-//! breaks a trigger whose own statements need a deferred constraint. So it is used only where the role requires it.
+//! A deferred trigger runs after that, and can change them again. `SET CONSTRAINTS ALL IMMEDIATE` would run
+//! it earlier, but breaks triggers whose own statements rely on a deferred constraint. So we use it only if
+//! the statements have changed the role.
 //!
-//! The end takes two round trips, while the transaction holds its locks: one for a check, and one for all the rest (pipelining).
+//! Finishing a transaction takes two round trips, during which it holds its locks: one for a check, and one
+//! for everything else, which is pipelined.
 
 use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
@@ -31,17 +35,23 @@ use crate::Error;
 use crate::durability::is_cancelled_wait;
 use crate::server::identity;
 
-/// Changes only the settings that would lose an acknowledged commit.
+/// Overrides the two settings that could make us report a commit that is not durable:
+/// `synchronous_commit = off`, and `client_min_messages = error`, which hides the warning about a cancelled
+/// wait for the standby. Other values are left alone.
 const DURABLE: &str = "SELECT set_config(name, value, false)
     FROM (VALUES ('synchronous_commit', 'off', 'on'), ('client_min_messages', 'error', 'warning')) AS change (name, old, value)
     WHERE current_setting(name) = old";
-/// Returns to the user and the role of the connection's start.
+/// Switches back to the user and the role that the connection started with.
 const RESET_USER: &str = "RESET SESSION AUTHORIZATION; RESET ROLE";
-/// A plain `SET` outlasts a commit, but no rollback. It is reset before the regular end, so it remains only if the statements commit.
+/// Sets a marker with which we detect that the application's statements ran `COMMIT` themselves. A plain
+/// `SET` survives a commit but not a rollback, and we reset it before our own commit or prepare. So if it is
+/// still set after our `ROLLBACK`, the statements have committed.
 const MARK_COMMIT: &str = "SET quorate.has_committed = yes";
-/// Reads that mark, and removes it.
+/// Reads the marker that `MARK_COMMIT` sets, and clears it.
 const TAKE_MARK: &str = "SELECT current_setting('quorate.has_committed', true); RESET quorate.has_committed";
-/// A condition that finds this session in `pg_stat_activity`. Another server or a later session may have the same process id.
+/// An SQL expression that yields a `WHERE` condition for finding this session in `pg_stat_activity`, so that
+/// another connection can terminate it. It checks more than the process id, which another server or a later
+/// session may reuse.
 const PROCESS: &str =
     "format('pid = %s AND pg_postmaster_start_time() = %L AND backend_start <= %L AND application_name = %L',
     pg_backend_pid(), pg_postmaster_start_time(), now(), current_setting('application_name'))";
@@ -52,26 +62,30 @@ const LEVELS: [&str; 5] = ["off", "local", "remote_write", "on", "remote_apply"]
 pub(crate) struct Session {
     pub(crate) client: Client,
     task: SocketTask,
-    /// The result of [`PROCESS`].
+    /// The condition that finds this session in `pg_stat_activity`, as computed by [`PROCESS`].
     process: String,
     /// The [`identity`] of the database.
     pub(crate) server: String,
-    /// The server's last recovery and its timeline, once a [receipt](crate::receipt) has read them.
+    /// The server's last recovery and its timeline. The first [receipt](crate::receipt) made on this session
+    /// caches them here for the later ones.
     pub(crate) history: OnceCell<[String; 2]>,
-    /// The current user at the start of the connection.
+    /// The value of `current_user` when we connected, to detect that the application's statements have
+    /// changed the role.
     user: String,
     /// The timeout of a call, as a value of `statement_timeout`.
     pub(crate) timeout_millis: i32,
-    /// The shorter of that timeout and the session's own `idle_in_transaction_session_timeout`.
+    /// How long the server may let our transaction sit idle before aborting it: the shorter of the call
+    /// timeout and the session's own `idle_in_transaction_session_timeout`.
     max_silence_millis: i32,
     has_cancelled_wait: Rc<Cell<bool>>,
     is_reusable: Cell<bool>,
-    /// Such a session serves one call. The next connection may reach the primary again.
+    /// Whether we are connected to a standby. Such a session is closed after one call, because a new
+    /// connection may reach the primary.
     is_on_standby: bool,
 }
 
 impl Session {
-    /// Opens a connection, and sends no statement.
+    /// Opens a connection without sending any statement. Call `configure` before using it for a transaction.
     pub(crate) async fn connect(
         config: &Config,
         tls: impl MakeTlsConnect<Socket, Stream: 'static>,
@@ -81,15 +95,16 @@ impl Session {
         let has_cancelled_wait = Rc::new(Cell::new(false));
         let warned = Rc::clone(&has_cancelled_wait);
         let task = spawn_local(async move {
-            // A warning precedes the end of its statement, so the flag is set before the statement returns.
-            // The client reports a failed socket at its next statement.
+            // Watch for the warning about a cancelled wait for the standby. The server sends it before the
+            // statement completes, so the flag is set by the time the statement returns. We can ignore a
+            // socket error here, because the client reports it on its next statement.
             while let Some(Ok(message)) = poll_fn(|cx| socket.poll_message(cx)).await {
                 if matches!(message, AsyncMessage::Notice(notice) if is_cancelled_wait(&notice)) {
                     warned.set(true);
                 }
             }
         });
-        // The value 0 would mean no limit.
+        // Use at least 1 ms, because PostgreSQL takes a timeout of 0 to mean no limit.
         let timeout_millis = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
         Ok(Self {
             client,
@@ -106,10 +121,12 @@ impl Session {
         })
     }
 
-    /// Applies the settings that calls depend on.
+    /// Reads what we need to know about this session, and applies the settings that durability and timeouts
+    /// depend on.
     pub(crate) async fn configure(mut self) -> Result<Self, Error> {
         let timeout_millis = self.timeout_millis;
-        // Without a limit, the statement of a caller that gave up could wait for ever.
+        // Set `statement_timeout` unless the session already has one. Otherwise a statement could keep
+        // waiting on the server long after its caller has given up.
         let settings = format!(
             "SELECT current_user, pg_is_in_recovery(), least(nullif(setting::int, 0), {timeout_millis}), {PROCESS}
             FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'; {DURABLE};
@@ -124,12 +141,14 @@ impl Session {
         Ok(self)
     }
 
-    /// Drops the client. The connection then ends as soon as the server has answered the running statements.
+    /// Drops the client, so that the connection closes once the server has answered the statements in
+    /// progress. The result lets us wait for that, or force it.
     pub(crate) fn close(self) -> Closing {
         Closing { token: self.client.cancel_token(), process: self.process, task: self.task }
     }
 
-    /// Whether the server has ever cancelled a wait of this session for the standby.
+    /// Whether the server has ever reported that it cancelled this session's wait for the synchronous
+    /// standby.
     pub(crate) fn has_cancelled_wait(&self) -> bool {
         self.has_cancelled_wait.get()
     }
@@ -138,42 +157,50 @@ impl Session {
         self.is_reusable.get() && !self.is_on_standby
     }
 
-    /// A call passes false before it changes a setting, and true once it has restored that setting.
+    /// Sets whether the session may return to the pool. A call passes false before it changes a session
+    /// setting and true after restoring it, so that a failure in between discards the session.
     pub(crate) fn set_reusable(&self, is_reusable: bool) {
         self.is_reusable.set(is_reusable);
     }
 
-    /// Runs `body` in a transaction, then `query`, and then the statement `end`. Also returns the row of `query`, which
-    /// may be empty.
+    /// Runs `body` in a transaction, then `query`, and then `end`, which is `COMMIT` or
+    /// `PREPARE TRANSACTION`. Returns the value of `body` and the first row of `query`, which may be an empty
+    /// string. On any error the transaction is rolled back.
     pub(crate) async fn in_transaction<T, const N: usize>(
         &self,
         body: impl Future<Output = Result<T, ResourceError>>,
         query: &str,
         end: &str,
     ) -> Result<(T, [String; N]), Error> {
-        // A host that freezes or loses its power closes no connection, and no scan finds a branch before its prepare. So the
-        // server must release the locks by itself.
+        // If our host freezes or loses power, the connection stays open and the transaction keeps its locks.
+        // The coordinator's scan for orphans cannot help, because it sees only prepared transactions. So have
+        // the server abort the transaction if we go silent.
         let limit = format!("SET LOCAL idle_in_transaction_session_timeout = {}", self.max_silence_millis);
-        // No query may precede `body`, or it could not set the isolation level.
+        // Use only `SET` here, not `SELECT set_config`. After any query, `body` could no longer set the
+        // isolation level.
         let begin = format!("BEGIN; {MARK_COMMIT}; SET LOCAL quorate.is_open = yes; {limit}");
         let attempt = async {
-            // A cancel can arrive after `BEGIN`, so this error needs the rollback too.
+            // Send `BEGIN` inside `attempt`. A cancel request may fail the rest of this batch after the
+            // transaction has opened, and then we have to roll back too.
             self.client.batch_execute(&begin).await?;
             let value = body.await.map_err(Error::from_statements)?;
             let restore = self.before_end().await?;
             let statements = format!("{restore}; {query}");
-            // Both are sent at once, in this order. An error of the first aborts the transaction, and `end` then only rolls back.
-            // `end` is a message of its own, so that `pg_stat_activity` shows what a session waits in.
+            // Pipeline the two requests, in this order. If the first fails, the transaction is aborted, and
+            // `end` only rolls it back. `end` is sent separately so that `pg_stat_activity` shows it if the
+            // session has to wait there.
             let (row, ()) =
                 try_join(first_row(&self.client, &statements), self.client.batch_execute(end)).await?;
             Ok((value, row))
         };
         let result = attempt.await;
         if result.is_err() {
-            // A `body` that has committed may have changed the settings for good.
+            // Roll back, and also reset the settings. If `body` ran its own `COMMIT`, the rollback does not
+            // undo its `SET` statements.
             let undo = format!("ROLLBACK; {TAKE_MARK}; {RESET_USER}; RESET synchronous_commit; {DURABLE}");
             let undone = first_row(&self.client, &undo).await;
-            // The end of the connection rolls back too.
+            // If the rollback failed, discard the session. Closing the connection rolls the transaction back
+            // as well.
             self.set_reusable(undone.is_ok());
             if undone.is_ok_and(|[has_committed]| has_committed == "yes") {
                 return Err(Error::TransactionEnded);
@@ -182,9 +209,12 @@ impl Session {
         result
     }
 
-    /// Checks that the transaction is still open, and resets `synchronous_commit`. Returns the statements that restore the rest.
+    /// Checks that the application's statements have left our transaction open, and resets
+    /// `synchronous_commit`. Returns the statements that restore the other settings listed in the module
+    /// header.
     async fn before_end(&self) -> Result<String, Error> {
-        // If the statements have ignored an error, the end would roll back and report success. This query fails instead.
+        // If the application has ignored an SQL error, the transaction is aborted, and `COMMIT` or `PREPARE`
+        // would roll it back but report success. This query fails in that state, so we notice.
         let check =
             "SELECT current_setting('quorate.is_open'), current_user, current_setting('synchronous_commit');
             RESET quorate.has_committed; RESET synchronous_commit; SHOW synchronous_commit";
@@ -195,14 +225,17 @@ impl Session {
             return Err(Error::TransactionEnded);
         }
 
-        // The changes of `DURABLE`, without the cost of planning that query for each transaction.
+        // Have the same effect as `DURABLE`, but with plain `SET` statements, to avoid planning that query
+        // for every transaction.
         let mut restore = "SET client_min_messages = warning; ".to_owned();
         if configured == "off" {
             configured = "on".to_owned();
             restore.push_str("SET synchronous_commit = on; ");
         }
         if user != self.user {
-            // Deferred triggers would otherwise run at the end, with the privileges of the restored user.
+            // The statements have changed the role. Run deferred triggers now, under that role. Otherwise
+            // they would run at the commit or prepare, with the privileges of the user that we are about to
+            // restore.
             restore.push_str("SET CONSTRAINTS ALL IMMEDIATE; ");
         }
         let rank = |level: &str| LEVELS.iter().position(|known| *known == level);
@@ -213,7 +246,8 @@ impl Session {
     }
 }
 
-/// A session without a client.
+/// A session whose client has been dropped, but whose connection may still be open. It has what we need to
+/// terminate or cancel the backend.
 pub(crate) struct Closing {
     pub(crate) token: CancelToken,
     pub(crate) process: String,
@@ -221,7 +255,7 @@ pub(crate) struct Closing {
 }
 
 impl Closing {
-    /// Closes the socket. The session then counts as ended, although its process may still run.
+    /// Closes the socket. `ended` then returns, although the backend process may still be running.
     pub(crate) fn disconnect(&self) {
         self.task.0.abort();
     }
@@ -231,7 +265,7 @@ impl Closing {
     }
 }
 
-/// Dropping it closes the socket.
+/// The task that drives a connection's socket. Dropping this aborts the task, which closes the socket.
 struct SocketTask(JoinHandle<()>);
 
 impl Drop for SocketTask {
@@ -254,7 +288,8 @@ fn values<'a, const N: usize>(mut messages: impl Iterator<Item = &'a SimpleQuery
     std::array::from_fn(|column| row.and_then(|row| row.try_get(column).ok()?).unwrap_or_default().to_owned())
 }
 
-/// `text` as a string constant. The statements for prepared transactions take no parameters.
+/// Quotes `text` as an SQL string literal. We need this because `PREPARE TRANSACTION` and `COMMIT PREPARED`
+/// don't accept parameters.
 pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

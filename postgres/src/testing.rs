@@ -17,13 +17,14 @@ use postgres::{Client, Config, NoTls};
 /// The superuser of the server, and the name of the database.
 const USER: &str = "postgres";
 const DATABASE: &str = "postgres";
-/// Small, for a quick start. The settings for durability keep their defaults, so fsync is on.
+/// The server's `postgresql.conf`. Its memory is kept small so that it starts quickly. The durability
+/// settings keep their defaults, so fsync is on.
 const SETTINGS: &str = "listen_addresses = ''
 unix_socket_permissions = 0700
 max_prepared_transactions = 80
 shared_buffers = 16MB
 ";
-/// The users to try instead of root, in this order.
+/// The users to run the server as if this process is root, in order of preference.
 const UNPRIVILEGED_USERS: [&str; 2] = ["postgres", "nobody"];
 /// How long a server may take to start, including recovery.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -100,7 +101,7 @@ fn candidates() -> Vec<PathBuf> {
         .flatten()
         .map(|entry| entry.path())
         .collect();
-    // The newest version first.
+    // Try the newest installed version first.
     debian.sort_by_key(|path| {
         let version =
             path.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<u32>().ok());
@@ -110,7 +111,7 @@ fn candidates() -> Vec<PathBuf> {
     dirs
 }
 
-/// The ids of user and group of `name` in the text of `/etc/passwd`.
+/// Looks up the user id and group id of `name` in `users`, the contents of `/etc/passwd`.
 fn identity_of(users: &str, name: &str) -> Option<(u32, u32)> {
     let line = users.lines().find(|line| line.split(':').next() == Some(name))?;
     let mut fields = line.split(':').skip(2);
@@ -137,7 +138,8 @@ impl Server {
         make_directory(dir, installation.identity).map_err(|error| format!("{}: {error}", dir.display()))?;
         let mut initdb = installation.command("initdb");
         initdb.current_dir(dir).arg("-D").arg(dir.join("data"));
-        // The new database has no data to lose, so `initdb` need not sync. The running server does.
+        // Pass `--no-sync`, because a new database has no data to lose. The running server still fsyncs as
+        // usual.
         initdb.args([
             "--username",
             USER,
@@ -172,7 +174,8 @@ impl Server {
         let begun = Instant::now();
         while begun.elapsed() < START_TIMEOUT {
             let mut process = self.launch().map_err(|error| format!("cannot run PostgreSQL: {error}"))?;
-            // A server refuses to start while child processes of the previous one use the directory.
+            // Wait until the server accepts connections. It exits instead if children of a killed server
+            // still use the directory. Then we kill those, and launch it again.
             while matches!(process.try_wait(), Ok(None)) && begun.elapsed() < START_TIMEOUT {
                 if self.connect().is_ok() {
                     self.process = Some(process);
@@ -206,8 +209,8 @@ impl Server {
         }
     }
 
-    /// Kills the child processes that the killed server left behind. Most end by themselves within a moment, but one
-    /// that waits for a lock of another never does.
+    /// Kills the child processes that the killed server left behind. Most exit by themselves within a moment,
+    /// but one that is waiting for another's lock never does.
     fn kill_orphans(&mut self) {
         let left = self.orphans.drain(..).filter(|&process| is_postgres(process));
         let left: Vec<String> = left.map(|process| process.to_string()).collect();
@@ -238,7 +241,8 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         if self.process.is_some() {
-            // Unlike a kill, this waits for the child processes: the directory may be removed afterwards.
+            // Stop with `pg_ctl`, which unlike a kill waits for the child processes to exit. The caller may
+            // be about to remove the directory.
             let mut stop = self.installation.command("pg_ctl");
             stop.current_dir(&self.dir).args(["stop", "--wait", "--mode=immediate", "--silent"]);
             let _ = stop
@@ -263,7 +267,8 @@ fn is_postgres(process: u32) -> bool {
     stat(process).is_some_and(|(name, _)| name == "postgres")
 }
 
-/// The name and the parent of a process. The file has the format `ID (NAME) STATE PARENT ..`.
+/// The name and the parent id of a process, from `/proc/ID/stat`, which has the format
+/// `ID (NAME) STATE PARENT ..`.
 fn stat(process: u32) -> Option<(String, u32)> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     let (id_and_name, rest) = stat.rsplit_once(") ")?;
