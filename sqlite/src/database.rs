@@ -1,4 +1,8 @@
-//! The connection that writes. A batch is one transaction, and each of its commands is a savepoint.
+//! The one connection that writes to the database. Each batch of log entries is one transaction, and each
+//! command in it is a savepoint, so that a refused command can be rolled back alone.
+//!
+//! The batch's *stamp*, which identifies its last log entry, is stored in the same transaction. After a crash
+//! it tells the node where to resume applying the log.
 
 use std::path::Path;
 
@@ -14,7 +18,9 @@ use crate::{Pool, Predecessor, Refusal, Sql};
 const FILE: &str = "sqlite.db";
 const CACHED_STATEMENTS: usize = 256;
 
-/// `auto_vacuum` must precede the first table. A node may have no directory for temporary files.
+/// Runs each time the database is opened. `auto_vacuum` comes first, because it has no effect once a table
+/// exists. Temporary data is kept in memory, because a node may have no writable directory for temporary
+/// files.
 const SETUP: &str = "
     PRAGMA auto_vacuum = FULL;
     PRAGMA journal_mode = WAL;
@@ -34,7 +40,8 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Also returns the stamp.
+    /// Opens or creates the database in `directory`. Returns the writer, the pool of readers, and the stamp
+    /// of the last committed batch, which is `None` for a new database.
     pub(crate) fn open(
         directory: &Path,
         predecessor: Option<Predecessor>,
@@ -52,7 +59,8 @@ impl Database {
         let guards = Guards::install(&mut connection)?;
         let digest = Digest::load(&connection)?;
 
-        // A connection has only one such hook.
+        // SQLite allows only one update hook per connection, so this one serves both the rowid guard and the
+        // digest.
         let observer = guards.clone();
         let sample = digest.sample();
         connection.update_hook(Some(move |_, _: &str, table: &str, rowid| {
@@ -66,11 +74,14 @@ impl Database {
     }
 
     pub(crate) fn begin(&self) -> rusqlite::Result<()> {
-        // A query may hold the write lock for a moment. A transaction that has already read could not wait for it.
+        // Take the write lock up front, because even a reader may hold it for a moment. A deferred
+        // transaction that has already read would fail with `SQLITE_BUSY` instead of waiting for it.
         self.run("BEGIN IMMEDIATE")
     }
 
-    /// Executes one command. The outer error concerns only this node.
+    /// Executes one command inside a savepoint, and rolls it back if it is refused. The inner `Refusal` is
+    /// the same on every node. The outer error is a local failure, such as a full disk, which stops this
+    /// node.
     pub(crate) fn execute<R>(
         &mut self,
         index: Index,
@@ -81,7 +92,8 @@ impl Database {
         self.digest.begin_command();
         let mut sql = Sql::new(&self.connection, &self.guards, index, version);
         let response = command(&mut sql);
-        // FTS5 writes its index only now, so the release can be refused too.
+        // FTS5 writes its index only when the savepoint is released. That can fail like any statement of the
+        // command, so it goes through `judged` too.
         let response = response.and_then(|value| sql.judged(|| self.run("RELEASE command")).map(|()| value));
         let has_migrated = sql.has_migrated;
         sql.finish()?;
@@ -90,7 +102,8 @@ impl Database {
             self.run("RELEASE command")?;
         }
         if has_migrated {
-            // Cached statements have the columns of another schema, also after a refusal.
+            // A migration has changed the schema, or changed it and been rolled back. Either way, cached
+            // statements may have the wrong columns.
             self.connection.flush_prepared_statement_cache();
             self.digest.read_schema(&self.connection)?;
         }
@@ -102,7 +115,8 @@ impl Database {
         let store = "UPDATE quorate_state SET stamp = ?, digest = ?";
         self.connection.prepare_cached(store)?.execute((stamp, self.digest().cast_signed()))?;
         if self.has_predecessor {
-            // A node of the earlier program may receive a copy of this file.
+            // Keep the predecessor's own stamp table current too. During a rolling upgrade, a node that still
+            // runs the earlier program may receive a copy of this file.
             self.connection.prepare_cached("UPDATE stamp SET bytes = ?")?.execute([stamp])?;
         }
         self.run("COMMIT")?;
@@ -110,7 +124,8 @@ impl Database {
     }
 
     pub(crate) fn sync(&mut self) -> Fallible {
-        // SQLite syncs only a transaction that changes a value.
+        // Force an fsync of the WAL by committing a transaction with `synchronous = FULL`. It increments a
+        // counter, because SQLite skips the fsync if nothing has changed.
         self.connection.execute_batch(
             "PRAGMA synchronous = FULL; UPDATE quorate_state SET syncs = syncs + 1; PRAGMA synchronous = NORMAL",
         )?;
@@ -130,7 +145,8 @@ impl Database {
     }
 }
 
-/// An empty database must not appear beside the real one.
+/// Fails if `directory` has files, but none called `name`. The data is then probably in a file with another
+/// name, and we must not create an empty database next to it.
 fn refuse_other_database(directory: &Path, name: &str) -> Fallible {
     if directory.join(name).try_exists()? {
         return Ok(());
@@ -140,7 +156,9 @@ fn refuse_other_database(directory: &Path, name: &str) -> Fallible {
     Err(format!("the directory has {:?}, but no {name:?}: {remedy}", other.file_name()).into())
 }
 
-/// Opens the database as the predecessor did, and returns its stamp. The log may have commands for its first schema.
+/// Opens the database as the `Predecessor` (the application's earlier implementation) did, and returns the
+/// stamp from that implementation's table. A database without a stamp gets the predecessor's first schema,
+/// because commands in the log may rely on it.
 fn adopt(connection: &Connection, predecessor: Predecessor) -> rusqlite::Result<Option<Vec<u8>>> {
     connection.execute_batch(
         "CREATE TABLE IF NOT EXISTS stamp (id INTEGER PRIMARY KEY, bytes BLOB, syncs INTEGER);

@@ -1,6 +1,7 @@
-//! A running hash of the outcome of each command, and of a sample of the rows that it has changed.
+//! The digest, with which nodes detect that their databases have diverged. It is a running hash over whether
+//! each command succeeded, and over a sample of the rows that it changed.
 //!
-//! Nodes of different releases compare it, so its definition must never change.
+//! Nodes that run different releases compare their digests, so the way it is computed must never change.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -17,9 +18,10 @@ const SAMPLED_ROWS: usize = 64;
 
 pub(crate) struct Digest {
     hash: Hash,
-    /// The hash begins with the first migration. Before that, some nodes may run a predecessor.
+    /// Whether a migration has run. Commands are hashed only from then on, because before that some nodes may
+    /// still run a `Predecessor`, which computes no digest.
     has_begun: bool,
-    /// The query for one row of each table of the sample.
+    /// For each table in `Changes::tables`, the query that reads one of its rows by rowid.
     queries: Vec<String>,
     sample: Sample,
 }
@@ -41,14 +43,17 @@ impl Digest {
         self.sample.clone()
     }
 
-    /// Forgets the writes of this package, such as the stamp. They depend on the bounds of batches.
+    /// Clears the sample before a command. It may hold our own writes, such as the stamp, which must not be
+    /// hashed, because nodes split the log into batches differently.
     pub(crate) fn begin_command(&self) {
         lock(&self.sample.0).rows.clear();
     }
 
-    /// Also empties the sample, whose tables may be gone.
+    /// Reloads the list of tables, at startup and after a migration. This also clears the sample, whose rows
+    /// may belong to tables that no longer exist.
     pub(crate) fn read_schema(&mut self, connection: &Connection) -> rusqlite::Result<()> {
-        // The internal tables of FTS5 have the type `shadow`. Their format may differ between versions of SQLite.
+        // Selecting `type = 'table'` leaves out the internal (`shadow`) tables of FTS5, whose format may
+        // differ between versions of SQLite.
         let query =
             "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' ORDER BY name";
         let tables: Vec<String> =
@@ -76,7 +81,9 @@ impl Digest {
         }
         let rows = take(&mut lock(&self.sample.0).rows);
         for (table, rowid) in rows {
-            // A generated column may fail for a row. It then fails at every node, and must stop none.
+            // Reading a row fails if one of its generated columns cannot be computed. That error is
+            // deterministic, so returning it would stop every node. Skip the row, and fail only on a local
+            // error such as bad I/O.
             if let Err(error) = self.add_row(connection, table, rowid)
                 && Refusal::of_error(&error).is_none()
             {
@@ -120,15 +127,16 @@ impl Hash {
     }
 }
 
-/// The lowest changed rows of the current command. So the sample does not depend on the order of a query plan.
+/// The rows that the current command has changed, limited to the `SAMPLED_ROWS` lowest by table and rowid.
+/// Taking the lowest rather than the first makes the sample independent of the query plan.
 #[derive(Clone, Default)]
 pub(crate) struct Sample(Arc<Mutex<Changes>>);
 
 #[derive(Default)]
 struct Changes {
-    /// Sorted.
+    /// The names of the tables that the digest covers, sorted for binary search.
     tables: Vec<String>,
-    /// The position in `tables`, and the rowid.
+    /// Each sampled row, as the index of its table in `tables` and its rowid.
     rows: BTreeSet<(usize, i64)>,
 }
 

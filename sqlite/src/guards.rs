@@ -1,6 +1,8 @@
-//! The rules against SQL that could split or stop the nodes.
+//! The guards: rules that refuse SQL that could make the nodes' databases diverge, or that could stop every
+//! node.
 //!
-//! They decide the outcomes of logged commands. So a release that changes one must retain the old rule until all members have the new.
+//! These rules decide whether a command in the log succeeds, so all nodes must apply the same ones. A release
+//! that changes a rule must keep using the old one until all members have been upgraded.
 
 mod functions;
 mod text;
@@ -14,27 +16,31 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 pub(crate) use self::text::{check_text, check_trigger};
 use crate::{Refusal, lock};
 
-/// After the highest possible rowid, SQLite picks random ones. No statement inserts enough rows to cross this margin.
+/// The highest rowid that a command may use. Once a table contains `i64::MAX`, SQLite picks new rowids at
+/// random, which would differ between nodes. The margin is too large for one statement to cross.
 const MAX_ROWID: i64 = i64::MAX - (1 << 32);
 const MODULES: [&str; 4] = ["fts5", "fts5vocab", "rtree", "rtree_i32"];
 
 const NO_TRANSACTION: &str = "remove it. Each command is one transaction, which an `Err` undoes";
 const USE_THE_POOL: &str = "its result may differ between nodes, so ask a connection of `reader()`";
 
-/// The kind of the application's SQL.
+/// Whether the application's SQL comes from an ordinary command or from a migration. Only a migration may
+/// change the schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Command,
     Migration,
 }
 
-/// What the callbacks of one connection share.
+/// The state shared by the writer's SQLite callbacks (the authorizer, the update hook and the replaced
+/// functions), in which they record any rule that was violated.
 #[derive(Clone, Default)]
 pub(crate) struct Guards(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// `None` during the statements of this package.
+    /// The kind of application SQL that is running. `None` while we run our own statements, which the
+    /// authorizer lets through.
     scope: Option<Scope>,
     violation: Option<Refusal>,
 }
@@ -42,7 +48,8 @@ struct State {
 impl Guards {
     pub(crate) fn install(connection: &mut Connection) -> rusqlite::Result<Self> {
         let guards = Self::default();
-        // It prevents writes to the schema table, and to the internal tables of FTS5.
+        // Defensive mode keeps SQL from writing directly to the schema table or to the internal tables of
+        // FTS5.
         connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true)?;
         functions::replace(connection, &guards)?;
         let authorizer = guards.clone();
@@ -54,7 +61,7 @@ impl Guards {
         lock(&self.0).scope = scope;
     }
 
-    /// Also returns the first rule that `work` has violated.
+    /// Runs `work`, and returns its result along with the first rule that it violated, if any.
     pub(crate) fn observe<T>(&self, work: impl FnOnce() -> T) -> (T, Option<Refusal>) {
         lock(&self.0).violation = None;
         let result = work();
@@ -70,7 +77,9 @@ impl Guards {
         }
     }
 
-    /// An ignored insertion changes no row, but raises the counter of `AUTOINCREMENT`. At its maximum, SQLite reports a full disk.
+    /// Checks that no `AUTOINCREMENT` counter exceeds `MAX_ROWID`. An ignored insert can raise a counter
+    /// without changing a row, so the update hook would miss it. At the maximum, SQLite reports a full disk,
+    /// which would stop every node.
     pub(crate) fn check_sequences(&self, connection: &Connection) -> rusqlite::Result<()> {
         if connection.table_exists(Some(c"main"), c"sqlite_sequence")? {
             let query = "SELECT coalesce(max(CAST(seq AS INTEGER)), 0) AS quorate_id FROM sqlite_sequence";
@@ -93,7 +102,9 @@ impl Guards {
     }
 }
 
-/// SQLite also asks about its internal statements. [`check_text`] refuses what only those may do, such as pragmas.
+/// The rule that the action in `context` violates, if any. SQLite also calls the authorizer for statements
+/// that it runs internally, so we must allow actions such as pragmas here. [`check_text`] refuses those in
+/// the application's own SQL.
 fn violation_of(context: AuthContext<'_>, scope: Scope) -> Option<Refusal> {
     match context.action {
         _ if creates_temporary_object(context) => Some(Refusal::forbidden(
@@ -109,7 +120,8 @@ fn violation_of(context: AuthContext<'_>, scope: Scope) -> Option<Refusal> {
             (!is_known)
                 .then(|| Refusal::forbidden(format_args!("the module {module_name}"), "use fts5 or rtree"))
         }
-        // `ADD COLUMN` checks the existing rows in this way.
+        // `ALTER TABLE ADD COLUMN` internally reads `pragma_quick_check` to validate the existing rows, so a
+        // migration must be allowed to do that.
         AuthAction::Read { table_name: "pragma_quick_check", .. } if scope == Scope::Migration => None,
         AuthAction::Read { table_name, .. } => {
             let name = table_name.to_ascii_lowercase();
@@ -119,7 +131,9 @@ fn violation_of(context: AuthContext<'_>, scope: Scope) -> Option<Refusal> {
     }
 }
 
-/// Each such object is a row in the schema table of `temp`. A `RENAME` only reads and updates that table.
+/// Whether the action creates a temporary table, index, view or trigger. Creating one inserts a row into the
+/// schema table of the `temp` database. Reads and updates of that table are allowed, because any `RENAME`
+/// performs them.
 pub(crate) fn creates_temporary_object(context: AuthContext<'_>) -> bool {
     match context.action {
         AuthAction::Insert { .. } | AuthAction::CreateTrigger { .. } => context.database_name == Some("temp"),

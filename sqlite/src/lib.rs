@@ -93,8 +93,8 @@
 // | file | concern |
 // |---|---|
 // | `state_machine.rs` | the trait that an application implements |
-// | `database.rs` | the file is opened; batches and commands are transactions |
-// | `sql.rs` | the statements of one command, and the verdict on each error |
+// | `database.rs` | opens the file; runs each batch as a transaction, and each command as a savepoint |
+// | `sql.rs` | runs the statements of one command, and classifies their errors |
 // | `migration.rs` | changes of the schema |
 // | `startup.rs` | a node submits its migrations |
 // | `refusal.rs` | the response to a command that is undone |
@@ -124,7 +124,8 @@ pub use self::sql::Sql;
 pub use self::startup::{MigrationError, migrate};
 pub use self::state_machine::{Predecessor, SqlStateMachine, Sqlite};
 
-/// No code of the application runs under these locks, so a panic leaves their values intact.
+/// Locks `mutex`, ignoring poisoning. No application code runs under these locks, so a panic in the
+/// application cannot leave their contents half updated.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

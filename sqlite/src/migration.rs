@@ -1,4 +1,5 @@
-//! Changes of the schema. Their text is in the log, so every node makes the same change at the same entry.
+//! Schema migrations. A migration's SQL text is part of a command in the log, so every node makes the same
+//! change at the same entry.
 
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::fallible_iterator::FallibleIterator;
@@ -43,7 +44,8 @@ impl Sql<'_> {
 
         self.has_migrated = true;
         self.guarded(Scope::Migration, text, || {
-            // The pragma for this does nothing inside a transaction.
+            // Turn off foreign keys through the C API, because `PRAGMA foreign_keys` has no effect inside a
+            // transaction.
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
             let executed = execute_all(connection, text);
             connection.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
@@ -77,7 +79,7 @@ impl Sql<'_> {
     }
 }
 
-/// 0 before the first migration.
+/// The number of the latest migration that has run, or 0 if none has.
 pub(crate) fn last_number(connection: &Connection) -> rusqlite::Result<u32> {
     connection.query_row("SELECT coalesce(max(number), 0) FROM quorate_migration", [], |row| row.get(0))
 }
@@ -85,7 +87,8 @@ pub(crate) fn last_number(connection: &Connection) -> rusqlite::Result<u32> {
 pub(crate) fn has_run(connection: &Connection, number: u32, text: &str) -> rusqlite::Result<bool> {
     let query = "SELECT text FROM quorate_migration WHERE number = ?";
     let stored: Option<String> = connection.query_row(query, [number], |row| row.get(0)).optional()?;
-    // A checkout on Windows may change the line ends of an included file.
+    // Compare line by line, ignoring line endings. A checkout on Windows may have converted those in a
+    // migration that is included from a file.
     Ok(stored.is_some_and(|stored| stored.lines().eq(text.lines())))
 }
 
@@ -98,7 +101,8 @@ fn execute_all(connection: &Connection, text: &str) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Sorted, so that every node names the same violation.
+/// The names of all ordinary tables. They are sorted, so that if several violate a rule, every node reports
+/// the same one.
 fn tables(connection: &Connection) -> rusqlite::Result<Vec<String>> {
     let query = "SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0 ORDER BY name";
     connection.prepare(query)?.query_map([], |row| row.get(0))?.collect()
@@ -109,7 +113,9 @@ fn triggers(connection: &Connection) -> rusqlite::Result<Vec<String>> {
     connection.prepare(query)?.query_map([], |row| row.get(0))?.collect()
 }
 
-/// Shows the guards a default such as `(datetime('now'))`. Otherwise they would refuse only the later insertions.
+/// Evaluates each column default of `table` that calls a function, so that the guards refuse the migration if
+/// it is something like `(datetime('now'))`. Otherwise the migration would succeed, and later inserts would
+/// be refused.
 fn evaluate_defaults(connection: &Connection, table: &str) -> rusqlite::Result<()> {
     let mut defaults =
         connection.prepare("SELECT dflt_value FROM pragma_table_info(?) WHERE dflt_value LIKE '%(%'")?;

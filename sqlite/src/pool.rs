@@ -1,4 +1,5 @@
-//! Read-only connections, for queries and copies beside the writes.
+//! The pool of read-only connections. Queries, and copies of the whole database, use them concurrently with
+//! the writer.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,8 @@ const MAX_IDLE_CONNECTIONS: usize = 32;
 pub struct Pool {
     file: PathBuf,
     idle: Mutex<Vec<Connection>>,
-    /// Each running copy holds a clone.
+    /// Each running `copy_into` holds a clone of this, so its reference count tells the writer whether a copy
+    /// is in progress.
     copy_token: Arc<()>,
 }
 
@@ -45,7 +47,9 @@ impl Pool {
         Copies(Arc::downgrade(&self.copy_token))
     }
 
-    /// Copies the pages. `VACUUM INTO` would reorder the schema, on which the order of triggers and indices depends.
+    /// Copies the database into `directory` page by page, with SQLite's backup API. We avoid `VACUUM INTO`,
+    /// because it reorders the schema, and with it the order in which triggers fire and indexes are
+    /// considered.
     pub(crate) fn copy_into(&self, directory: &Path) -> Fallible {
         const ALL_PAGES: i32 = -1;
         let _running = Arc::clone(&self.copy_token);
@@ -53,7 +57,8 @@ impl Pool {
         let mut copy =
             Connection::open(directory.join(self.file.file_name().ok_or("the file has no name")?))?;
         copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
-        // In smaller steps, the copy would begin again after each batch.
+        // Copy all pages in one step. SQLite restarts a backup if the database changes between two steps, so
+        // on a busy node it might never finish.
         match Backup::new(&source, &mut copy)?.step(ALL_PAGES)? {
             StepResult::Done => Ok(()),
             other => Err(format!("SQLite's backup has ended with {other:?}: try again").into()),
@@ -65,7 +70,8 @@ impl Pool {
         let mut connection = Connection::open_with_flags(&self.file, flags)?;
         connection.execute_batch("PRAGMA temp_store = MEMORY")?;
         connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
-            // An `ATTACH` whose file is a parameter counts as unknown.
+            // If the file name of an `ATTACH` is a bound parameter, rusqlite reports the action as `Unknown`,
+            // so match that too.
             AuthAction::Attach { .. } | AuthAction::Unknown { code: rusqlite::ffi::SQLITE_ATTACH, .. } => {
                 Authorization::Deny
             }
@@ -76,7 +82,8 @@ impl Pool {
     }
 }
 
-/// The writer's view of the copies of a pool. It does not pause for one, because a copy may take minutes.
+/// Tells the writer whether a copy of the database is in progress. A copy blocks WAL truncation and may take
+/// minutes, so the writer does not pause to wait for it as it does for queries.
 pub(crate) struct Copies(Weak<()>);
 
 impl Copies {
@@ -102,7 +109,8 @@ impl Deref for PooledConnection<'_> {
 
 impl Drop for PooledConnection<'_> {
     fn drop(&mut self) {
-        // An open transaction would show old data to the next borrower.
+        // Close the connection instead of reusing it if it has an open transaction or an unfinished
+        // statement, because the next borrower would see old data.
         let Some(connection) = self.connection.take().filter(|it| it.is_autocommit() && !it.is_busy()) else {
             return;
         };

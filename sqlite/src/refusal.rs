@@ -1,4 +1,5 @@
-//! The response to a command that is undone, and the errors of SQLite that become one.
+//! `Refusal`, the response to a command that was rolled back, and the rules for which SQLite errors become
+//! one.
 
 use std::fmt;
 
@@ -50,11 +51,13 @@ impl Refusal {
         Self::of_kind(RefusalKind::Forbidden, format!("{what} is refused in a replicated command: {remedy}"))
     }
 
-    /// `None` unless the error follows from the statement and the data. A full disk, for example, concerns one node.
+    /// Converts `error` to a refusal if it is deterministic, that is, if it follows from the statement and
+    /// the data alone. Returns `None` for an error that is local to this node, such as a full disk.
     pub(crate) fn of_error(error: &Error) -> Option<Self> {
         let (cause, message) = match error {
             Error::SqliteFailure(cause, _) => (cause, error.to_string()),
-            // Without the position, which SQLite reports only if the statement was not cached.
+            // Leave out the position in the SQL text. SQLite reports it only if the statement was not cached,
+            // so the message could differ between nodes.
             Error::SqlInputError { error, msg, .. } => (error, msg.clone()),
             Error::MultipleStatement => {
                 return Some(Self::forbidden("a second statement", "make one call for each"));

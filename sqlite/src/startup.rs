@@ -1,4 +1,5 @@
-//! A node submits its migrations.
+//! `migrate`, with which a node submits at startup those of the application's migrations that its database
+//! lacks.
 
 use std::time::Duration;
 use std::{fmt, thread};
@@ -10,7 +11,9 @@ use crate::migration::has_run;
 use crate::{Refusal, SqlStateMachine, Sqlite};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A session may expire while its migration waits for an upgrade. A refused migration runs at most once in each.
+/// How many client sessions we use for one migration. We may need a new one, because a session can expire
+/// while the migration waits for an upgrade. There is a limit because each new session may run a failing
+/// migration once more.
 const MAX_SESSIONS: u32 = 3;
 
 /// Submits those of `texts` that this node's data lack, as the migrations 1, 2 and so on. Call it at each start, at every node.
@@ -33,7 +36,9 @@ pub fn migrate<S: SqlStateMachine>(
     Ok(())
 }
 
-/// The attempts share a session. Otherwise a migration that is refused after the timeout would run again and again, and block all writes.
+/// Submits one migration, and retries until it has run or is refused. The retries share a session, so that
+/// the cluster deduplicates them. Otherwise a slow migration that fails only after our request has timed out
+/// would run again and again, blocking all writes.
 fn submit<S: SqlStateMachine>(
     node: &DiskService<Sqlite<S>>,
     number: u32,
@@ -73,7 +78,9 @@ fn attempt<D: DiskStateMachine>(
     node.write_once(guard.number(), command).wait()
 }
 
-/// A restart then needs neither a majority nor room for a write. If this read fails, the write decides.
+/// Whether this node's own database already has the migration. Checking locally lets a node restart without a
+/// majority or free disk space, which a write would need. If the read fails we return false, and submit the
+/// migration anyway.
 fn has_run_at<S: SqlStateMachine>(node: &DiskService<Sqlite<S>>, number: u32, text: &str) -> bool {
     let Ok(pool) = node.local_reader().wait() else { return false };
     pool.connection().and_then(|connection| has_run(&connection, number, text)).unwrap_or(false)

@@ -1,4 +1,5 @@
-//! The trait that an application implements, and the state on disk that runs it.
+//! `SqlStateMachine`, the trait that an application implements, and `Sqlite`, which adapts it to quorate's
+//! `DiskStateMachine`.
 
 use std::fmt;
 use std::marker::PhantomData;

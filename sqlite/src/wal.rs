@@ -1,10 +1,13 @@
-//! When the write-ahead log (WAL) moves into the database. SQLite calls that a checkpoint.
+//! Decides when to checkpoint, that is, to move the content of SQLite's write-ahead log (WAL) into the
+//! database file.
 //!
-//! A checkpoint syncs both files, and the next batch waits for it. By default SQLite makes one for each 1,000 pages, which is every
-//! sixteenth batch of 64 scattered rows. So the interval here grows with the database. Fewer writes then wait, though for longer, and a page
-//! that changes often moves once.
+//! A checkpoint fsyncs both files, and the next batch has to wait for it. By default SQLite checkpoints every
+//! 1,000 pages, which is every sixteenth batch if each changes 64 scattered rows. We let the interval grow
+//! with the database instead. Fewer writes then have to wait, though each waits longer, and a page that
+//! changes often is copied only once.
 //!
-//! The WAL begins anew only while no query reads it. Queries that overlap leave no such moment, unless the writes pause.
+//! SQLite can start the WAL afresh only while no query is reading from it. With overlapping queries that
+//! never happens, so once the WAL is large we pause the writes until those queries have finished.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,28 +20,33 @@ use rusqlite::Connection;
 
 use crate::pool::Copies;
 
-/// A checkpoint is due once the WAL has twice the size of the database, within these bounds.
+/// We checkpoint once the WAL is twice the size of the database, but not below this size, and at the latest
+/// at `MAX_INTERVAL_BYTES`.
 const MIN_INTERVAL_BYTES: u64 = 4 << 20;
 const MAX_INTERVAL_BYTES: u64 = 64 << 20;
-/// From this size on, the writes pause for queries.
+/// Once the WAL has this size, we pause the writes and wait for running queries to finish, so that it can be
+/// truncated.
 const PAUSE_AT_BYTES: u64 = 80 << 20;
-/// It is shorter than the default timeout of requests.
+/// The longest that we pause the writes. It is below the default request timeout, so that a pause alone does
+/// not fail requests.
 const MAX_PAUSE: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// For how long a batch waits for the write lock.
+/// How long a batch waits for SQLite's write lock before it fails.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Wal {
     database_file: PathBuf,
     page_bytes: u64,
-    /// The pages in use, as of the last commit. The file may be longer.
+    /// How many pages the WAL held after the last commit, as reported by the WAL hook. The file may be
+    /// longer, because SQLite reuses it.
     pages: Arc<AtomicU64>,
     pause_at_bytes: u64,
     copies: Copies,
 }
 
 impl Wal {
-    /// Replaces SQLite's automatic checkpoints.
+    /// Takes over the scheduling of checkpoints. Installing our own WAL hook turns off SQLite's automatic
+    /// ones.
     pub(crate) fn take_over(
         connection: &mut Connection,
         database_file: PathBuf,
@@ -66,7 +74,8 @@ impl Wal {
         }
         if used_bytes >= self.pause_at_bytes {
             if !truncate(connection, MAX_PAUSE)? {
-                // Otherwise one long query would delay every batch.
+                // A query outlasted the pause. Don't pause again until the WAL has doubled, or that one query
+                // would delay every batch.
                 self.pause_at_bytes = used_bytes * 2;
             }
         } else if used_bytes >= MAX_INTERVAL_BYTES.min(self.data_bytes(connection)? * 2) {
@@ -75,7 +84,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Shrinks both files. A node without room gets no further batches, but it syncs.
+    /// Checkpoints and truncates the WAL to give disk space back. This runs after each sync, because a node
+    /// whose disk is nearly full gets no more batches, and so no `after_batch`, but it still syncs.
     pub(crate) fn after_sync(&self, connection: &Connection) -> Fallible {
         let is_worth_a_pause =
             self.surplus_bytes(connection)? > MIN_INTERVAL_BYTES && !self.copies.is_any_running();
@@ -83,7 +93,8 @@ impl Wal {
         Ok(())
     }
 
-    /// The bytes of both files that a copy omits.
+    /// How much the database file and the WAL together exceed the size of the data. A copy of the database
+    /// would not need these bytes.
     pub(crate) fn surplus_bytes(&self, connection: &Connection) -> Fallible<u64> {
         let mut wal_file = self.database_file.clone();
         wal_file.as_mut_os_string().push("-wal");
@@ -96,9 +107,11 @@ impl Wal {
     }
 }
 
-/// Empties the WAL. Returns whether its queries have ended in time.
+/// Checkpoints the WAL and truncates it to zero, waiting up to `patience` for the queries that are reading
+/// it. Returns whether that succeeded.
 fn truncate(connection: &Connection, patience: Duration) -> rusqlite::Result<bool> {
-    // SQLite's own wait is for one lock, which newer queries may go on sharing. A new attempt sees that those are no obstacle.
+    // Poll instead of using SQLite's busy timeout. SQLite would keep waiting for one particular read lock,
+    // which newer queries may go on sharing. A fresh attempt notices that those queries are not in the way.
     connection.busy_timeout(Duration::ZERO)?;
     let began = Instant::now();
     loop {

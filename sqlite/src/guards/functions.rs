@@ -1,4 +1,6 @@
-//! The functions whose results differ between nodes. They are replaced, because the authorizer misses those in defaults and checks.
+//! Guards against SQL functions whose results differ between nodes, such as `random()`. We replace them with
+//! functions that refuse the command, because the authorizer does not see calls in column defaults and
+//! `CHECK` constraints.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,7 +17,8 @@ pub(super) const PASS_THE_TIME: &str = "each node has its own clock, so put the 
 const PASS_THE_VALUE: &str = "each node would draw another value, so put one into the command";
 const USE_RETURNING: &str = "a restart resets it, so use RETURNING, or the result of `Sql::execute`";
 
-/// The name, the number of arguments, and the remedy.
+/// The functions that are always refused: each one's name, its number of arguments, and the advice to put in
+/// the error message.
 const REFUSED: [(&str, i32, &str); 13] = [
     ("current_date", 0, PASS_THE_TIME),
     ("current_time", 0, PASS_THE_TIME),
@@ -33,7 +36,8 @@ const REFUSED: [(&str, i32, &str); 13] = [
 ];
 
 const ANY_COUNT: i32 = -1;
-/// These read the clock or the time zone only for some arguments, which may come from the data.
+/// The date functions, with their numbers of arguments. They are deterministic except for arguments such as
+/// `'now'` or `'localtime'`. Those may come from the data, so we have to check each call as it runs.
 const DATES: [(&str, i32); 7] = [
     ("date", ANY_COUNT),
     ("datetime", ANY_COUNT),
@@ -49,7 +53,8 @@ pub(super) fn violation_of(function: &str) -> Option<Refusal> {
     Some(Refusal::forbidden(name, remedy))
 }
 
-/// For a call with `'now'`, or without arguments. `None` unless `function` is one for dates.
+/// The refusal for calling `function` with `'now'` or without arguments, which reads the clock. `None` if it
+/// is not a date function.
 pub(super) fn violation_with_clock(function: &str) -> Option<Refusal> {
     DATES.iter().any(|(name, _)| *name == function).then(|| clock_refusal(function))
 }
@@ -78,7 +83,9 @@ pub(super) fn replace(connection: &Connection, guards: &Guards) -> rusqlite::Res
                 Error::SqliteFailure(cause, _) if cause.extended_code.get() == ffi::SQLITE_ERROR => {
                     refuse(&guards, clock_refusal(name))
                 }
-                // With a text, SQLite would replace the code, and a lack of memory would become a refusal.
+                // Pass on the error code without its message. If there were a message, the code would be
+                // replaced by a generic one, and a local failure such as running out of memory would look
+                // like a refusal.
                 Error::SqliteFailure(cause, _) => Error::SqliteFailure(cause, None),
                 error => error,
             })
@@ -92,10 +99,12 @@ fn refuse(guards: &Guards, violation: Refusal) -> Error {
     Error::UserFunctionError(violation.into())
 }
 
-/// Evaluates the original date functions in generated columns. There SQLite itself refuses each use of the clock or the time zone.
+/// Evaluates SQLite's original date functions, in a separate in-memory database. It calls each one from a
+/// generated column, where SQLite itself rejects any use of the clock or the time zone. So we need not parse
+/// the arguments.
 struct Calendar {
     connection: Connection,
-    /// By the function and its number of arguments.
+    /// The statement that evaluates a date function, by the function's name and number of arguments.
     statements: BTreeMap<(&'static str, usize), String>,
 }
 
@@ -111,7 +120,8 @@ impl Calendar {
     }
 }
 
-/// Returns the statement that evaluates the function.
+/// Creates a table with `count` argument columns and a generated column that calls the function `name` on
+/// them. Returns the statement that stores the arguments and returns the result.
 fn create_table(connection: &Connection, name: &str, count: usize) -> rusqlite::Result<String> {
     let columns: String = (0..count).map(|at| format!(", a{at}")).collect();
     let arguments = columns.trim_start_matches(',');

@@ -1,16 +1,18 @@
-//! The rules about the words of a statement. SQLite's authorizer sees neither conflict clauses nor a statement that is cached.
+//! The guards that work on the text of a statement. We need them because SQLite's authorizer is not told
+//! about conflict clauses, and is not called again for a cached statement.
 
 use std::iter::from_fn;
 
 use super::{NO_TRANSACTION, Scope, USE_THE_POOL, functions};
 use crate::Refusal;
 
-/// The tables of this package have this prefix, and so do its cached queries.
+/// Our own tables have this prefix, and it also appears in our own cached queries. The application's SQL may
+/// not contain it, so it can neither touch those tables nor share those cached statements.
 const RESERVED: &str = "QUORATE_";
 
 pub(crate) fn check_text(text: &str, scope: Scope) -> Result<(), Refusal> {
     let text = text.to_ascii_uppercase();
-    // Also in quotes, because SQLite accepts a string as the name of a table.
+    // Look for the prefix even inside quotes, because SQLite accepts a string literal as a table name.
     if text.contains(RESERVED) {
         return Err(Refusal::forbidden("the text quorate_", "choose another name, or pass a parameter"));
     }
@@ -27,15 +29,19 @@ pub(crate) fn check_text(text: &str, scope: Scope) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// SQLite compiles a trigger only with a statement that fires it. So its migration would pass, and all such statements be refused.
+/// Checks the SQL of a trigger for calls to forbidden functions. SQLite compiles a trigger only along with a
+/// statement that fires it. Without this check the migration would succeed, and every such statement would
+/// then be refused.
 pub(crate) fn check_trigger(text: &str) -> Result<(), Refusal> {
     let text = text.to_ascii_lowercase();
     let tokens: Vec<_> = tokens(&text).collect();
-    // The token before each open bracket.
+    // A stack with the token before each open parenthesis. Its top is the name of the function whose
+    // arguments we are in.
     let mut calls = Vec::new();
     for window in tokens.windows(3) {
         let violation = match *window {
-            // With a list in its brackets, `changes` or `time` may be a table.
+            // Match only calls without arguments, and `randomblob`. A name such as `changes` or `time` with
+            // something in parentheses may be a table with a list of columns.
             [name, "(", ")"] | [name @ "randomblob", "(", _] => {
                 functions::violation_of(name).or_else(|| functions::violation_with_clock(name))
             }
@@ -54,7 +60,8 @@ pub(crate) fn check_trigger(text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// `None` if `token` may follow the two `earlier` ones. Most keywords are also valid names of columns.
+/// If `token` is forbidden after the two `earlier` tokens, returns the advice for the error message. We need
+/// that context, because most keywords are also valid column names.
 fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static str> {
     Some(match (earlier, token) {
         ([_, ";"], "BEGIN" | "COMMIT" | "ROLLBACK" | "SAVEPOINT" | "RELEASE") => NO_TRANSACTION,
@@ -62,7 +69,8 @@ fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static 
             "remove it. Foreign keys are on in commands, and are checked at the end of a migration"
         }
         ([_, ";"], "EXPLAIN") => USE_THE_POOL,
-        // The statistics in memory survive a rollback, and not a restart.
+        // `ANALYZE` loads statistics into memory, where they survive a rollback but not a restart. Nodes
+        // could then choose different query plans.
         ([_, ";"], "ANALYZE") => "nodes could choose different plans, so name an index with INDEXED BY",
         ([_, ";"], "VACUUM") => "remove it. The file shrinks by itself",
         ([_, ";"], "ATTACH" | "DETACH") => "only one database is replicated, so put the tables there",
@@ -73,14 +81,14 @@ fn remedy_for(earlier: [&str; 2], token: &str, scope: Scope) -> Option<&'static 
             "it would undo other commands too, so use ABORT"
         }
         ([_, "INITIALLY"], "DEFERRED") => "use an immediate foreign key, and write the parent row first",
-        // The name of a parameter or a column.
+        // After `:`, `@` or `.`, the word is the name of a parameter or a column, not a keyword.
         ([_, ":" | "@" | "."], _) => return None,
         (_, "CURRENT_TIMESTAMP" | "CURRENT_DATE" | "CURRENT_TIME") => functions::PASS_THE_TIME,
         _ => return None,
     })
 }
 
-/// Words, quoted texts and single signs, without spaces and comments.
+/// Splits SQL into words, quoted strings and single punctuation characters, skipping whitespace and comments.
 fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     const BYTE_ORDER_MARK: char = '\u{feff}';
     let all = from_fn(move || {
@@ -93,7 +101,8 @@ fn tokens(mut rest: &str) -> impl Iterator<Item = &str> {
     all.filter(|token| !token.starts_with("--") && !token.starts_with("/*"))
 }
 
-/// The length of the first token or comment. A doubled quote gives two adjacent tokens, which changes no rule.
+/// The length of the token or comment at the start of `text`. A string with an escaped (doubled) quote comes
+/// out as two adjacent strings, which makes no difference to our rules.
 fn first_length(text: &str) -> Option<usize> {
     let until =
         |from: usize, end: &str| text[from..].find(end).map_or(text.len(), |at| from + at + end.len());
