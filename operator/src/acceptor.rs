@@ -6,12 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Further connections wait in the listener's backlog, where they take no descriptor from the node.
+/// The most connections that we serve at a time. Others wait in the listener's backlog, where they don't use
+/// up the node's file descriptors.
 const CONNECTIONS_MAX: usize = 8;
-/// The pause at the limit, and after an error such as a lack of descriptors.
+/// How long the accept loop sleeps when it is at `CONNECTIONS_MAX`, or after an error such as running out of
+/// file descriptors.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Dropping it closes the listener. Open connections are served to their end.
+/// The handle of a thread that accepts connections. Dropping it closes the listener, but lets open
+/// connections finish.
 pub(crate) struct Acceptor {
     is_closed: Arc<AtomicBool>,
     wake: Box<dyn Fn() -> bool + Send + Sync>,
@@ -19,7 +22,9 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// `wake` connects to the listener, to end a blocked `accept`. It returns whether that worked.
+    /// Starts a thread that calls `accept` in a loop, and runs `serve` on a new thread for each connection.
+    /// On drop we call `wake`, which must connect to the listener to unblock `accept`, and return whether
+    /// that worked.
     pub(crate) fn spawn<C: Send + 'static>(
         name: &'static str,
         accept: impl Fn() -> io::Result<C> + Send + 'static,
@@ -31,14 +36,16 @@ impl Acceptor {
         let builder = move || thread::Builder::new().name(name.to_owned());
         let thread = builder().spawn(move || {
             while !closed.load(Ordering::SeqCst) {
-                // This loop holds one reference, and each connection another.
+                // The reference count of `serve` tells us how many connections are open: this loop holds one
+                // reference, and each connection's thread another.
                 let has_room = Arc::strong_count(&serve) <= CONNECTIONS_MAX;
                 let Some(Ok(connection)) = has_room.then(&accept) else {
                     thread::sleep(PAUSE);
                     continue;
                 };
                 let serve = Arc::clone(&serve);
-                // Either failure closes the connection, which its client reports.
+                // We can ignore a failure to spawn the thread or to serve the request. Either one closes the
+                // connection, and the client reports that.
                 let _ = builder().spawn(move || serve(connection));
             }
         })?;

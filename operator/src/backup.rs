@@ -1,4 +1,5 @@
-//! The commands `backup` and `verify`. The command writes the file, so no path of a client reaches the node.
+//! The commands `backup` and `verify`. The node streams a backup over the socket and the command writes the
+//! file, so the node never writes to a path that a client has chosen.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -12,7 +13,7 @@ use crate::error::cannot;
 use crate::output::{Ticker, log, print};
 use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
 
-/// The bytes at the start of a backup that show whether it has shards.
+/// The length of the magic number at the start of a backup, which tells a plain backup from a sharded one.
 #[cfg(feature = "sharding")]
 const MAGIC_BYTES: u64 = 8;
 
@@ -62,7 +63,8 @@ impl Backup {
                 format!("{} is inside the node's directory: choose another disk", file.display()).into()
             );
         }
-        // A command that is killed leaves this file behind, so its name shows what it is.
+        // Write to a temporary file, and rename it once it is verified. If the command is killed, that file
+        // is left behind, so give it a name that shows what it is.
         let name = file.file_name().unwrap_or_default();
         let partial = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(parent);
         let mut partial = partial.map_err(&failed)?;
@@ -77,17 +79,20 @@ impl Backup {
     }
 }
 
-/// The bytes of a backup, as the node sends them. Each byte that is read is also written to `output`.
+/// A reader for the backup that the node streams to us. Like `tee`, it also writes everything that is read to
+/// `output`.
 struct Download<'a> {
     call: Call,
     output: &'a mut dyn Write,
-    /// The action that an error of `output` names.
+    /// What we are doing with `output`, such as "write FILE", for error messages.
     action: String,
-    /// The bytes that the node has announced, and that were not read yet. `None` after its last piece.
+    /// How many bytes of the current chunk we have yet to read. The node announces each chunk's length before
+    /// sending it. `None` once it has reported the end of the backup.
     announced: Option<u64>,
     received: u64,
     ticker: Ticker,
-    /// The cause of a failed read. A reader would take it for a fault of a file.
+    /// The real cause of a failed `read`. We keep it here for `run` to return, because the consumer would
+    /// report a bare `io::Error` as a problem with the backup file.
     failure: Option<Error>,
 }
 
@@ -106,7 +111,7 @@ impl<'a> Download<'a> {
         })
     }
 
-    /// `consume` must read to the end, or fail.
+    /// Passes the download to `consume`, which must read it to the end or fail, and then flushes `output`.
     fn run<T>(mut self, consume: impl FnOnce(&mut dyn Read) -> Result<T, Error>) -> Result<T, Error> {
         let consumed = consume(&mut self).map_err(|error| self.failure.take().unwrap_or(error))?;
         self.output.flush().map_err(cannot(&self.action))?;
@@ -190,14 +195,15 @@ fn inspect(directory: &Path) -> Result<(), Error> {
     if inspection.flaws.is_empty() { Ok(()) } else { Err(Error::Damaged(directory.to_owned())) }
 }
 
-/// Returns the description of the backup.
+/// Verifies the backup file at `path`, and returns a description of it for the user.
 fn verify(path: &Path) -> Result<String, Error> {
     let file = File::open(path).map_err(cannot(format!("read {}", path.display())))?;
     log("verifying the checksum");
     describe(&mut BufReader::new(file))
 }
 
-/// Verifies a backup in one pass, because a stream cannot be read again.
+/// Verifies a plain or a sharded backup, and returns a description of it. `input` may be a stream that cannot
+/// be rewound, so we peek at the magic number and then chain it back in front.
 #[cfg(feature = "sharding")]
 fn describe(input: &mut dyn Read) -> Result<String, Error> {
     let mut magic = Vec::new();
@@ -218,7 +224,8 @@ fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes new names in a directory durable. Only Unix can open a directory.
+/// Fsyncs `directory`, so that files created or renamed in it survive a crash. This does nothing on systems
+/// other than Unix, where a directory cannot be opened as a file.
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }

@@ -19,7 +19,8 @@ use crate::node::node_id;
 use crate::output::print;
 
 const AUTHORITY: &str = "ca.pem";
-/// This name differs from the usual one, so that the command never signs with the key of another tool.
+/// The file with the authority's private key. We avoid the usual name `ca.key`, so that we never sign with a
+/// key that another tool has put in the directory.
 const AUTHORITY_KEY: &str = "trial-ca.key";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -82,7 +83,8 @@ impl Certificates {
         Ok(())
     }
 
-    /// The names and the contents of the new files.
+    /// Generates the certificates and keys, and returns each as a file name and its PEM text. The authority
+    /// is included only if the directory has no key for one yet.
     fn make(&self) -> io::Result<Vec<(String, String)>> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "quorate trial authority");
@@ -121,7 +123,7 @@ impl Certificates {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        // The clock of another host may be behind.
+        // Backdate the certificate by a day, so that a host whose clock is behind accepts it too.
         (params.not_before, params.not_after) = (now - DAY, now + DAY * u32::from(self.days));
         let key = KeyPair::generate()?;
         Ok((params.signed_by(&key, authority)?.pem(), key.serialize_pem()))

@@ -1,4 +1,4 @@
-//! The option `--election-timeout`, and the timeouts that follow from it.
+//! The option `--election-timeout`, and the other timeouts that are scaled along with it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,10 +7,12 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use quorate::driver::service::Setup;
 use quorate::time::Delay;
 
-/// No field of a program has this name.
+/// The id of this argument in clap. It is not a valid Rust identifier, so it cannot clash with an id derived
+/// from a field of the program's own options.
 const ID: &str = "quorate-election-timeout";
 const NAME: &str = "election-timeout";
-/// At the upper end, a request still times out before a command stops waiting for the node.
+/// The allowed values of the option. The upper limit keeps the derived `request_timeout` below
+/// `SILENCE_TIMEOUT`, so that a command gets the node's error before it gives up waiting.
 const PERMITTED: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(10);
 const HELP: &str = "The shortest election timeout, such as 500ms or 2s. Raise it on all nodes if they are far apart, or \
                     their disks are slow. The longest timeout and the heartbeat grow in proportion";
@@ -45,13 +47,16 @@ impl ElectionTimeout {
         raft.election_timeout = Delay::between(shortest, longest);
         raft.heartbeat_interval = scale(raft.heartbeat_interval);
 
-        // A request outlasts the loss of a leader: the wait for the timeout, and then the election.
+        // A request should survive a failover, which may take one election timeout to notice that the leader
+        // is gone and another for the election.
         let failover = longest.saturating_mul(2);
         raft.disk_timeout = raft.disk_timeout.max(failover);
-        // It also outlasts `disk_timeout`, after which a removal learns which voter has not stored its entry.
+        // `request_timeout` must also exceed `disk_timeout`. A request to remove a member learns only after
+        // `disk_timeout` which voter has failed to store its entry.
         setup.config.request_timeout = setup.config.request_timeout.max(failover.saturating_add(shortest));
 
-        // An attempt to connect takes a round trip, which is shorter than an election timeout.
+        // Connecting takes one round trip, and a sensible election timeout is longer than that. So allow at
+        // least as long, in case the nodes are far apart.
         let limits = &mut setup.options.limits;
         limits.connect_timeout = limits.connect_timeout.max(shortest);
     }
@@ -60,7 +65,8 @@ impl ElectionTimeout {
 impl Args for ElectionTimeout {
     fn augment_args(command: Command) -> Command {
         let option = Arg::new(ID).long(NAME).value_name("TIME").value_parser(parse).help(HELP);
-        // The options of the program may follow this one, so the comparison waits until all are known.
+        // The program may have its own option with this name, and may add it after ours. So defer the check
+        // for a clash until all options are known.
         command.arg(option).defer(yield_to_program)
     }
 
@@ -80,7 +86,8 @@ impl FromArgMatches for ElectionTimeout {
     }
 }
 
-/// Renames and hides this option if the program has its own. Two options with one name would make clap panic.
+/// If the program has its own `--election-timeout`, renames and hides ours. Two options with the same name
+/// would make clap panic.
 fn yield_to_program(command: Command) -> Command {
     let has_name = |option: &Arg| {
         option.get_long() == Some(NAME) || option.get_all_aliases().is_some_and(|all| all.contains(&NAME))
@@ -89,7 +96,8 @@ fn yield_to_program(command: Command) -> Command {
     if is_taken { command.mut_arg(ID, |option| option.long(ID).hide(true)) } else { command }
 }
 
-/// A number without a unit counts milliseconds.
+/// Parses a duration such as `500ms` or `1.5s`, which must be within `PERMITTED`. A number without a unit
+/// means milliseconds.
 fn parse(text: &str) -> Result<Duration, String> {
     let time = match text.strip_suffix("ms").unwrap_or(text).parse() {
         Ok(millis) => Some(Duration::from_millis(millis)),

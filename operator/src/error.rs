@@ -1,4 +1,4 @@
-//! Why a command failed.
+//! The error type of the operator commands.
 
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -84,12 +84,13 @@ impl From<BackupError> for Error {
     }
 }
 
-/// The refusal of a recovery that would pass over a newer source.
+/// The error for a restore or recovery from an older source when a `newer` one exists. It tells the operator
+/// that `--accept-loss` overrides this.
 pub(crate) fn passed_over(newer: &NewerSource) -> Error {
     Error::Refused(format!("{newer} with --accept-loss"))
 }
 
-/// For `map_err`: names the action that failed.
+/// Returns a function for `map_err` that turns an I/O error into "cannot `action`: error".
 pub(crate) fn cannot(action: impl fmt::Display) -> impl Fn(io::Error) -> Error {
     move |error| Error::Io(action.to_string(), error)
 }

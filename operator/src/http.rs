@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crate::Operated;
 use crate::acceptor::Acceptor;
 
-/// The time for a whole request, so that a slow client cannot keep a connection.
+/// The time limit for reading a whole request, so that a slow client cannot occupy one of our few
+/// connections.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
@@ -70,12 +71,14 @@ fn serve(mut stream: TcpStream, node: &impl Operated) -> io::Result<()> {
     stream.write_all(response.as_bytes())
 }
 
-/// The method, and the path without its query. `None` for an invalid request.
+/// Reads one HTTP request, and returns its method and its path without the query string. `None` if the
+/// request is malformed or too long.
 fn read_request(stream: &mut TcpStream) -> io::Result<Option<(String, String)>> {
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     let (mut bytes, mut length) = ([0; REQUEST_BYTES_MAX], 0);
     loop {
-        // A timeout of zero is an error, which ends the connection.
+        // Once the deadline has passed, the remaining time is zero. `set_read_timeout` rejects that with an
+        // error, which closes the connection.
         stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now())))?;
         let read = stream.read(&mut bytes[length..])?;
         length += read;

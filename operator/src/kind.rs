@@ -1,4 +1,5 @@
-//! What `restore` and `recover` need to know about the state of a service.
+//! Lets the commands `restore` and `recover` work the same way whether a service keeps its state in memory or
+//! on disk.
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -8,15 +9,18 @@ use quorate::driver::service::{BackupError, RecoveryPlan, Restored, Salvaged, Se
 use crate::Error;
 use crate::restore::progress;
 
-/// Recovers from the first directory into the second, as far as the log is intact.
+/// A function that recovers a damaged store: it reads the first directory as far as the log is intact, and
+/// creates a new store in the second.
 pub(crate) type Salvage = fn(&Setup, &Path, &Path) -> Result<Salvaged, BackupError>;
 
-/// A state in memory or on disk, with the functions of [`Setup`] for it.
+/// The kind of a service's state, in memory or on disk. Each method calls the matching function of [`Setup`]
+/// for that kind.
 pub(crate) trait Kind {
     fn plan(setup: &Setup, chosen: &Path, others: &[&PathBuf]) -> Result<RecoveryPlan, BackupError>;
     fn restore(self, setup: &Setup, backup: &Path, directory: &Path) -> Result<Restored, BackupError>;
     fn recover(self, setup: &Setup, survivor: &Path, directory: &Path) -> Result<Restored, BackupError>;
-    /// The function for `--salvage`, or the refusal of that option.
+    /// The function that implements `--salvage`, or an error if this kind of state does not support that
+    /// option.
     fn salvage() -> Result<Salvage, Error>;
 }
 

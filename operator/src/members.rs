@@ -1,4 +1,5 @@
-//! The command `members`: membership changes, followed to their end, and the transfer of the leadership.
+//! The command `members`. It lists the members, transfers the leadership, or makes a membership change and
+//! waits until that is complete.
 
 use std::path::PathBuf;
 use std::thread;
@@ -16,7 +17,8 @@ use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
 use crate::report::{Report, Role};
 use crate::status::{PAUSE, ask};
 
-/// A new node repeats the report of its room once in each interval of its clock, by default a second.
+/// How long we wait after a new node has caught up before we trust that its disk has space. The node reports
+/// its free space only once per clock interval, which is a second by default.
 const ROOM_REPORT_DELAY: Duration = Duration::from_millis(1500);
 
 /// Lists the members, changes them, or hands over the leadership.
@@ -113,7 +115,8 @@ impl Members {
             None => list(&self.report()?),
             Some(Action::Change(change)) => self.change(change)?,
             Some(Action::Lead { to }) => {
-                // A repetition of the command succeeds at the former leader too.
+                // If `to` already leads, there is nothing to do. So repeating the command succeeds even at
+                // the former leader, which would otherwise reject it.
                 if self.report()?.leader != Some(*to) {
                     self.ask_leader(|_| Request::Lead(*to))?;
                 }
@@ -149,12 +152,15 @@ impl Members {
         Ok(())
     }
 
-    /// The node that must prove itself as a learner first. The leader would promote it even with a full disk.
+    /// The node that `change` adds, if we should add it as a learner and check it before asking for its
+    /// promotion. The leader on its own would promote the node even if its disk were full. `None` with
+    /// `--force`.
     fn untried_node(&self, change: &Change) -> Result<Option<NodeId>, Error> {
         let report = self.report()?;
         let new = match *change {
             Change::Add { new: (new, _), .. } => new,
-            // Otherwise the leader refuses the whole change.
+            // Add the learner only if `old` is a member. Otherwise submit the change as a whole, so that the
+            // leader rejects it without having added anything.
             Change::Replace { old, with: (new, _), .. } if report.member(old).is_some() => new,
             _ => return Ok(None),
         };
@@ -162,7 +168,8 @@ impl Members {
         Ok((is_untried && !self.force).then_some(new))
     }
 
-    /// Waits until the learner `new` has caught up, and has room left.
+    /// Waits until the learner `new` has caught up, and has had time to report a full disk. Fails if it is
+    /// blocked for longer than `--timeout`.
     fn await_fitness(&self, new: NodeId) -> Result<(), Error> {
         let (mut progressed, mut caught_up, mut ticker) = (Instant::now(), None, Ticker::default());
         loop {
@@ -201,7 +208,8 @@ impl Members {
         })
     }
 
-    /// Sends a request once this node leads, and repeats it while the node is busy.
+    /// Sends a request to this node, which must be the leader. Waits and retries while there is no leader or
+    /// the node is busy, and fails if another node leads.
     fn ask_leader(&self, request: impl Fn(&Report) -> Request) -> Result<(), Error> {
         let (begun, mut ticker) = (Instant::now(), Ticker::default());
         loop {
@@ -228,14 +236,16 @@ impl Members {
         }
     }
 
-    /// Waits until `new` votes and `old` has left.
+    /// Polls the node until `new` is a voter and `old` is no longer a member. Fails after `--timeout` without
+    /// progress.
     fn follow(&self, new: Option<NodeId>, old: Option<NodeId>) -> Result<(), Error> {
         let (mut progressed, mut ticker) = (Instant::now(), Ticker::default());
         loop {
             let report = self.report()?;
             let newcomer = new.map(|new| report.member(new).ok_or_else(|| removed_meanwhile(new)));
             let learner = newcomer.transpose()?.filter(|member| member.role != Role::Voter);
-            // A leader that removes itself is needed until that is committed.
+            // A leader that removes itself keeps leading until the removal is committed. So don't tell the
+            // operator to stop it while it is still the leader.
             let has_left = |old| report.member(old).is_none() && report.leader != Some(old);
             let obstacle = match learner {
                 None if old.is_none_or(has_left) => return Ok(()),
@@ -273,7 +283,8 @@ impl Members {
     }
 }
 
-/// An option that may follow a subcommand cannot be required by the parser.
+/// Returns `--dir`, or an error if it is missing. It is a global option, so that it may follow a subcommand,
+/// and clap cannot make those required.
 pub(crate) fn required(dir: Option<&PathBuf>) -> Result<&PathBuf, Error> {
     dir.ok_or_else(|| "--dir is missing: name the directory of a running node".to_owned().into())
 }
@@ -287,7 +298,8 @@ impl Change {
         let admit = |new, details: &Newcomer, replaces| {
             let (node, address) = locate(new, &details.metadata);
             let first = match report.member(node).map(|member| member.role) {
-                // The command is repeated, perhaps with a corrected address.
+                // The node is already a learner, so the operator is repeating the command, perhaps with a
+                // corrected address. Update the address instead of adding the node again.
                 Some(Role::Promoting | Role::Learner) => MemberChange::Move { node, address },
                 _ => MemberChange::Add { node, store: details.store, address },
             };

@@ -136,7 +136,8 @@ impl<N: NodeOptions> Init<N> {
         self.create(|setup, directory| setup.create(directory))
     }
 
-    /// Runs the command with the function that creates this kind of store.
+    /// Runs `init`, with `create` as the function that creates the store. That differs between a service and
+    /// sagas.
     pub(crate) fn create(
         &self,
         create: impl FnOnce(Setup, &Path) -> Result<(), StartError>,
@@ -196,7 +197,8 @@ impl<N: NodeOptions> Run<N> {
         Server::mount(&service, self.node.directory(), &self.monitoring)
     }
 
-    /// Starts the node with the function for its kind of state.
+    /// Starts the node by calling `start`, which differs between states in memory and on disk. Adds advice
+    /// for the operator to common errors.
     pub(crate) fn open<T>(
         &self,
         start: impl FnOnce(Setup, &Path) -> Result<T, StartError>,
@@ -210,11 +212,12 @@ impl<N: NodeOptions> Run<N> {
 
 pub(crate) fn log_opening(NodeId(me): NodeId, directory: &Path) {
     log_event(format_args!("node {me}: opens its store in {}", directory.display()));
-    // A failed start ends the process.
+    // Flush the log queue now. If the start fails, the process exits, and the line would be lost.
     LogQueue::flush_all();
 }
 
-/// Names the commands that correct a failed start.
+/// Rewrites the common errors of a failed start so that they tell the operator which commands or options fix
+/// them.
 pub(crate) fn explain_start(error: StartError, NodeId(me): NodeId, directory: &Path) -> Error {
     match error {
         StartError::Store(StoreError::Missing { .. }) => Error::Invalid(format!(

@@ -1,4 +1,4 @@
-//! Any kind of node, as the operator's socket and the HTTP endpoint use it.
+//! `Operated`, the trait through which the operator's socket and the HTTP endpoint talk to any kind of node.
 
 use std::io::Write;
 use std::path::Path;
@@ -91,7 +91,8 @@ pub fn ask_node<N: Operated>(directory: &Path, request: &N::Request) -> Result<N
     }
 }
 
-/// Both kinds of service have these methods, under the same names.
+/// Implements `Operated` by forwarding to the inherent methods, which have the same names on `Service` and
+/// `DiskService`.
 macro_rules! forward_to_service {
     () => {
         type Request = ();

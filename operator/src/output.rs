@@ -1,4 +1,5 @@
-//! Output for people. A closed pipe is ignored: it must not stop a node, or a change that is half done.
+//! Printing results, progress and events. Write errors such as a closed pipe are ignored, because they must
+//! not stop a node or interrupt a change that is half done.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -9,22 +10,24 @@ use quorate::driver::LogQueue;
 /// The shortest time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Prints a result.
+/// Prints the result of a command to standard output.
 pub(crate) fn print(text: impl Display) {
     let _ = writeln!(io::stdout(), "{}", text.to_string().trim_end());
 }
 
-/// Prints an event of a node, which must not wait for the reader.
+/// Logs an event of a running node to standard error. It goes through a queue, so that the node does not
+/// block if nobody reads that output.
 pub(crate) fn log_event(text: impl Display) {
     LogQueue::stderr().print(text);
 }
 
-/// Prints the progress of a command.
+/// Prints a command's progress to standard error.
 pub(crate) fn log(text: impl Display) {
     let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
 }
 
-/// Prints the progress of a long operation, without repetitions and at a limited rate.
+/// Prints the progress of a long operation: at most one line per `PROGRESS_INTERVAL`, and only if the text
+/// has changed.
 #[derive(Default)]
 pub(crate) struct Ticker {
     last: Option<(Instant, String)>,

@@ -1,6 +1,6 @@
 //! The messages between a command and a running node. Each is a line of JSON, and a connection carries one request.
 //!
-//! During an upgrade the command is newer than the node, so a new field needs a default.
+//! During an upgrade, a newer command may talk to an older node. So any field that is added needs a default.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::error::cannot;
 use crate::report::Report;
 use crate::socket::{self, Stream};
 
-/// How long either side waits for the other.
+/// How long the command or the node waits for the other to send or read something before it gives up.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
@@ -32,12 +32,12 @@ pub(crate) enum Request {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// The health, for people and for programs.
+    /// The node's health, as `text` for people and as a structured `report` for programs.
     Status {
         text: String,
         report: Box<Report>,
     },
-    /// So many bytes of a backup follow this line.
+    /// Announces a chunk of a backup: this many raw bytes follow the line. An empty chunk is a keep-alive.
     Bytes(u64),
     Done,
     /// The request had no effect, and may succeed later at this node.
@@ -65,7 +65,7 @@ pub(crate) fn receive<T: DeserializeOwned>(reader: &mut impl BufRead) -> io::Res
     }
 }
 
-/// A request in progress, at the command.
+/// The command's end of a connection on which it has sent a request and is reading the responses.
 pub(crate) struct Call(pub(crate) BufReader<Stream>);
 
 impl Call {
@@ -85,7 +85,7 @@ impl Call {
         })
     }
 
-    /// The next response. `Failed` becomes an error.
+    /// Reads the node's next response, and turns `Response::Failed` into an error.
     pub(crate) fn response(&mut self) -> Result<Response, Error> {
         match receive(&mut self.0).map_err(cannot("read the node's response"))? {
             Response::Failed(reason) => Err(Error::Refused(reason)),

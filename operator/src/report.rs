@@ -1,4 +1,5 @@
-//! The health of a node as JSON. Scripts read it, so fields are only ever added.
+//! The health of a node in the form that `status --json` prints. Scripts depend on it, so fields may be added
+//! but never removed or renamed.
 
 use quorate::driver::PeerHealth;
 use quorate::driver::service::{Health, Member, MemberHealth, Obstacle};
@@ -11,10 +12,11 @@ pub(crate) struct Report {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) ready: bool,
-    /// The name of the condition, and its explanation.
+    /// The name of the node's health condition, such as `catching_up`. `detail` explains it in words.
     pub(crate) condition: String,
     pub(crate) detail: String,
-    /// Set while the node waits to join. It is text, since many readers of JSON round large numbers.
+    /// The node's store id, present only while it waits to join a cluster. It is a string, because many JSON
+    /// parsers round large numbers.
     pub(crate) store: Option<String>,
     pub(crate) leader: Option<NodeId>,
     term: u64,
@@ -24,21 +26,22 @@ pub(crate) struct Report {
     applied: u64,
     snapshot: u64,
     version: u32,
-    /// A node of an earlier release reports none.
+    /// The active level of quorate's own log entries (see `--stay-at-level`). `None` if the node runs an
+    /// earlier release that does not report it.
     level: Option<u32>,
     diverged: Option<u64>,
     room_bytes: Option<u64>,
     full_disk: Option<NodeId>,
-    /// What the disk cannot read, with the remedy.
+    /// A description of each part of the store that cannot be read, including what to do about it.
     #[serde(default)]
     damage: Vec<String>,
     pub(crate) members: Vec<MemberReport>,
-    /// The connections that the node opens.
+    /// The state of this node's outgoing connection to each peer.
     #[serde(default)]
     peers: Vec<PeerReport>,
     #[serde(default)]
     certificate_expired: bool,
-    /// Why the TLS files on the disk are not those in use.
+    /// Why the node has refused to load the TLS files that are now on disk, and still uses the previous ones.
     tls_refusal: Option<String>,
 }
 
@@ -59,7 +62,8 @@ pub(crate) struct MemberReport {
     lag: Option<u64>,
     last_contact_seconds: Option<f64>,
     pub(crate) waits_for: Option<String>,
-    /// Whether the member cannot catch up until something is started or corrected.
+    /// Whether the member cannot catch up without an operator, because it is unreachable, has the wrong
+    /// store, or has a full disk.
     pub(crate) blocked: bool,
 }
 
@@ -119,7 +123,7 @@ impl PeerReport {
 }
 
 impl MemberReport {
-    /// `None` for a member that was removed.
+    /// The report for one member, or `None` if it has been removed from the cluster.
     fn new(health: &MemberHealth, members: &[Member]) -> Option<Self> {
         let member = members.iter().find(|member| member.node == health.node);
         let location = member.and_then(|member| member.location.as_ref());

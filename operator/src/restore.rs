@@ -1,4 +1,5 @@
-//! Disaster recovery: the commands `restore` and `recover`. Each founds a new cluster of one node.
+//! Disaster recovery: the commands `restore` and `recover`. Each creates a new cluster with a single node,
+//! from a backup or from a surviving disk.
 
 use std::fmt::Display;
 use std::fs;
@@ -85,7 +86,8 @@ impl<N: NodeOptions> Recover<N> {
     }
 
     pub(crate) fn run_for<K: Kind>(&self, kind: K) -> Result<(), Error> {
-        // Before any source is read, and also for a mere plan.
+        // Reject `--salvage` right away if this kind of state does not support it: before we spend time
+        // reading the sources, and even with `--plan`.
         let salvage = self.salvage.then(K::salvage).transpose()?;
         let (directory, setup) = (self.node.directory(), self.node.setup()?);
         self.comparison.run::<K>(&setup, self.from.as_deref().unwrap_or(directory), self.backup.as_ref())?;
@@ -107,7 +109,8 @@ impl<N: NodeOptions> Recover<N> {
     }
 }
 
-// The options that compare the source of a command with the others. A doc comment would replace the help of that command.
+// The options of `restore` and `recover` for comparing the chosen backup or disk with other sources. This is
+// not a doc comment, because clap would use that as the help text of those commands.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 #[group(skip)]
 struct Comparison {
@@ -123,7 +126,8 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// Prints the plan, if there is anything to compare or it was asked for.
+    /// Compares the `chosen` source with the others and prints the result, if there are others or `--plan`
+    /// was given. Fails if another source is or may be newer, unless `--plan` or `--accept-loss` was given.
     fn run<K: Kind>(&self, setup: &Setup, chosen: &Path, backup: Option<&PathBuf>) -> Result<(), Error> {
         let others: Vec<_> = self.with.iter().chain(backup).collect();
         if others.is_empty() && !self.plan {
@@ -136,7 +140,9 @@ impl Comparison {
     }
 }
 
-/// The old directory is renamed only once the new store is complete, so a refusal leaves it in place.
+/// Recovers the store in `directory` into `DIR.new`, then renames the old one to `DIR.old` and moves the new
+/// one into its place. Nothing is renamed until the new store is complete, so a failed recovery leaves the
+/// old store where it was.
 fn recover_in_place(
     directory: &Path,
     recover: impl FnOnce(&Path, &Path) -> Result<String, Error>,

@@ -70,7 +70,8 @@ impl<N: NodeOptions> Run<N> {
             let problem = "--stay-at-version is set, but each saga has its own version: use --stay-at-level";
             return Err(Error::Invalid(problem.to_owned()));
         }
-        // A long --election-timeout needs longer waits. A value that the program has chosen remains.
+        // A long `--election-timeout` raises the node's `request_timeout`, and saga requests must wait as
+        // long. Raise ours to match, unless the program has set its own value.
         if setup.request_timeout == Setup::new().request_timeout {
             setup.request_timeout = setup.request_timeout.max(node.config.request_timeout);
         }
@@ -232,7 +233,8 @@ fn list_stored(
     limit: Option<usize>,
 ) -> Result<(), Error> {
     let reports = match setup.list_stored(&directory, filter) {
-        // The directory is wrong, or its node is starting.
+        // There is no store, so `--dir` is wrong, or the store is locked by a node that is starting and does
+        // not answer yet. `NotRunning` explains both.
         Err(StartError::Store(StoreError::Missing { .. } | StoreError::Locked { .. })) => {
             return Err(Error::NotRunning(directory));
         }
@@ -267,7 +269,7 @@ fn print_pages(
                 return Ok(());
             }
             match print(saga, form) {
-                // A reader such as `head` has all that it wants.
+                // The output is piped into something like `head`, which has exited. That is not an error.
                 Err(Error::Io(_, error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
                 printed => printed?,
             }
@@ -297,7 +299,7 @@ fn with_steps(saga: &SagaView) -> String {
     let mut lines = vec![headline(saga)];
     for step in &saga.steps {
         let status = format!("{:?}", step.status);
-        // The text comes from another system, so control characters are escaped.
+        // The error text comes from another system, so print it with `{:?}` to escape any control characters.
         let error =
             step.last_error.as_ref().map(|error| format!(", last error {error:?}")).unwrap_or_default();
         lines.push(format!("  {:<width$}  {status:<12}  calls {}{error}", step.name, step.calls));

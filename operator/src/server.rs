@@ -1,4 +1,5 @@
-//! The part that runs inside a node: it answers the commands and the monitors.
+//! The server that runs inside a node. It answers operator commands on the Unix socket, and serves metrics
+//! and probes over HTTP.
 
 use std::fmt;
 use std::io::{self, BufReader};
@@ -94,7 +95,8 @@ impl<N: Operated> Mounted<N> {
         let me = self.node.health().node.0;
         let mut last = String::new();
         while let Some(event) = self.node.next_event() {
-            // A rejected peer repeats its messages.
+            // Skip consecutive duplicates. A peer that we reject keeps retrying, and would flood the log with
+            // the same line.
             let line = describe(&event);
             if line != last {
                 log_event(format_args!("node {me}: {line}"));
@@ -178,7 +180,8 @@ fn serve(node: &impl Operated, stream: &Stream) -> io::Result<()> {
     send(stream, &response)
 }
 
-/// Writes pause during a transfer, so none begins if the leader knows that `to` cannot take over.
+/// Transfers the leadership to `to`. Writes pause during a transfer, so we fail without starting one if we
+/// already know that `to` cannot take over, for example because it is unreachable.
 fn hand_over(node: &impl Operated, to: NodeId) -> Result<(), Error> {
     let health = node.health();
     let target = health.members.iter().find(|member| member.node == to && to != health.node);

@@ -19,7 +19,8 @@ use crate::output::{log, print};
 use crate::protocol::{Call, Request, Response, SILENCE_TIMEOUT, unexpected};
 use crate::{Error, NodeArgs, NodeOptions, Operated};
 
-/// How long a command waits for a restore. The node ends one that makes no progress.
+/// How long the command waits for `restore`, `recover` or `give-up`. It is practically unlimited, because the
+/// node itself aborts an operation that makes no progress.
 const RESCUE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Shows and operates a cluster with shards, through any running node.
@@ -170,7 +171,9 @@ impl ShardAdmin {
         Ok(())
     }
 
-    /// Each option makes an order of its own. A node that does not know the option thus refuses, instead of ignoring it.
+    /// Combines `order` with `--plan`, `--backup` and `--accept-loss`. Each combination is a separate variant
+    /// rather than a field, so that an older node that does not know the option rejects the request instead
+    /// of ignoring the option.
     fn with_options(&self, order: ShardOrder) -> Result<ShardOrder, Error> {
         match (order, self.backup.clone()) {
             (order, None) if !self.plan && !self.accept_loss => Ok(order),
@@ -244,7 +247,8 @@ impl<S: Sharded> Operated for Node<S> {
         self.to_prometheus()
     }
 
-    /// The cluster chooses the members of each group itself.
+    /// Empty, because a sharded cluster has no single list of members. It chooses the members of each group
+    /// itself.
     fn members(&self) -> Vec<Member> {
         Vec::new()
     }
@@ -293,7 +297,7 @@ impl<S: Sharded> Operated for Node<S> {
         Ok(describe(self))
     }
 
-    /// The elections of many groups would drown all other output.
+    /// Reports no events. A node has many Raft groups, whose elections would drown out all other output.
     fn next_event(&self) -> Option<Event> {
         None
     }
@@ -315,7 +319,7 @@ impl From<RecoveryError> for Error {
 }
 
 fn describe<S: Sharded>(node: &Node<S>) -> String {
-    // Without the map, the last known layout is still of use.
+    // If the shard map cannot be reached, still show the last layout that this node knows, with a warning.
     let progress = match node.progress().wait() {
         Ok(progress) if progress.is_at_rest() => format!("at rest: {progress}"),
         Ok(progress) => progress.to_string(),
@@ -326,7 +330,8 @@ fn describe<S: Sharded>(node: &Node<S>) -> String {
     let mut lines = vec![progress.replace("; ", "\n")];
     lines.extend(layout.repair_delay().map(|delay| format!("repairs begin after {delay:?}")));
     lines.extend((!layout.is_balancing()).then(|| "balancing is off".to_owned()));
-    // The placeholder of a restore has no address.
+    // A restore adds a placeholder node to the layout, which we recognise by its empty address. Don't list
+    // it.
     let nodes = layout.nodes().filter(|(_, info)| !info.address.is_empty());
     lines.extend(nodes.map(|(id, info)| describe_node(&layout, id, info)));
     for (id, group) in layout.groups() {

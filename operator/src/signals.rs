@@ -9,11 +9,12 @@ use quorate::driver::service::{Served, Service};
 
 use crate::Error;
 
-/// A shell reports the end by a signal as this status, plus the number of the signal.
+/// By shell convention, a process killed by a signal has this exit status plus the signal's number.
 #[cfg(unix)]
 const SIGNAL_STATUS: i32 = 128;
 
-/// True until [`on_stop_signal`] has registered its handlers.
+/// True until [`on_stop_signal`] has registered its handlers. While it is true, the handlers from
+/// `exit_on_early_signals` exit the process on a signal.
 #[cfg(unix)]
 static IS_EARLY: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
@@ -84,7 +85,8 @@ pub fn exit_on_early_signals() -> Result<(), Error> {
     Ok(())
 }
 
-/// No signal has its default action in this process, not even one that it raises itself.
+/// Whether we run as PID 1, as in a container. The kernel does not apply a signal's default action to that
+/// process, even if it raises the signal itself, so we have to exit explicitly.
 #[cfg(unix)]
 fn is_process_1() -> bool {
     std::process::id() == 1

@@ -1,5 +1,6 @@
-//! The Unix socket of a running node. It lies in a private directory, which guards it from the moment of its creation, and also on
-//! systems that ignore the permissions of a socket.
+//! The Unix socket through which commands reach a running node. Only the node's user may connect, so the
+//! socket is inside a directory with mode 0700. That protects it from the moment it is created, and also on
+//! systems that ignore a socket's own permissions.
 
 pub(crate) use system::{Stream, connect, listen};
 
@@ -24,7 +25,8 @@ mod system {
         with_short_path(&node_directory.join(DIRECTORY), |path| Stream::connect(path))
     }
 
-    /// Dropping the result removes the socket. On a volume that has no room for it, or holds no sockets, the node runs without one.
+    /// Listens on the socket in `node_directory`, until the result is dropped. Returns `None` if the volume
+    /// is full or does not support sockets, so that the node can run without one.
     pub(crate) fn listen(
         node_directory: &Path,
         serve: impl Fn(Stream) -> io::Result<()> + Send + Sync + 'static,
@@ -55,21 +57,26 @@ mod system {
                 io::Error::new(error.kind(), format!("{}: {error}: {remedy}", private.display()))
             })?;
         }
-        // If root runs the node and is killed, the owner of the store must be able to remove the socket. Only root can give it away.
+        // If root runs the node and it is killed, the store's owner must be able to remove the leftover
+        // socket at the next start. So give the directory to that owner. This fails unless we are root, which
+        // is fine.
         let owner = fs::metadata(node_directory)?;
         let _ = lchown(&private, Some(owner.uid()), Some(owner.gid()));
         if connect(node_directory).is_ok() {
             return Err(io::Error::new(ErrorKind::AddrInUse, "another node answers there"));
         }
-        // A node that was killed leaves its socket behind.
+        // Nobody answers, so any socket that exists was left behind by a node that was killed. Remove it, or
+        // `bind` would fail.
         let socket = private.join(SOCKET);
         if fs::symlink_metadata(&socket).is_ok_and(|found| found.file_type().is_socket()) {
             fs::remove_file(&socket)?;
         }
         let listener = match with_short_path(&private, |path| UnixListener::bind(path)) {
-            // File systems without sockets agree on no error, so the node runs after any other one, and names no cause.
+            // File systems that don't support sockets each report a different error. So treat any error as
+            // that case, except for an address in use or a full disk, and let the node run without a socket.
             Err(error) if error.kind() != ErrorKind::AddrInUse && !is_full(&error) => {
-                // The next start would set the permissions of this directory, which such a volume may refuse too.
+                // Remove the directory. If it existed at the next start, we would try to set its permissions,
+                // which such a volume may reject too.
                 let _ = fs::remove_dir(&private);
                 log_event(format_args!(
                     "cannot listen for operators in {}: {error}. The node runs, but `status`, `members` and `backup` do not \
@@ -82,7 +89,8 @@ mod system {
         };
         let own = inode(&socket);
         let close = move || {
-            // The directory may have been moved aside. The path then leads to the socket of another node, or to none.
+            // The node's directory may have been renamed while we ran. The path then leads to another node's
+            // socket or to nothing, so leave it alone.
             if inode(&socket) != own {
                 return false;
             }
@@ -101,13 +109,15 @@ mod system {
         fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()))
     }
 
-    /// The address of a socket holds about 100 bytes. A longer path is reached through a temporary link, which grants no access.
+    /// Calls `action` with a path to the socket in the directory `private`. A socket address holds only about
+    /// 100 bytes, so if the real path is longer, we go through a temporary symlink. The symlink does not
+    /// bypass the directory's permissions.
     fn with_short_path<T>(private: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let socket = private.join(SOCKET);
         if SocketAddr::from_pathname(&socket).is_ok() {
             return action(&socket);
         }
-        // `TMPDIR` may be too long itself.
+        // Use `/tmp` rather than `TMPDIR`, which may itself be too long for a socket address.
         let short =
             tempfile::Builder::new().permissions(Permissions::from_mode(OWNER_ONLY)).tempdir_in("/tmp")?;
         let link = short.path().join(DIRECTORY);
@@ -121,7 +131,8 @@ mod system {
     use std::io::{self, ErrorKind};
     use std::path::Path;
 
-    /// Never connected: it only has the same methods.
+    /// A stand-in with the same methods as `UnixStream`, so that the rest of the crate compiles. It is never
+    /// connected.
     pub(crate) use std::net::TcpStream as Stream;
 
     use crate::acceptor::Acceptor;

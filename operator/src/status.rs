@@ -64,7 +64,8 @@ impl Status {
     }
 }
 
-/// The health of the node in `directory`, for people and for programs.
+/// Asks the node that runs in `directory` for its health. Returns it as text for people, and as a `Report`
+/// for programs.
 pub(crate) fn ask(directory: &Path) -> Result<(String, Report), Error> {
     match Call::start(directory, &Request::Status, ANSWER_TIMEOUT)?.response()? {
         Response::Status { text, report } => Ok((text, *report)),

@@ -1,4 +1,4 @@
-//! A node sends a backup to the command.
+//! The node's side of the command `backup`: it streams the backup over the operator's socket in chunks.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -10,10 +10,11 @@ use crate::Operated;
 use crate::protocol::{Response, SILENCE_TIMEOUT, send};
 use crate::socket::Stream;
 
-/// A backup is sent in pieces of at least this size.
+/// The size of the buffer in which we collect a backup's bytes before sending them as one chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Sends the bytes of a backup, and returns the response that ends them.
+/// Streams a backup of `node` to the command. Returns the final response, `Done` or `Failed`, which the
+/// caller must send after it.
 pub(crate) fn send_backup(node: &impl Operated, stream: &Stream) -> io::Result<Response> {
     let stream = Mutex::new(stream);
     let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces(&stream));
@@ -24,8 +25,9 @@ pub(crate) fn send_backup(node: &impl Operated, stream: &Stream) -> io::Result<R
     Ok(result.map_or_else(|error| Response::Failed(error.to_string()), |()| Response::Done))
 }
 
-/// Runs `work`, and sends an empty piece in each `interval` for as long as the node is live. A large database may take many minutes
-/// to copy itself before the first byte, and the command must not take that for a node that hangs.
+/// Runs `work`, and meanwhile sends an empty chunk every `interval` as long as the node is live. Copying a
+/// large database may take many minutes before the first byte is sent, and the command would otherwise time
+/// out as if the node hung.
 fn with_keep_alives<T>(
     stream: &Mutex<&Stream>,
     interval: Duration,
@@ -36,17 +38,20 @@ fn with_keep_alives<T>(
         let (_until_done, done) = channel::<()>();
         let keep_alive = move || {
             while done.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) && is_live() {
-                // The backup meets the same error, and reports it.
+                // If the connection has failed, the backup's own writes fail too and report it, so ignore the
+                // error here.
                 let _ = Pieces(stream).write(&[]);
             }
         };
-        // Without the thread, a backup that begins in time still succeeds.
+        // Carry on if the thread cannot be spawned. Without keep-alives, the backup still succeeds if its
+        // first bytes come soon enough.
         let _ = thread::Builder::new().name("keep-alive".to_owned()).spawn_scoped(scope, keep_alive);
         work()
     })
 }
 
-/// Announces each write, so that a failure can follow the bytes of a backup.
+/// A writer that sends each write as a chunk, preceded by a `Response::Bytes` with its length. This framing
+/// lets us report an error even after part of the backup has been sent.
 struct Pieces<'a, 'b>(&'a Mutex<&'b Stream>);
 
 impl Write for Pieces<'_, '_> {

@@ -1,4 +1,4 @@
-//! The side of the command `sagas` inside the node.
+//! The node's side of the command `sagas`: it carries out the requests that arrive on the operator's socket.
 #![allow(unreachable_pub, reason = "the associated types of a public trait name these types")]
 
 use std::collections::BTreeMap;
@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Operated};
 
-/// The most sagas in one answer, and the size at which it ends earlier. The socket carries 1 MiB.
+/// The most sagas in one answer. An answer is also cut off once it reaches `PAGE_BYTES`, because a message on
+/// the socket is limited to 1 MiB.
 const PAGE_SAGAS: usize = 128;
 const PAGE_BYTES: usize = 256 << 10;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// A request of the command.
+/// A request that the command `sagas` sends to the node.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum SagaRequest {
     List { filter: Filter, after: u64 },
@@ -31,7 +32,8 @@ pub enum SagaRequest {
     Resolve { key: String, step: String, resolution: Resolution },
 }
 
-/// A saga as JSON, without its input and results. Scripts read it, so fields are only ever added.
+/// A saga in the form that `--json` prints, without its input and results. Scripts depend on it, so fields
+/// may be added but never removed or renamed.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SagaView {
     pub(super) id: u64,
@@ -39,18 +41,19 @@ pub struct SagaView {
     name: String,
     version: quorate::saga::Version,
     status: Status,
-    /// In seconds of Unix time.
+    /// When the saga started, in seconds since the Unix epoch, like `ended_at`.
     started_at: u64,
     ended_at: Option<u64>,
     pub(super) steps: Vec<StepReport>,
     effects: Vec<String>,
-    /// The call key of each stuck step, by its name.
+    /// For each stuck step, by name, the idempotency key of the stuck call. An operator can look that up in
+    /// the system that was called.
     #[serde(default)]
     pub(super) stuck_calls: BTreeMap<String, String>,
-    /// The keys of each step at the other systems, by its name.
+    /// For each step, by name, the idempotency keys that its call and its compensation pass to other systems.
     #[serde(default)]
     call_keys: BTreeMap<String, CallKeys>,
-    /// The line for people.
+    /// A one-line description for the text output.
     pub(super) summary: String,
 }
 
@@ -157,7 +160,7 @@ fn carry_out(sagas: &Sagas, request: SagaRequest) -> Result<Vec<Report>, sagas::
 fn retry_all(sagas: &Sagas, key: &str) -> Result<Report, sagas::Error> {
     let report = sagas.get(key).wait()?;
     let mut steps = report.stuck();
-    // The retry of any step ends a pause.
+    // A paused saga may have no stuck step. Retrying any one of its steps resumes it, so take the first.
     if steps.is_empty() && report.status() == Status::Paused {
         steps.extend(report.state().outline.steps.first().map(|name| &**name));
     }
