@@ -37,8 +37,8 @@ const SHARED_LIFETIME: Duration = Duration::from_secs(3600);
 /// outstanding. A coordinator that still needs it retries much sooner.
 const DUE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The branches that this process has prepared or tried to commit, by name. Each is kept until it is
-/// committed or rolled back.
+/// The branches that this process has prepared or tried to commit, by name. Each is kept until we commit it
+/// or roll it back, except that shared ones also expire (see `SHARED_LIFETIME`).
 pub(crate) struct Branches {
     retained: Mutex<BTreeMap<String, Retained>>,
     accepted_server: Option<String>,

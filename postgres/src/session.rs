@@ -164,8 +164,8 @@ impl Session {
     }
 
     /// Runs `body` in a transaction, then `query`, and then `end`, which is `COMMIT` or
-    /// `PREPARE TRANSACTION`. Returns the value of `body` and the first row of `query`, which may be an empty
-    /// string. On any error the transaction is rolled back.
+    /// `PREPARE TRANSACTION`. Returns the value of `body` and the first row of `query`. Pass `""` if there is
+    /// nothing to query. On any error the transaction is rolled back.
     pub(crate) async fn in_transaction<T, const N: usize>(
         &self,
         body: impl Future<Output = Result<T, ResourceError>>,
@@ -225,8 +225,8 @@ impl Session {
             return Err(Error::TransactionEnded);
         }
 
-        // Have the same effect as `DURABLE`, but with plain `SET` statements, to avoid planning that query
-        // for every transaction.
+        // Undo the two unsafe settings as `DURABLE` does, but with plain `SET` statements, to avoid planning
+        // that query for every transaction.
         let mut restore = "SET client_min_messages = warning; ".to_owned();
         if configured == "off" {
             configured = "on".to_owned();

@@ -28,8 +28,8 @@ pub struct TriedEndpoints {
     has_alternative: bool,
 }
 
-/// Whether a request has reached its endpoint, as reported by that endpoint's policy. If there are several
-/// reports, the later variant wins.
+/// Whether a request has reached its endpoint, as reported by that endpoint's policy. Of several reports we
+/// keep the maximum, so `NotSent` never overrides `Possible`, whichever arrives first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Delivery {
     #[default]

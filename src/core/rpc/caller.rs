@@ -289,8 +289,8 @@ impl<P: Payload> Caller<P> {
 
 impl<P: Payload> Link<P> {
     /// Whether we have resent calls and are waiting for the reply to a barrier (a repeated `Open`). Replies
-    /// to earlier probes may still be in flight and list those calls as lost. They arrive before the
-    /// barrier's reply, so we ignore the lists until then.
+    /// to earlier probes may still be in flight and list those calls as lost. On a link that preserves order
+    /// they arrive before the barrier's reply, so we ignore the lists until then.
     const fn awaits_barrier(&self) -> bool {
         self.nonce.sequence == BARRIER
     }

@@ -61,8 +61,9 @@ impl<E: Copy> Listeners<E> {
     pub(super) fn notify(&self, event: E) {
         let listeners = lock(&self.0).clone();
         for listener in listeners {
-            // Swallow a listener's panic, which the panic hook has already reported. We may be inside a
-            // permit's destructor, where a second panic would abort the process.
+            // Swallow a listener's panic, which the panic hook has already reported. We may be in the
+            // destructor of a permit that is dropped by another panic, and a second one would then abort the
+            // process.
             _ = catch_unwind(AssertUnwindSafe(|| listener(event)));
         }
     }

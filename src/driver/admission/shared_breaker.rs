@@ -66,7 +66,7 @@ pub struct SharedBreaker(Arc<Shared>);
 struct Shared {
     word: AtomicU64,
     /// The breaker is known to be open until this [`Time`], so `admit` can reject calls without the lock. The
-    /// first rejected call sets it. Only `set_mode` can close the breaker sooner, and it resets this to 0.
+    /// first rejected call sets it. Only `set_mode` can cut the open time short, and it resets this to 0.
     open_until: AtomicU64,
     /// The outcome to record for a permit that is dropped without `finish`.
     dropped: Outcome,

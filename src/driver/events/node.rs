@@ -124,9 +124,9 @@ impl EventNode {
     /// [`StartError`].
     pub fn start(setup: Setup, directory: impl AsRef<Path>) -> Result<Self, StartError> {
         fn start(mut setup: Setup, directory: &Path) -> Result<EventNode, StartError> {
-            // An operator keeps `max_level` this low to be able to roll back to an earlier release. Such a
-            // release knows only version 0 of the `EventLog`, so activating a newer version would make the
-            // rollback impossible.
+            // An operator keeps `max_level` this low to be able to roll back to an earlier release. That
+            // release may know only version 0 of the `EventLog`, so don't let the cluster activate a newer
+            // version either.
             if setup.config.max_level <= LAST_LEVEL_OF_VERSION_0 {
                 setup.config.max_version = 0;
             }

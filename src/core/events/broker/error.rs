@@ -130,8 +130,8 @@ impl Retryable for BrokerError {
     fn may_have_run(&self) -> bool {
         match self {
             Self::Request(error) => error.may_have_run(),
-            // The client retries these commands after an unknown outcome. The error may be the answer to such
-            // a retry, while the first attempt took effect.
+            // Each of these errors may be the answer to a retry after an unknown outcome, so the first
+            // attempt may have taken effect.
             Self::ProducerExpired
             | Self::OldSequence { .. }
             | Self::NoSuchGroup { .. }

@@ -17,9 +17,8 @@ use super::{MessageId, WORK};
 /// When a timer fires, in milliseconds of log time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Due {
-    /// A timer of this duration that has not started yet. It starts when log time next advances. That advance
-    /// may include time that passed before the command, which would make a timer started earlier fire too
-    /// soon.
+    /// A timer of this duration that starts when log time next advances. That advance may include time that
+    /// passed before the command, so a deadline computed from the current `now_ms` could fire too soon.
     After(u64),
     At(u64),
 }

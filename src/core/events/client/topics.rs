@@ -76,8 +76,9 @@ impl TopicCursor {
     fn read(&mut self, applied: Index) -> Found {
         let last = self.last.take();
         // The cursor is ahead of our replica. It may come from a node that is further along, so get the last
-        // message id with a linearizable read before we reject it. A cursor from before a restore never gets
-        // here, because a restore makes the log index jump past it.
+        // message id with a linearizable read before we reject it. This check does not catch a cursor whose
+        // message a restore has lost, because a restore moves the log index past all earlier cursors.
+        // `receive` reports that case.
         if self.after.index > applied {
             let Some(last) = last else { return Ok(Next::Call(Call::read_broker(BrokerQuery::Status))) };
             if self.after > last {

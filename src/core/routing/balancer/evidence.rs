@@ -9,9 +9,10 @@ use crate::routing::math::decay;
 /// Whether a failure at `endpoint` is confined to that endpoint, so that the service's circuit breaker should
 /// ignore it. The balancer must already have recorded the failure.
 ///
-/// That is the case if the endpoint no longer receives calls. It is also the case if the endpoint is *dead*
-/// (the request did not reach it, or it only fails), and either another endpoint works or a retry is testing
-/// whether an ejected one has recovered.
+/// That is the case if the endpoint no longer receives calls. It is also the case if the endpoint is *dead*,
+/// and either another endpoint works or a retry is testing whether an ejected one has recovered. An endpoint
+/// is dead if the request did not reach it, if `only_fails` holds, or if only `max_ejected_percent` keeps it
+/// from being ejected.
 ///
 /// Occasional errors don't make an endpoint dead, so the breaker still sees them. In a total outage, it sees
 /// the failures once no endpoint appears to work.

@@ -102,7 +102,7 @@ impl Balancer {
     }
 
     /// Whether a retry that has already been to `tried` may use `entry`, at least as a last resort. An
-    /// ejected endpoint whose last call hung is excluded, because the retry would spend its whole deadline
+    /// ejected endpoint whose last call hung is excluded, because the retry could spend its whole deadline
     /// there.
     pub(super) fn takes_retry(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
         if tried.contains(&entry.id) || !self.health.is_up(entry.id) {
@@ -111,12 +111,13 @@ impl Balancer {
         !(self.is_passed_over(entry, tried) || (entry.has_hung && self.health.is_ejected(entry.id)))
     }
 
-    /// Whether this retry should skip `entry` because it failed a call during an ejection and has not
-    /// answered since. That still applies after the ejection has expired, which is no evidence of recovery.
-    /// The exception is when all eligible endpoints are dead.
+    /// Whether this retry should skip `entry` because it has failed a *trial* (a call during an ejection) and
+    /// has not answered since. Otherwise an endpoint that is long dead would use up the last attempts of
+    /// requests, even after its ejection has expired. A request's first retry never skips it, and neither
+    /// does any retry while all eligible endpoints appear dead.
     fn is_passed_over(&self, entry: &Entry, tried: &[EndpointId]) -> bool {
-        // It takes several failures before a server that has just stopped counts as dead. So let a request's
-        // first retry, or an endpoint's first trial, go ahead without waiting for `are_others_dead`.
+        // It takes several failures before a server that has just stopped counts as dead. So a request's
+        // first retry, or one to an endpoint without a failed trial, does not depend on `are_others_dead`.
         let is_worth_a_trial = tried.len() <= 1 || !entry.has_failed_trial;
         let are_others_dead = || self.eligible.iter().all(|at| only_fails(&self.entries[*at]));
         !is_worth_a_trial && !are_others_dead()
@@ -268,7 +269,8 @@ impl Balancer {
         let rival_cost = cost(rival, rival.latency.max(1));
         let drawn_cost = cost(drawn, self.decayed_latency(drawn));
         // A lighter endpoint is often a canary, and a broken canary may answer "not found" very quickly. So
-        // it never wins a call just by being fast: `drawn` must also be as slow as a failure.
+        // being fast is not enough for it to win a call: `drawn_cost` must also have reached
+        // `failure_latency`.
         if rival.endpoint.weight < drawn.endpoint.weight
             && drawn_cost < self.config.failure_latency.as_nanos()
         {

@@ -54,9 +54,9 @@ pub(super) fn class_of(cause: &(dyn Error + 'static)) -> Option<Class> {
     if cause.is::<Unsent>() || cause.is::<Refusal>() {
         return Some(Class::NotSent);
     }
-    // A balancer that does not use `HttpRules` reports even unsent requests as `Failed`, whose `source` hides
-    // the endpoint's error. Downcasting needs the exact type, so we can look inside only for these two common
-    // ones.
+    // A balancer that does not use `HttpRules` may report even unsent requests as `Failed`, whose `source`
+    // hides the endpoint's error. Downcasting needs the exact type, so we can look inside only for these two
+    // common ones.
     if let Some(BalanceError::<io::Error>::Failed(error)) = cause.downcast_ref() {
         return Some(classify_error(error));
     }
