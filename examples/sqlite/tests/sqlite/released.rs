@@ -31,7 +31,11 @@ fn a_directory_and_backup_of_the_package_continue() {
     }
     let cluster = Cluster::without_nodes();
     unpack("c714d7c1", "sqlite", cluster.root.path()).unwrap();
-    assert!(cluster.state(4, "1").join("sqlite.db").exists(), "the archive has the package's database");
+    let wal = std::fs::read(cluster.state(4, "1").join("bank.db-wal")).unwrap();
+    assert!(
+        String::from_utf8_lossy(&wal).contains("quorate_migration"),
+        "the archive has the package's tables"
+    );
     continue_from_the_directory_and_the_backup(&cluster);
 }
 
