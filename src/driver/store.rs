@@ -63,8 +63,9 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
         Ok(None)
     }
 
-    /// Looks for files that another program has deleted, replaced or cut short, without reading the store. Returns one step for
-    /// each finding, and by default none. Unless it finds a loss, a call looks at `limit` files, which take turns.
+    /// Looks for files that another program has deleted, replaced or truncated, without reading their
+    /// content. Returns one step for each finding, and by default none. A call checks `limit` files, in
+    /// round-robin order, and may check more once it has found a loss.
     ///
     /// The driver calls it about once a second, also if scrubs are off, and for all files at a stop.
     ///
@@ -90,12 +91,13 @@ pub struct ScrubStep {
     pub is_last: bool,
     /// A damaged file that the store has written again, but that still does not read back.
     pub unrepaired: Option<PathBuf>,
-    /// How often the store has repeated a read that the system refused.
+    /// The number of times that this step retried a read after an I/O error.
     pub(super) reads_repeated: usize,
 }
 
 impl ScrubStep {
-    /// The file at `path` was written again.
+    /// Records that the file at `path` was rewritten. It counts as repaired only if it then read back
+    /// correctly.
     pub(super) fn note_repair(&mut self, path: PathBuf, reads_back: bool) {
         if reads_back {
             self.repaired = Some(path);
@@ -234,7 +236,7 @@ pub enum StoreError {
     },
 }
 
-/// The remedy if a node lost records that it acknowledged.
+/// The advice that ends an error message if the node may have lost records that it acknowledged.
 const LOST: &str = "do not create a new one for this node. Replace the node by one with a new id; if a majority is lost, \
                     recover the cluster from another disk or a backup";
 
@@ -255,25 +257,26 @@ impl StoreError {
         )
     }
 
-    /// Whether a failed read shows damage. A value with a valid checksum that cannot be decoded does not: the program has other types.
+    /// Whether this error of a read indicates corruption. `Decode` does not: the checksum was valid, so the
+    /// bytes are intact and the program is reading them with the wrong types.
     pub(super) const fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Incomplete { .. } | Self::Io { .. })
     }
 
-    /// Whether a file could not be opened for lack of a descriptor.
+    /// Whether a file could not be opened because the process or the system has run out of file descriptors.
     pub(super) fn lacks_descriptor(&self) -> bool {
         let Self::Io { cause, .. } = self else { return false };
         cause.downcast_ref().is_some_and(wal_store::is_out_of_descriptors)
     }
 
-    /// Whether a file has stayed in use by another program.
+    /// Whether we timed out waiting for another program to release a file. This only happens on Windows.
     #[cfg(feature = "sharding")]
     pub(super) fn is_still_in_use(&self) -> bool {
         let Self::Io { cause, .. } = self else { return false };
         cause.downcast_ref().is_some_and(super::runtime::sharing::is_still_in_use)
     }
 
-    /// The message about damage, without a remedy.
+    /// Describes the corruption as `Display` does, but without the advice on what to do about it.
     pub(super) fn finding(&self) -> String {
         match self {
             Self::Damaged { path, found } => format!("{} is damaged ({found})", path.display()),
@@ -282,7 +285,8 @@ impl StoreError {
         }
     }
 
-    /// Writes the message. That of a lost store ends with `remedy`.
+    /// Writes the error message. If the error means that the store has lost data, the message ends with
+    /// `remedy`.
     pub(super) fn describe(&self, f: &mut fmt::Formatter<'_>, remedy: &str) -> fmt::Result {
         match self {
             Self::Exists { path } => {

@@ -1,4 +1,4 @@
-//! The directory of a store, with the errors of the operating system as those of a store.
+//! Opens and creates the directory of a store, and converts I/O errors to `StoreError`.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -23,7 +23,9 @@ pub(in crate::driver) fn create_directory(
     DirectoryHandle::create(path, inherited).map_err(failed("creating the store"))
 }
 
-/// Called before each write: the files may have been moved out of the directory, and the handle then reaches those of another store.
+/// Fails if the claimed path no longer leads to the file that the store has open. Call this before each
+/// write: an operator may have moved our files away and put another store into the directory, and we would
+/// then modify that store.
 pub(in crate::driver) fn check_claim(claim: &Claim) -> Result<(), StoreError> {
     claim.lost_path().map_or(Ok(()), |path| Err(StoreError::LostDirectory { path: path.to_owned() }))
 }

@@ -18,15 +18,16 @@ use crate::id::{CellId, LogId};
 #[derive(Debug)]
 pub struct MemoryStore<V, E> {
     disk: Arc<Disk<V, E>>,
-    /// A counter of [`MemoryStore::reopen`] calls. Writes through handles with an older number are refused, as after
-    /// the loss of a file lock.
+    /// How many times [`MemoryStore::reopen`] had been called when this handle was created. Writes through an
+    /// older handle are rejected, so that a node from before a restart cannot modify the disk.
     life: u64,
 }
 
 #[derive(Debug)]
 struct Disk<V, E> {
     state: Mutex<State<V, E>>,
-    /// Changes after `state`, and without its lock.
+    /// Wakes writers that are blocked by `pause_writes`. Signal it after changing `state` and releasing that
+    /// lock, because a waiter locks `state` while it holds this monitor.
     resumed: Monitor<()>,
 }
 
@@ -125,7 +126,8 @@ impl<V: Clone, E: Clone> DurableState<V, E> for MemoryStore<V, E> {
         from: u64,
         visit: &mut dyn FnMut(u64, E) -> bool,
     ) -> Result<(), RecoverError> {
-        // A copy, so that `visit` may use the store.
+        // Iterate over a copy, so that we do not hold the lock and `visit` can call the store without
+        // deadlocking.
         self.image().entries(log, from, visit)
     }
 

@@ -33,33 +33,36 @@ pub use self::interface::RedbStore;
 const FORMAT: u64 = 2;
 /// The maximum length of one encoded cell or entry, in bytes: the limit of the database.
 const VALUE_BYTES_MAX: usize = 3 << 30;
-/// The memory that the buffer for encoding retains between batches, in bytes.
+/// The capacity, in bytes, that the encoding buffer keeps between batches.
 const SCRATCH_BYTES: usize = 2 << 20;
 /// The default memory for cached pages, in bytes. A log is written at its end and seldom read, so a larger cache only
 /// duplicates that of the operating system.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// The rows `format`, `cluster`, `node` and [`BATCH`].
+/// The table of metadata. Its keys are `format`, `cluster`, `node` and [`BATCH`].
 const META: TableDefinition<'_, &str, u64> = TableDefinition::new("meta");
-/// The number of the last batch. The first batch has number 1.
+/// The key in `META` for the number of the last batch. The first batch has number 1.
 const BATCH: &str = "batch";
-/// From a cell to its encoded value with checksum.
+/// Maps a cell id to the encoded value and its checksum.
 const CELLS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("cells");
-/// From a log and an index to the encoded entry with checksum.
+/// Maps a log id and an index to the encoded entry and its checksum.
 const ENTRIES: TableDefinition<'_, (u8, u64), &[u8]> = TableDefinition::new("entries");
-/// From a log to the index of its first entry and the number of its entries. An empty log keeps its next index.
+/// Maps a log id to the log's first index and its number of entries. For an empty log, the first index is the
+/// index that the next entry must have.
 const LOGS: TableDefinition<'_, u8, (u64, u64)> = TableDefinition::new("logs");
 
 /// The database of a [`RedbStore`].
 #[derive(Debug)]
 pub(super) struct Tables<V, E> {
-    /// Declared before `database`, so it is dropped first: if the database was closed cleanly, this number is
-    /// durable.
-    /// `None` if the store is only read.
+    /// The file that records the last acknowledged batch, or `None` if the store is read-only.
+    ///
+    /// Dropping it fsyncs the file. It is declared before `database` so that it is dropped first: if the
+    /// database was closed cleanly, the batch number is durable too.
     last_batch: Option<LastBatch>,
     database: Database,
     directory: DirectoryHandle,
-    /// The claim to the file of the database, once it has its final name.
+    /// Detects that the database file was moved or replaced. `None` during creation, before the file has its
+    /// final name, and on systems where files have no identity.
     claim: Option<Claim>,
     /// The number of the last batch.
     batch: u64,
@@ -116,7 +119,8 @@ impl<V, E> Tables<V, E> {
         self.failed = true;
         self.claim.as_ref().map_or(Ok(()), check_claim)?;
         transact(self)?;
-        // A copy that has taken the name meanwhile may lack this batch.
+        // Check again before we acknowledge. If another program replaced the database file with a copy during
+        // the transaction, the next restart would open that copy, which may lack this batch.
         self.claim.as_ref().map_or(Ok(()), check_claim)?;
         let noted =
             self.last_batch.as_mut().map_or(Ok(()), |file| file.write_by_name(&self.directory, self.batch));
@@ -129,12 +133,13 @@ impl<V, E> Tables<V, E> {
         &self.directory
     }
 
-    /// The index of the first entry of each log. For an empty log, that of the next entry.
+    /// The index of the first entry of each log. For an empty log, the index that the next entry must have.
     pub(super) fn first_indices(&self) -> impl Iterator<Item = (LogId, u64)> {
         self.logs.iter().map(|(log, bounds)| (*log, bounds.first))
     }
 
-    /// Commits the format of the write-ahead log, so that no release opens this database again.
+    /// Marks the database as replaced by the write-ahead log, by committing the log's format number to it. No
+    /// release accepts a database with that format, so none can run on this outdated data again.
     pub(super) fn supersede(&mut self) -> Result<(), StoreError> {
         const DOING: &str = "superseding the database";
         self.write_batch(|store| {
@@ -348,7 +353,8 @@ where
     }
 }
 
-/// Appends a value with the checksum for its place, within a limit.
+/// A function that encodes a value and appends it to a buffer, with a checksum that also covers the value's
+/// *place* (the bytes of its key). The `usize` is the maximum encoded length.
 type Encode<T> = fn(&T, &[u8], usize, &mut Vec<u8>) -> Result<(), wire::EncodeError>;
 type Entries<'a> = Table<'a, (u8, u64), &'static [u8]>;
 

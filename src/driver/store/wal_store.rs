@@ -8,36 +8,44 @@
 //! | `N.snap` | entries of log 1 or 2, where Raft stores the chunks of its snapshots, or of log 255, the archive |
 //! | `quorate.redb` | a short text, which stops releases that know only the formats 1 and 2 |
 //!
-//! A batch is one *frame*: one write and one sync. The frame holds the new values, and ends with the changes of the
-//! *index*, which maps cells and ranges of entries to bytes in files. `frame.rs` has the layout. Chunks of snapshots
-//! are synced before their frame, so such a batch costs a second sync. The frame is the only commit point.
+//! Each batch is written as one *frame*, with one write and one fsync. The frame holds the new values,
+//! followed by the changes to the *index*, which maps cells and ranges of entries to byte ranges in files.
+//! `frame.rs` has the layout. Snapshot chunks go to their own file, which is fsynced before the frame, so
+//! such a batch costs a second fsync. A batch is committed only when its frame is durable.
 //!
-//! The first frame of a segment is a *checkpoint*: all cells and the whole index. So recovery replays only the newest
-//! segment, and any other file is dead once the index no longer refers to it. A background thread deletes dead files, in
-//! any order. Committed bytes never change, and values never move, except for cells. So one live entry retains its
-//! segment: a machine that never discards a log also retains every earlier value of its cells.
+//! The first frame of a segment is a *checkpoint*, which holds all cells and the whole index. So recovery
+//! replays only the newest segment, and any other file is *dead* once the index no longer refers to it. A
+//! background thread deletes dead files, in any order. Committed bytes never change, and in format 3 entries
+//! are never moved. So one live entry keeps its whole segment on disk: a machine that never discards a log
+//! also keeps the overwritten values of its cells.
 //!
-//! A host keeps many groups in one such log, in format 4: see `groups.rs`.
+//! A *host* runs many Raft groups and stores all of them in one such log, in format 4: see `groups.rs`. A
+//! node with a single machine is called *plain*.
 //!
 //! # A torn write, or damage?
-//! The sectors of the last write reach the disk in any order, so an invalid last frame is normal after a power cut. It
-//! is damage, and opening is refused, if the header of a later frame follows, or if the head names its batch.
-//! - A header has its own checksum. Otherwise a damaged length would hide the later frames.
-//! - Checksums cover the salt and the position. So neither a value nor old bytes pass for a frame.
-//! - The head is written after each batch, but synced only with each segment and at shutdown. So damage to the last
-//!   batches can pass for a torn write, if a power cut also reverted the head.
+//! The sectors of the last write reach the disk in any order, so an invalid last frame is normal after a
+//! power cut, and we drop it. But if the header of a later frame follows, or the head records the frame's
+//! batch, then the frame was once durable. In that case it is corrupt, and we refuse to open the store.
+//! - A frame header has its own checksum. Otherwise a corrupt length would hide the later frames.
+//! - Checksums cover the salt and the position. So neither a user's value nor stale bytes on the disk can be
+//!   mistaken for a frame.
+//! - The head is written after each batch, but fsynced only with each new segment and at shutdown. So
+//!   corruption of the last batches can be mistaken for a torn write, if a power cut also reverted the head.
 //!
 //! A replica of Raft still opens if the damage is confined to entries that it does not need: see `confinement.rs`.
 //!
-//! A write must not harm the bytes beside it in the same sector. If it does, opening treats that as damage.
+//! We assume that a write does not harm the neighbouring bytes in the same sector. If it does, opening treats
+//! that as corruption.
 //!
 //! `scrub.rs` finds damage while the store is open, and `inspection.rs` in a closed one. `names.rs` deals with files that another
 //! program deletes or replaces.
 //!
 //! # A full disk
-//! The segment is filled with zeros ahead of its end. A sync is then cheaper, because the length of the file stays. The
-//! zeros are also a reserve: on a full disk the store opens, and accepts the small batches of an election. Zeros reserve nothing
-//! under copy-on-write, so segments and the head switch that off where they can, as on btrfs.
+//! We preallocate the newest segment by writing zeros beyond its last frame. That makes an fsync cheaper,
+//! because the length of the file does not change. The zeros are also a *reserve*: on a full disk the store
+//! still opens, and accepts the small batches that an election needs. Zeros reserve nothing on a
+//! copy-on-write file system, so we disable copy-on-write for segments and the head where we can, as on
+//! btrfs.
 
 mod catalog;
 mod confinement;
@@ -101,13 +109,16 @@ pub(in crate::driver) use self::volume::{is_out_of_descriptors, shortage_pauses}
 /// The format version of the directory. The formats 1 and 2 are those of `RedbStore`.
 #[cfg(feature = "redb")]
 pub(super) const FORMAT: u64 = Format::Plain as u64;
-/// The only group of a plain node.
+/// The group id under which a plain node, which has only one machine, stores its data.
 const PLAIN: GroupId = GroupId(0);
-/// The log of a replica of Raft. It can do without the entries that its snapshot covers.
+/// The log in which Raft keeps its entries. Raft can recover without the entries that its snapshot covers, so
+/// losing those is not fatal.
 const RAFT_LOG: LogId = LogId(0);
-/// The logs that have files of their own. Readers follow the index, so this is no part of the format.
+/// The logs whose entries a plain node writes to `.snap` files instead of the segment. Readers locate entries
+/// through the index, so this list can change without changing the format.
 const SNAPSHOT_LOGS: [LogId; 3] = [LogId(1), LogId(2), ARCHIVE];
-/// The archive of a replicated state machine. It is never truncated, so its files are larger by [`ARCHIVE_FILE_FACTOR`].
+/// The log that holds the archive of a replicated state machine: history that is kept on disk for ever.
+/// Because it only grows, its files are [`ARCHIVE_FILE_FACTOR`] times as large as the others.
 pub(in crate::driver) const ARCHIVE: LogId = LogId(255);
 const ARCHIVE_FILE_FACTOR: u64 = 16;
 #[cfg(feature = "raft")]
@@ -190,26 +201,30 @@ const _: () = assert!(ARCHIVE.0 == crate::replicated::ARCHIVE.0, "the archive ha
 /// belongs to the user who owns its parent, unless everyone may write there. A recovery also keeps the modes.
 pub struct WalStore<V, E> {
     wal: Wal,
-    /// Whether each value is decoded on trial before it is written.
+    /// Whether to decode each value before writing it, to check that it will read back.
     checks_values: bool,
     values: PhantomData<fn() -> (V, E)>,
 }
 
-/// The store without the types of its values.
+/// The part of the store that works on encoded bytes, and so does not depend on the types of cells and
+/// entries.
 struct Wal {
-    /// Declared before `head`, so its deletions end before the lock is released.
+    /// Declared before `head`, so that it is dropped first: background deletions must finish before `head`
+    /// releases the store's lock.
     volume: Box<dyn Volume>,
     head: Head,
-    /// The claim to the head, once the store is open for writing under its final names.
+    /// Detects that the head file was moved or replaced. Set once the store is open for writing and its files
+    /// have their final names.
     claim: Option<Claim>,
     sizes: Sizes,
     index: Catalog,
-    /// The length of each file of values.
+    /// The length of each `.log` and `.snap` file.
     files: BTreeMap<FileId, u64>,
-    /// The highest number of a file so far.
+    /// The highest file number used so far.
     last_number: u64,
     segment: Segment,
-    /// The file to which each log of snapshots appends. After a restart or a truncation, a log begins a new file.
+    /// The `.snap` file that each of the `SNAPSHOT_LOGS` currently appends to. After a restart or a
+    /// truncation, the log starts a new file.
     growing: BTreeMap<LogId, FileId>,
     /// The number of the last frame.
     batch: u64,
@@ -218,14 +233,17 @@ struct Wal {
     cache: Cache,
     scrub: Scrub,
     names: Names,
-    /// Set for a replica of Raft.
+    /// Starts a new segment after each Raft snapshot. Set only for a single Raft replica; `GroupStore` has
+    /// its own.
     rollover: Option<Rollover>,
-    /// Whether a host packs its files more tightly.
+    /// Whether the host is low on disk space. If so, garbage collection tolerates fewer dead bytes (see
+    /// `packing.rs`).
     is_short_of_room: bool,
     failed: bool,
 }
 
-/// The kind of a directory, with the number of its format.
+/// Whether a store belongs to a single node or to a host of many groups. The value is the format number on
+/// disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
     Plain = 3,
@@ -233,7 +251,9 @@ enum Format {
 }
 
 impl Format {
-    /// The length up to which an extent grows across frames. In a host, it would span the values of other groups.
+    /// The maximum size to which an extent (a run of entries in the index) may grow by merging entries from
+    /// later frames. A host never merges across frames, because the extent would then span other groups'
+    /// values.
     const fn growth_bytes(self, extent_bytes: u64) -> u64 {
         match self {
             Self::Plain => extent_bytes,
@@ -249,32 +269,37 @@ struct Segment {
     checkpoint_bytes: u64,
     /// The offset of the next frame. Only zeros follow.
     end: u64,
-    /// Whether the replay has met damaged entries. The copy in memory then has them too.
+    /// Whether recovery found corrupt entries in this segment. If so, our in-memory copy of it is corrupt
+    /// too.
     has_damaged_entries: bool,
 }
 
 impl Segment {
-    /// Whether the entries in `file` are known to be sound in memory.
+    /// Whether the entries in `file` need no check on disk, because it is this segment and our in-memory copy
+    /// of it is intact.
     fn vouches_for(&self, file: FileId) -> bool {
         file == self.id && !self.has_damaged_entries
     }
 }
 
-/// No part of the format: tests use small values.
+/// Tuning sizes. They are not part of the on-disk format, so tests can use small values.
 #[derive(Clone, Copy)]
 struct Sizes {
-    /// The length at which a file is followed by the next one. It also bounds a pack, for which all groups of a host wait.
+    /// The length at which we start a new file. It also limits how much a host's garbage collection copies in
+    /// one go, because all groups wait while it does.
     file_bytes: u64,
-    /// The length up to which neighbouring entries share one extent of the index, and one read.
+    /// The maximum size of an extent: a run of neighbouring entries that share one index item and are read
+    /// together. A single entry may be larger.
     extent_bytes: u64,
-    /// The least number of zeros ahead of the last frame.
+    /// The minimum number of preallocated zero bytes after the last frame.
     reserve_bytes: u64,
 }
 
 impl Sizes {
     const DEFAULT: Self = Self { file_bytes: 4 << 20, extent_bytes: 256 << 10, reserve_bytes: 128 << 10 };
 
-    /// In a simulation, some seeds have small files, so that a short run begins and deletes many.
+    /// The sizes to use. Some seeds of a simulation get much smaller ones, so that even a short run creates
+    /// and deletes many files.
     fn current() -> Self {
         let divisor = crate::driver::runtime::size("divisor of the sizes of files", 1, &[128, 1024]);
         let Self { file_bytes, extent_bytes, reserve_bytes } = Self::DEFAULT;
@@ -333,8 +358,11 @@ impl<V, E> WalStore<V, E> {
         Self::recover(Directory::existing(directory)?, Sizes::current(), Mode::Write(identity))
     }
 
-    /// Opens a migrated store for a replica of Raft, whose values are types of this crate and always read back. The caller
-    /// must read all of log 0 before it writes: only that read checks the older segments. Reads and scrubs check the archive.
+    /// Opens an already migrated store for a Raft replica. Its values are this crate's own types, so we skip
+    /// the trial decoding of each write.
+    ///
+    /// Opening does not verify the checksums of log 0 in older segments, so the caller must read all of log 0
+    /// before it writes. The archive is not verified either: later reads and scrubs do that.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn open_for_service(
         directory: &Path,
@@ -346,12 +374,13 @@ impl<V, E> WalStore<V, E> {
         Ok(Self { checks_values: false, ..store })
     }
 
-    /// Deletes the files of this store, and no others. It is for a new store whose creator has failed to complete it.
-    /// It refuses if its path leads elsewhere.
+    /// Deletes this store's files, and leaves any others in the directory. It is used to clean up a new store
+    /// whose setup has failed. Fails if the store's path no longer leads to this store.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn delete(mut self) -> Result<(), StoreError> {
         self.wal.check_claim()?;
-        // Otherwise the store would restore its newest segment when it is closed, and its holds would refuse the deletion.
+        // Reset `names` first. Otherwise dropping the store would notice that its newest segment is missing
+        // and recreate it, and on Windows the handles that we hold open would block the deletion.
         self.wal.names = Names::default();
         installation::delete(&*self.wal.volume).map_err(failed("deleting the store"))
     }
@@ -434,7 +463,8 @@ impl<V, E> fmt::Debug for WalStore<V, E> {
     }
 }
 
-/// Refuses a directory without a write-ahead log: its store is missing, or has format 1 or 2.
+/// Fails unless `directory` holds a write-ahead log, that is, if the store is missing or still has format 1
+/// or 2.
 #[cfg(not(feature = "redb"))]
 pub(in crate::driver) fn require_log(directory: &Path) -> Result<(), StoreError> {
     installation::require_installed(&*Directory::existing(directory)?)

@@ -35,12 +35,14 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         let directory = &create_directory(directory, None)?;
         refuse_existing(directory)?;
         let file = directory.open_real_file(UNFINISHED, Access::Create).map_err(|error| io(DOING, error))?;
-        // Make this file durable before creating any other: it distinguishes an interrupted creation from a damaged
-        // store.
+        // Make the name `UNFINISHED` durable before we create any other file. After a crash, it is what
+        // distinguishes an interrupted creation, which may be retried, from a store that has lost its
+        // database.
         directory.sync().map_err(|error| io(DOING, error))?;
-        // Held until the store has its final name.
+        // This lock excludes concurrent creations. We hold it until the database has its final name.
         let lock = LastBatch::lock(directory).map_err(|error| io(DOING, error))?;
-        // Check again: another creation may have finished since the first check, and both files would be in use.
+        // Check again under the lock. Another creation may have finished since the first check, and we would
+        // then overwrite the files of a live store.
         refuse_existing(directory)?;
 
         let last_batch = lock.try_clone().and_then(|file| LastBatch::create(file, 1));
@@ -52,7 +54,7 @@ impl<V: Serialize, E: Serialize> RedbStore<V, E> {
         let mut store = Tables::new(database, directory.clone(), Some(last_batch));
         store.transact(records, wire::encode_with_checksum, wire::encode_with_checksum)?;
         drop(store);
-        // Windows syncs only a file that is open for writing.
+        // Open the file for writing, because Windows cannot fsync a read-only handle.
         let written = directory.open_real_file(UNFINISHED, Access::Write);
         written.and_then(|file| file.sync_all()).map_err(|error| io(DOING, error))?;
         directory.rename(UNFINISHED, FILE).map_err(|error| io(DOING, error))?;

@@ -1,8 +1,13 @@
-//! Lets the small entries at the end of a log share pages, although the next log begins with a large one.
+//! Works around wasted space in redb when small entries are appended to one log and the next log starts with
+//! a large entry.
 //!
-//! All logs are in one B-tree. A new last key of a log belongs to the page of the next key, which may hold a chunk of a
-//! snapshot. The database then gives each new entry a page of its own. A *fence* is an empty value at the highest index of the
-//! log: new entries join its page instead. It exists only inside a transaction, so it is no part of the format.
+//! All logs share one B-tree, ordered by log id and index. An entry appended to one log is inserted into the
+//! page that holds the first key of the next log. If that page holds a large value, such as a snapshot chunk,
+//! redb gives each new entry a page of its own.
+//!
+//! A *fence* prevents that. It is an empty value at index `u64::MAX` of the log, so new entries join the
+//! fence's page instead. Fences are removed before the transaction commits, so they are not part of the
+//! on-disk format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +19,7 @@ use crate::id::LogId;
 pub(super) struct Fences(BTreeSet<LogId>);
 
 impl Fences {
-    /// Call this before an entry is inserted into `log`.
+    /// Adds a fence to `log` if a later log has entries. Call this before inserting an entry into `log`.
     pub(super) fn insert(
         &mut self,
         entries: &mut Entries<'_>,
@@ -27,7 +32,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Call this before the commit. In an exhausted log, the last entry has replaced the fence.
+    /// Removes the fences. Call this before the commit. We skip a log that has reached index `u64::MAX`,
+    /// because a real entry has overwritten its fence.
     pub(super) fn remove(
         self,
         entries: &mut Entries<'_>,

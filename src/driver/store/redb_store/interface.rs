@@ -1,4 +1,5 @@
-//! The public store: the database, or the write-ahead log that has superseded it.
+//! The public type `RedbStore`. It forwards to the redb database or, after a migration, to the write-ahead
+//! log.
 
 use core::ops::RangeInclusive;
 
@@ -27,7 +28,8 @@ use crate::id::{CellId, LogId};
 #[derive(Debug)]
 pub struct RedbStore<V, E>(Backend<V, E>);
 
-/// A program may start a service, which migrates its directory, and later open that directory as a `RedbStore`.
+/// Where a `RedbStore` keeps its data. `Wal` exists because starting a service migrates its directory to the
+/// write-ahead log, and the program may later open the same directory as a `RedbStore`.
 #[derive(Debug)]
 enum Backend<V, E> {
     Tables(Box<Tables<V, E>>),

@@ -1,11 +1,12 @@
 //! The number of the last acknowledged batch, in a small file beside the database.
 //!
-//! If the last commit of the database is damaged, the database falls back to the commit before it, as after a crash
-//! during a write. This number distinguishes the two cases.
+//! If the last commit of the database is corrupt, redb silently falls back to the previous commit. That is
+//! correct after a crash in the middle of a write, but loses data if the commit had been acknowledged.
+//! Comparing the database with this number distinguishes the two cases.
 //!
-//! The file has two slots, each with a checksum. They are written in turn, after their batch is durable, and without
-//! a sync. If the process is killed, the last number is still there. A power cut may leave an older number or a torn
-//! slot; an unreadable slot is ignored.
+//! The file has two slots, each with a checksum. We write them alternately, after the batch is durable, and
+//! without an fsync. The number therefore survives if the process is killed, but a power cut may leave an
+//! older number or a torn slot. An unreadable slot is ignored.
 //!
 //! So damage to the last commit can go unnoticed after a power cut. The database's two-phase commit would narrow that
 //! gap, at the cost of a second sync for each batch. It would not close it: the bit that selects the valid commit has
@@ -43,7 +44,8 @@ impl LastBatch {
         Ok(file)
     }
 
-    /// Initialises the locked file at its full length. Overwrites the rest of an interrupted creation.
+    /// Initialises the locked `file` at its full length, with `number` as the last batch. Anything that an
+    /// interrupted creation left in the file is erased.
     pub(super) fn create(file: File, number: u64) -> io::Result<Self> {
         file.set_len(0)?;
         file.set_len(SLOT_BYTES.saturating_mul(SLOTS))?;
@@ -54,7 +56,8 @@ impl LastBatch {
         Ok(created)
     }
 
-    /// Opens the file. A missing or shorter file is an error, because no power cut can cause it.
+    /// Opens the file. `create` fsyncs it at its full length, so a power cut cannot leave it missing or
+    /// short. If it is either, the store is incomplete and we return an error.
     pub(super) fn open(directory: &DirectoryHandle) -> Result<Self, StoreError> {
         let path = directory.path().join(FILE);
         let opened = directory.open_real_file(FILE, Access::Write);
@@ -86,8 +89,9 @@ impl LastBatch {
         Ok(last)
     }
 
-    /// As [`write`](Self::write), also if another program has deleted, replaced or cut the file. A start would refuse the store
-    /// without it.
+    /// Like [`write`](Self::write), but first recreates the file if another program has deleted, replaced or
+    /// truncated it. Otherwise we would keep acknowledging batches to a store that the next restart cannot
+    /// open.
     pub(super) fn write_by_name(&mut self, directory: &DirectoryHandle, number: u64) -> io::Result<()> {
         let length = SLOT_BYTES.saturating_mul(SLOTS);
         if FileStatus::is_lost(directory.status(FILE), FileStatus::of(&self.file).ok(), length) {

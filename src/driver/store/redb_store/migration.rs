@@ -3,7 +3,8 @@
 //! Format 1 has the same tables, but no batch numbers. Such a store opens with batch number 0, and the transaction of
 //! batch 1 also sets the format. So a crash at any point leaves either the old store or the new one.
 //!
-//! Only the values of Raft differ. Raft cannot recover from them, so its batch 1 is always their conversion.
+//! Only Raft's values are encoded differently in format 1. Raft cannot recover from the old encoding, so in a
+//! Raft store, batch 1 is always the transaction that converts them.
 //!
 //! # Steps
 //! 1. Let every node catch up on the old release. A Raft node that has no store cannot return under its old id later.
@@ -71,7 +72,8 @@ pub(super) fn add_last_batch(directory: &DirectoryHandle) -> Result<(), StoreErr
         Err(StoreError::Incomplete { .. }) => None,
         Err(error) => return Err(error),
     };
-    // The number proves that this database is an older copy of a migrated one. Opening must find it.
+    // A store of format 1 has no batches. If the file records one, the store was migrated earlier and someone
+    // has put an old copy of the database back. Keep the file, so that opening reports the lost batches.
     if acknowledged > Some(0) {
         return Ok(());
     }
@@ -115,7 +117,8 @@ mod raft {
         HardState(Term, Option<NodeId>),
     }
 
-    /// An entry without a command is the one with which a leader begins its term.
+    /// A Raft entry in format 1. The command is `None` in the no-op entry with which a leader begins its
+    /// term.
     type OldEntry<C> = (Term, Option<C>);
 
     #[derive(Serialize, Deserialize)]
@@ -127,7 +130,8 @@ mod raft {
         Discard(LogId, u64),
     }
 
-    /// The records of a step, and their size in bytes.
+    /// An `OnRaft` command in format 1: the records that one step of the machine wrote, and their size in
+    /// bytes.
     type OldChange<V, E> = (Vec<OldRecord<V, E>>, usize);
 
     impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> RedbStore<V, E> {
@@ -184,13 +188,16 @@ mod raft {
     }
 
     impl<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned> Tables<V, E> {
-        /// `convert` receives the bytes of an entry and their place.
+        /// Converts Raft's cells and entries in one transaction. `convert` receives an encoded entry and its
+        /// place (the key bytes that its checksum covers), and returns the new encoding.
         fn migrate(
             &mut self,
             member: &Member,
             convert: impl Fn(Side, &[u8], &[u8]) -> Option<Vec<u8>>,
         ) -> Result<(), StoreError> {
-            // The format alone does not decide: the application may have written a cell of its own since opening.
+            // The format number alone does not show that Raft's values were converted, because any write
+            // after opening bumps it, including the application's own. So also check that Raft's identity
+            // cell can be decoded.
             if !self.has_format_1() && self.cell(IDENTITY).is_ok() {
                 return Ok(());
             }
@@ -218,8 +225,9 @@ mod raft {
         }
     }
 
-    /// Adds the voters and their stores. All stores get the same fixed id, so the nodes need not agree on anything. A disk
-    /// that is emptied later draws a random id, and is rejected.
+    /// Rewrites Raft's cells, adding the voters and their store ids, which format 1 lacks. Every migrated
+    /// store gets the same fixed id, so each node can fill in the others' ids without asking them. A node
+    /// whose disk is wiped later generates a random id, so its peers still detect that and reject it.
     fn convert_cells<V: Serialize + DeserializeOwned>(
         write: &WriteTransaction,
         member: &Member,
@@ -262,7 +270,8 @@ mod raft {
         Ok(side)
     }
 
-    /// The variant that precedes each value, if the machine is one side of an [`Either`](crate::either::Either).
+    /// The enum tag that precedes each stored value if Raft runs as one side of an
+    /// [`Either`](crate::either::Either), or `None` if it runs alone.
     #[derive(Clone, Copy)]
     struct Side(Option<u8>);
 

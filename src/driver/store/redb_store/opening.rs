@@ -1,5 +1,5 @@
-//! Opens a store with all acknowledged batches, or refuses it. A refused store is unchanged, so every later attempt
-//! is refused too.
+//! Opens a redb store, and rejects it unless it contains every acknowledged batch. We do not modify a
+//! rejected store, so every later attempt to open it fails too.
 
 use core::any::Any;
 use std::io::ErrorKind;
@@ -69,8 +69,8 @@ impl<V, E> Tables<V, E> {
         opening.open(opening.backend()?)
     }
 
-    /// Opens the store of any node for reading, and sets `identity` to that node. The changes that opening makes to a
-    /// database stay in memory.
+    /// Opens the store read-only, whichever node it belongs to, and sets `identity` to that node. The writes
+    /// that redb makes while opening stay in memory.
     pub(in crate::driver) fn inspect(directory: &Path, identity: &mut Identity) -> Result<Self, StoreError> {
         let opening = Opening::new(directory, *identity, CACHE_BYTES)?;
         opening.guard(|| {
@@ -128,7 +128,8 @@ impl Opening {
             if format == migration::FORMAT {
                 migration::add_last_batch(&self.directory)?;
             }
-            // Only after the format check: a store of another format may not have this file.
+            // Open this file only after checking the format. A store of another format may not have it, and
+            // should be reported as an unknown format rather than as incomplete.
             let mut last_batch = LastBatch::open(&self.directory)?;
             let acknowledged = self.check_last_batch(&mut last_batch, tables.batch)?;
 
@@ -141,7 +142,8 @@ impl Opening {
         })
     }
 
-    /// The database asserts some properties of the data that it reads, so damaged data can make it panic.
+    /// Runs `open`, and turns a panic into `StoreError::Damaged`. redb has assertions on the data that it
+    /// reads, so a corrupt file can make it panic.
     fn guard<T>(&self, open: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| Err(self.damaged(panic.as_ref())))
     }
@@ -157,7 +159,8 @@ impl Opening {
         Ok(Tables { batch, logs, ..Tables::new(database, self.directory.clone(), None) })
     }
 
-    /// Checks that no batch after `found` was acknowledged. Returns the last one that was.
+    /// Fails if `file` records an acknowledged batch later than `found`, the last batch in the database.
+    /// Otherwise returns the recorded number.
     fn check_last_batch(&self, file: &mut LastBatch, found: u64) -> Result<Option<u64>, StoreError> {
         match file.read().map_err(|error| io(DOING, error))? {
             Some(acknowledged) if found < acknowledged => {
@@ -176,7 +179,8 @@ impl Opening {
         builder.set_repair_callback(move |_| repairing.store(true, Ordering::Relaxed));
         let mut database =
             builder.create_with_backend(backend).map_err(|error| open_error(error, &self.path))?;
-        // Recovery has already verified them. But a later release of the database may ignore the request to recover.
+        // We asked redb to run its crash recovery, which verifies all checksums. A future version of redb
+        // might ignore that request, so verify them explicitly if the repair callback was not called.
         if !repaired.load(Ordering::Relaxed) {
             database.check_integrity().map_err(|error| open_error(error, &self.path))?;
         }
@@ -231,7 +235,8 @@ fn open_error(error: DatabaseError, path: &Path) -> StoreError {
     let (path, found) = (path.to_owned(), error.to_string());
     match error {
         DatabaseError::DatabaseAlreadyOpen => StoreError::Locked { path },
-        // No release of this crate wrote an older format of the database.
+        // `UpgradeRequired` means that the header names an older redb file format. No release of this crate
+        // wrote one, so the header must be corrupt.
         DatabaseError::UpgradeRequired(_) | DatabaseError::Storage(StorageError::Corrupted(_)) => {
             StoreError::Damaged { path, found }
         }

@@ -1,4 +1,4 @@
-//! A storage backend that stages writes in memory until the store is accepted.
+//! A redb storage backend that buffers all writes in memory until we have checked the store and accepted it.
 //!
 //! Opening a database writes to it: it repairs the effects of a crash and marks the file as open. If these writes
 //! reached a file that is then refused, the next start could find the evidence repaired and accept the store.
@@ -18,7 +18,8 @@ pub(super) struct Staged<B> {
 #[derive(Debug)]
 struct Shared<B> {
     backend: B,
-    /// `None` after the release: all later calls go directly to the backend.
+    /// The buffered changes. `None` once `release` has written them out; later calls go directly to
+    /// `backend`.
     staging: RwLock<Option<Staging>>,
 }
 
@@ -50,8 +51,8 @@ impl<B: StorageBackend> Staged<B> {
         Ok(Self { shared: Arc::new(Shared { backend, staging: RwLock::new(Some(staging)) }) })
     }
 
-    /// Applies all staged changes to the backend in order, including syncs. To the database, an interruption of this
-    /// looks like a crash while it was opened.
+    /// Applies all staged changes to the backend in order, including fsyncs. If we crash midway, the file
+    /// looks as if redb had crashed while opening it, which redb can recover from.
     pub(super) fn release(&self) -> io::Result<()> {
         let backend = &self.shared.backend;
         let mut staging = self.shared.staging.write().unwrap_or_else(PoisonError::into_inner);

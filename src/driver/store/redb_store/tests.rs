@@ -29,7 +29,7 @@ fn create(directory: &Path) -> Disk {
     open(directory).unwrap()
 }
 
-/// A random record that `image` mostly accepts.
+/// Generates a random record that is usually, but not always, valid for `image`.
 fn record(image: &Image<u32, u32>, entropy: &mut Rng) -> Record<u32, u32> {
     let cell = CellId(u8::try_from(entropy.next_u32() % 3).unwrap());
     let log = LogId(u8::try_from(entropy.next_u32() % 2).unwrap());
@@ -148,7 +148,8 @@ fn a_failed_sync_is_an_error_and_no_later_write_is_tried() {
 
 #[test]
 fn a_value_that_would_not_read_back_is_not_written() {
-    /// Written as variant 1, which is read as `Withdraw`.
+    /// A type that does not round-trip: because of the skipped variant, `Deposit` is written as variant 1,
+    /// which is read back as `Withdraw`.
     #[derive(Serialize, serde::Deserialize)]
     enum Command {
         #[serde(skip)]

@@ -1,4 +1,5 @@
-//! The catalog: the index of each group, and the tombstones. Its serialised form is a part of format 4.
+//! The catalog: the index of each live group, and tombstones for the removed groups. Its serialised form is
+//! part of format 4.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,13 @@ use crate::id::GroupId;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Catalog {
     pub(super) groups: BTreeMap<GroupId, Index>,
-    /// The first and the last id of each run of removed groups.
+    /// The tombstones, stored as ranges of consecutive removed group ids: maps the first id of each range to
+    /// its last.
     pub(super) removed: BTreeMap<GroupId, GroupId>,
 }
 
 impl Catalog {
-    /// The catalog of a plain node.
+    /// The catalog of a node with a single machine, whose `index` is stored as the group `PLAIN`.
     pub(super) fn plain(index: Index) -> Self {
         Self { groups: [(PLAIN, index)].into(), removed: BTreeMap::new() }
     }
@@ -69,7 +71,7 @@ impl Catalog {
         Some(())
     }
 
-    /// The spans of all live values.
+    /// The byte ranges on disk of all live values.
     pub(super) fn spans(&self) -> impl Iterator<Item = Span> {
         self.groups.values().flat_map(Index::spans)
     }

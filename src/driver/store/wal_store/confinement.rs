@@ -1,8 +1,11 @@
-//! Proves that the damage of a frame is confined to entries of log 0. The replay then goes on, and each entry is judged when it is read.
+//! Proves that the corruption in a frame affects only entries of log 0, Raft's log. Recovery can then still
+//! replay the frame. Each entry is checked when it is read, and Raft may not need the corrupt ones.
 //!
-//! The changes of a frame have no checksum but that of the whole body. But an entry ends with its own CRC-32, and a CRC is linear. So all
-//! entries with the same place, the same length and a right checksum have the same effect on the checksum of the body. This module puts
-//! such a *stand-in* into the place of each entry. If the body then has its checksum, every other byte is as it was written.
+//! The difficulty is that a frame's index changes are protected only by the checksum of the whole body, which
+//! no longer matches. But each entry ends with its own CRC-32, and a CRC is linear. So all entries with the
+//! same place (see `frame.rs`), the same length and a valid checksum contribute equally to the body's
+//! checksum. We therefore replace each entry with a *stand-in*: zeros followed by a valid checksum. If the
+//! body's checksum then matches, every byte outside the entries is intact.
 
 use super::frame::{self, CHECKSUM_BYTES, Frame, HEADER_BYTES, Kind, PREFIX_BYTES, Salt};
 use super::index::{Change, Extent, FileId};
@@ -10,15 +13,18 @@ use super::{PLAIN, RAFT_LOG};
 use crate::id::GroupId;
 use crate::{internal, wire};
 
-/// The damaged body of the frame at `offset`, if the frame was durable, and only its entries of log 0 are damaged.
+/// Returns the corrupt body of the frame at `offset`, provided that the frame was once durable and the
+/// corruption affects only entries of log 0.
 pub(super) fn confined_body(segment: &[u8], offset: usize, salt: Salt, file: FileId) -> Option<&[u8]> {
     let Frame { unchecked_body, checksum, .. } = frame::parse(segment, offset, salt, file)?;
     let body = unchecked_body?;
     let body_start = offset + HEADER_BYTES;
-    // Without a later frame, this one may be torn. It must then be dropped as a whole.
+    // Only a later frame proves that this one was completely written. Without one, this may be a torn write,
+    // which must be dropped as a whole.
     frame::parse(segment, body_start + body.len(), salt, file)?;
 
-    // The changes are not verified yet. Wrong ones misplace the stand-ins, or fail the last check themselves.
+    // We use the changes to locate the entries before we know that the changes are intact. That is safe: if
+    // they are corrupt, we either fail to place the stand-ins or fail the final comparison of checksums.
     let changes: Vec<Change> = wire::decode(frame::last_content(body, Kind::Changes)?).ok()?;
     let in_body = |position: u64| usize::try_from(position).ok()?.checked_sub(body_start);
     let mut patched = body.to_vec();
@@ -38,7 +44,8 @@ pub(super) fn confined_body(segment: &[u8], offset: usize, salt: Salt, file: Fil
     (u64::from(found) == checksum).then_some(body)
 }
 
-/// Records that are as long as the `records` of `extent`, and have right checksums.
+/// Builds the replacement for `records`, the bytes of `extent`: for each entry, a zero-filled record of the
+/// same length with a valid checksum.
 fn stand_ins(records: &[u8], group: GroupId, extent: &Extent, salt: Salt) -> Option<Vec<u8>> {
     let place = |index| salt.of_group(group).of_entry(extent.span.file, RAFT_LOG, index);
     let is_entry = |index, content: &[u8]| internal::wire::without_checksum(content, &place(index)).is_ok();
@@ -50,7 +57,8 @@ fn stand_ins(records: &[u8], group: GroupId, extent: &Extent, salt: Salt) -> Opt
         let rest = records.get(out.len()..)?;
         let room = rest.len().checked_sub(PREFIX_BYTES)?;
         let length = if last_damaged == Some(index) {
-            // Its stated length may be damaged too. It ends where the sound entries after it begin.
+            // The length field of a corrupt entry may be corrupt too. For the last corrupt entry we can
+            // derive the length instead, because only intact entries follow it.
             room.checked_sub(sound.range(index..).map(|(_, content)| PREFIX_BYTES + content.len()).sum())?
         } else {
             u32::from_le_bytes(*rest.first_chunk()?) as usize

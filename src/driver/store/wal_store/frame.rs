@@ -1,14 +1,18 @@
 //! The bytes of records and frames. Integers are little-endian.
 //!
-//! Every file of values is a sequence of records, so a read can begin at any of them:
+//! Every `.log` and `.snap` file is a sequence of records, and a read can begin at any record:
 //!
 //! | bytes | 4 | 1 | 1 | 4 | length |
 //! |---|---|---|---|---|---|
 //! | field | length | [`Kind`], from 1 | the log of an entry, else 0 | group | content |
 //!
-//! The group is that of a value in the store of a host. Otherwise it is 0.
+//! In a host's store, the group field names the group that a cell or entry belongs to. Otherwise it is 0.
 //!
 //! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
+//!
+//! Each checksum covers a *place* in addition to the data. The place consists of the store's random salt and
+//! the position at which the data belongs, such as the file, log and index of an entry. It is not written
+//! with the data. So bytes that are valid elsewhere, or in another store, fail the check.
 
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
@@ -21,7 +25,7 @@ use crate::wire::{self, EncodeError};
 
 pub(super) const PREFIX_BYTES: usize = 10;
 pub(super) const CHECKSUM_BYTES: usize = size_of::<u32>();
-/// The content of a header: three words and their checksum.
+/// The length of a frame header's content: three `u64`s and a CRC-32.
 const HEADER_CONTENT_BYTES: u32 = 28;
 pub(super) const HEADER_BYTES: usize = PREFIX_BYTES + HEADER_CONTENT_BYTES as usize;
 /// The maximum length of the content of a record.
@@ -29,30 +33,34 @@ pub(super) const CONTENT_BYTES_MAX: usize = 3 << 30;
 
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    /// The number of the batch, and the length and the checksum of the body, as [sealed](seal) words.
+    /// Starts a frame. Holds the batch number and the body's length and checksum, [followed by their own
+    /// checksum](seal).
     Header,
-    /// A value, with the checksum for its place.
+    /// The value of a cell, followed by its checksum.
     Cell,
     Entry(LogId),
     /// A sequence of [`Change`]s.
     Changes,
-    /// Where the following entries of the archive begin: see `offsets.rs`.
+    /// A table of the byte offsets of the archive entries that follow: see `offsets.rs`.
     Offsets,
 }
 
-/// A random number of each store. With a position, it gives the *place* that a checksum covers.
+/// A random number chosen when the store is created. Checksums cover it together with the position of the
+/// data (the *place*), so that data from another store or position is never accepted.
 #[derive(Clone, Copy)]
 pub(super) struct Salt(pub(super) u64);
 
 pub(super) type Place = [u8; 26];
 
 impl Salt {
-    /// The salt for the values of a group. That of group 0 is the store's own.
+    /// The salt for the values of `group`, so that their checksums also cover the group. Group 0 gets the
+    /// store's salt unchanged.
     pub(super) fn of_group(self, group: GroupId) -> Self {
         Self(self.0 ^ u64::from(group.0))
     }
 
-    /// Without the file, so that a checkpoint can copy the bytes.
+    /// The place (the extra checksum input) of a cell. It omits the file number, so that a checkpoint can
+    /// copy the cell to a new segment without recomputing its checksum.
     pub(super) fn of_cell(self, cell: CellId) -> Place {
         self.place([b'c', cell.0], 0, 0)
     }
@@ -79,14 +87,15 @@ impl Salt {
     }
 }
 
-/// `words`, and a CRC-32 over `place` and them.
+/// Encodes `words`, followed by a CRC-32 over `place` and the encoded words.
 pub(super) fn seal(words: &[u64], place: &[u8]) -> Vec<u8> {
     let mut bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
     bytes.extend(internal::wire::checksum(&[place, &bytes]).to_le_bytes());
     bytes
 }
 
-/// The sealed words at the start of `bytes`, if their checksum matches.
+/// The inverse of `seal`: decodes `N` words from the start of `bytes`, or returns `None` if their checksum is
+/// wrong.
 pub(super) fn unseal<const N: usize>(bytes: &[u8], place: &[u8]) -> Option<[u64; N]> {
     let words = bytes.as_chunks().0.first_chunk::<N>()?.map(u64::from_le_bytes);
     bytes.starts_with(&seal(&words, place)).then_some(words)
@@ -104,13 +113,14 @@ fn prefix(group: GroupId, kind: Kind, length: u32) -> [u8; PREFIX_BYTES] {
     [a, b, c, d, kind, log, e, f, g, h]
 }
 
-/// The length that the prefix `found` states, if it is that of a record of this kind in group 0.
+/// Parses the record prefix `found` and returns the length of the content. `None` unless the record is of
+/// this `kind` and in group 0.
 pub(super) fn content_length(found: &[u8], kind: Kind) -> Option<u32> {
     let length = u32::from_le_bytes(*found.first_chunk()?);
     (found == prefix(PLAIN, kind, length)).then_some(length)
 }
 
-/// Appends a record, whose content `fill` appends.
+/// Appends a record to `out`. `fill` writes the content, and we then fill in the prefix with its length.
 pub(super) fn push(
     out: &mut Vec<u8>,
     group: GroupId,
@@ -132,7 +142,8 @@ pub(super) fn copy(value: &[u8], place: &[u8], out: &mut Vec<u8>) {
     out.extend(internal::wire::checksum(&[place, value]).to_le_bytes());
 }
 
-/// The contents of the records of this group and kind in `bytes`. Ends early at a record that is cut off.
+/// Iterates over the records in `bytes`, and yields the content of each that has this `group` and `kind`.
+/// Stops at a truncated record.
 pub(super) fn contents(mut bytes: &[u8], group: GroupId, kind: Kind) -> impl Iterator<Item = &[u8]> {
     core::iter::from_fn(move || {
         loop {
@@ -147,8 +158,9 @@ pub(super) fn contents(mut bytes: &[u8], group: GroupId, kind: Kind) -> impl Ite
     })
 }
 
-/// The entries with `indices` among damaged `bytes`. A wrong length hides all later records from [`contents`], so this tries each
-/// offset. `is_entry` verifies the checksum of a content for an index.
+/// Finds the intact entries with the given `indices` in corrupt `bytes`. One corrupt length field hides all
+/// later records from [`contents`], so this scans byte by byte instead. `is_entry(index, content)` returns
+/// whether `content` has a valid checksum for `index`.
 pub(super) fn search(
     bytes: &[u8],
     group: GroupId,
@@ -164,7 +176,8 @@ pub(super) fn search(
         let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
         let content =
             rest.get(..length as usize).filter(|_| *head == prefix(group, Kind::Entry(log), length));
-        // No more entries than these fit into the bytes that were skipped.
+        // We do not know how many entries the skipped bytes held, so we try several indices. Each entry takes
+        // at least `PREFIX_BYTES`, which bounds the highest index that can start here.
         let last = next.saturating_add(((offset - sound_end) / PREFIX_BYTES) as u64).min(*indices.end());
         if let Some(content) = content
             && let Some(index) = (next..=last).find(|index| is_entry(*index, content))
@@ -180,7 +193,8 @@ pub(super) fn search(
     found
 }
 
-/// Completes a frame. `frame` has room for the header, and then the values.
+/// Completes a frame by appending `changes` and filling in the header. `frame` must consist of `HEADER_BYTES`
+/// of placeholder, followed by the values.
 pub(super) fn finish(
     frame: &mut Vec<u8>,
     changes: &[Change],
@@ -200,12 +214,14 @@ pub(super) struct Frame<'a> {
     pub(super) batch: u64,
     /// `None` if the body is torn or damaged.
     pub(super) body: Option<&'a [u8]>,
-    /// The bytes in the place of the body, unless the file ends before. And the checksum that they should have.
+    /// The body before its checksum is verified. `None` if the file ends before the body does.
     pub(super) unchecked_body: Option<&'a [u8]>,
+    /// The checksum that the body should have, according to the header.
     pub(super) checksum: u64,
 }
 
-/// The content of the record of this kind in group 0 with which `bytes` end. Damage to earlier records does not hide it.
+/// If `bytes` end with a record of this `kind` in group 0, returns its content. We search backwards from the
+/// end, so this works even if earlier records are corrupt.
 pub(super) fn last_content(bytes: &[u8], kind: Kind) -> Option<&[u8]> {
     (PREFIX_BYTES..=bytes.len()).rev().find_map(|start| {
         let length = content_length(&bytes[start - PREFIX_BYTES..start], kind)?;
@@ -213,7 +229,7 @@ pub(super) fn last_content(bytes: &[u8], kind: Kind) -> Option<&[u8]> {
     })
 }
 
-/// The frame at `offset` in the bytes of a segment.
+/// Parses the frame at `offset` in `segment`. `None` if there is no valid frame header at that offset.
 pub(super) fn parse(segment: &[u8], offset: usize, salt: Salt, file: FileId) -> Option<Frame<'_>> {
     let header = segment.get(offset..)?.strip_prefix(&prefix(PLAIN, Kind::Header, HEADER_CONTENT_BYTES))?;
     let place = salt.of_frame(file, offset as u64);

@@ -1,14 +1,17 @@
-//! The store of a host: many groups in one write-ahead log, with one sync for the batches of all of them.
+//! The store of a host: many groups share one write-ahead log, so one fsync covers the batches of all of
+//! them.
 //!
 //! Format 4 has the files and the frames of format 3, with these differences:
 //! - Each value names its group, and its checksum covers the group.
 //! - The changes of a frame select, create and delete groups. A checkpoint holds the index of each group, and the tombstones.
 //! - All logs go into the frame. A `N.snap` is a pack of relocated entries: see `packing.rs`.
 //!
-//! Outside of the newest segment, the files occupy about twice the live bytes at most, and one segment more. Relocation
-//! needs free space for a checkpoint and a pack. Without it, only files without any live entry are freed.
+//! Apart from the newest segment, the files occupy at most about twice the live bytes, plus one segment.
+//! Relocating entries needs free space for a checkpoint and a pack. Without that space, we can only free
+//! files that have no live entry at all.
 //!
-//! Tombstones are never dropped. A run of consecutive removed ids costs at most 10 bytes in each checkpoint.
+//! A removed group leaves a *tombstone*, which is kept for ever so that its id cannot be created again. A
+//! range of consecutive removed ids costs at most 10 bytes in each checkpoint.
 
 use core::ops::Range;
 use std::collections::BTreeSet;
@@ -32,23 +35,28 @@ use crate::id::GroupId;
 use crate::raft::{CHUNKS, LOG, SNAPSHOT};
 use crate::wire::{self, EncodeError};
 
-/// The writes between two searches for garbage. A search visits the whole index.
+/// The number of batches between two searches for garbage. We do not search on every write, because a search
+/// scans the whole index.
 const SEARCH_INTERVAL: u64 = 64;
-/// A segment ends early once its small batches have this many entries. All groups wait while these are packed, one by one.
+/// We start a new segment early once the current one has this many entries from small batches. Starting a
+/// segment copies those entries one by one while all groups wait (see `packing.rs`), so this limits the
+/// pause.
 const FRAGMENTS_MAX: usize = 8192;
 
 /// The store of the groups of a host. It has two open files and at most one thread, for any number of groups.
 pub(in crate::driver) struct GroupStore {
     pub(super) wal: Wal,
-    /// Whether entries may have died since the last search.
+    /// Whether entries may have been discarded or removed since the last search for garbage.
     may_have_garbage: bool,
-    /// The first batch before which a write searches for garbage again.
+    /// Once the batch number reaches this value, `write` searches for garbage again.
     next_search: u64,
-    /// The first batch before which a write tries again to begin a segment, after space or a descriptor was lacking.
+    /// If starting a new segment failed for lack of disk space or file descriptors, the batch number at which
+    /// `write` tries again.
     next_attempt: u64,
-    /// The entries of small batches in the newest segment, since the store was opened.
+    /// The number of entries that small batches have written to the newest segment, for `FRAGMENTS_MAX`. It
+    /// restarts at 0 when the store is opened.
     fragments: usize,
-    /// Set if the groups are replicas of Raft.
+    /// Starts a new segment after a Raft snapshot. Set if the groups are Raft replicas.
     rollover: Option<Rollover>,
 }
 
@@ -57,7 +65,7 @@ pub(in crate::driver) struct GroupStore {
 pub(in crate::driver) enum GroupState {
     Unknown,
     Live,
-    /// Final: the id is never created again.
+    /// The group was removed. This is final: the id can never be created again.
     Removed,
 }
 
@@ -66,11 +74,12 @@ pub(in crate::driver) enum GroupState {
 pub(in crate::driver) enum Refusal {
     /// The group to create exists.
     Exists,
-    /// The group has a tombstone.
+    /// The group was removed earlier.
     Removed,
     /// The group was never created.
     Unknown,
-    /// A record does not fit its log, in this batch or in an earlier one of the same write.
+    /// A record cannot be encoded or applied to its log, either in this batch or in an earlier batch of the
+    /// same group in the same `write` call.
     Invalid(StoreError),
 }
 
@@ -78,7 +87,7 @@ pub(in crate::driver) enum Refusal {
 pub(in crate::driver) struct GroupBatch {
     group: GroupId,
     action: Action,
-    /// Each value is a range of `values`.
+    /// The records to write. Instead of values, they hold the byte ranges of the encoded values in `values`.
     records: Vec<Record<Range<usize>, Range<usize>>>,
     values: Vec<u8>,
 }
@@ -99,7 +108,8 @@ impl GroupBatch {
         Ok(Self { action: Action::Create, ..Self::write(group, records)? })
     }
 
-    /// Records of a live group. The values are not decoded on trial, so their types must always read back.
+    /// Encodes `records` for an existing group. This does not check that the values can be decoded again, so
+    /// use it only with types that always round-trip.
     pub(in crate::driver) fn write<'a, V: Serialize + 'a, E: Serialize + 'a>(
         group: GroupId,
         records: impl IntoIterator<Item = &'a Record<V, E>>,
@@ -125,7 +135,8 @@ impl GroupBatch {
         Ok(Self { group, action: Action::Write, records, values })
     }
 
-    /// Removes `group`, and leaves a tombstone, also if the group is unknown. Never refused.
+    /// Removes `group` and leaves a tombstone, even if the group was never created. The store never rejects
+    /// this batch.
     pub(in crate::driver) const fn remove(group: GroupId) -> Self {
         Self { group, action: Action::Remove, records: Vec::new(), values: Vec::new() }
     }
@@ -216,7 +227,8 @@ impl GroupStore {
         self.wal.state(group)
     }
 
-    /// Makes `batches` durable, in order and atomically, with one sync. Returns the positions of those that had no effect.
+    /// Makes `batches` durable, in order and atomically, with one fsync. Returns the index in `batches` of
+    /// each batch that was rejected and had no effect, with the reason.
     ///
     /// After an error, the store refuses every call.
     pub(in crate::driver) fn write(
@@ -241,7 +253,9 @@ impl GroupStore {
         let frees =
             |record: &Record<_, _>| matches!(record, Record::Truncate { .. } | Record::Discard { .. });
         self.may_have_garbage |= batches.iter().flat_map(|batch| &batch.records).any(frees);
-        // The budget is measured next, and a replaced snapshot may be larger than the room that is left.
+        // If the host is low on disk space, free dead files now instead of at the next periodic search. The
+        // host measures its disk usage after this write, and a snapshot that was just replaced could make it
+        // look full.
         let is_urgent = self.may_have_garbage && self.wal.is_short_of_room;
         if is_urgent {
             self.next_search = self.next_search.min(self.next_attempt);
@@ -253,8 +267,8 @@ impl GroupStore {
         Ok(refused)
     }
 
-    /// Frees the space of dead entries, in one step of bounded size. Returns whether another step may free more. Writes do
-    /// this too, so only an idle host needs to call it.
+    /// Runs one bounded step of garbage collection. Returns whether another step may free more space. `write`
+    /// also does this, so only an idle host needs to call it.
     ///
     /// After an error, the store refuses every call.
     pub(in crate::driver) fn tidy(&mut self) -> Result<bool, StoreError> {
@@ -271,9 +285,11 @@ impl GroupStore {
         Ok(self.may_have_garbage)
     }
 
-    /// Ends the segment after a snapshot. A full disk skips that, as it does for any new segment.
+    /// Starts a new segment if a group has saved a snapshot (see `Rollover`). If the disk is full, we stay in
+    /// the current segment.
     fn roll_over(&mut self) -> Result<(), StoreError> {
-        // The checkpoint covers all groups. The snapshots of one small group must not copy it again and again.
+        // Each new segment starts with a checkpoint of all groups. Wait until we have written several times
+        // that size, so that frequent snapshots of one small group do not keep rewriting the checkpoint.
         let is_worthwhile = self.wal.has_written(self.wal.least_segment_bytes());
         if is_worthwhile && self.rollover.as_mut().is_some_and(Rollover::take_turn) {
             self.begin_segment()?;
@@ -283,7 +299,8 @@ impl GroupStore {
 
     fn begin_segment(&mut self) -> Result<(), StoreError> {
         self.wal.failed = true;
-        // On a nearly full disk, a smaller pack may still fit.
+        // If the first attempt runs out of space, try again with a budget of 0, which relocates fewer entries
+        // and may still fit on a nearly full disk.
         if self.wal.begin_segment(self.wal.segment_bytes())? || self.wal.begin_segment(0)? {
             (self.may_have_garbage, self.fragments) = (true, 0);
         } else {
@@ -307,12 +324,13 @@ impl GroupStore {
         self.wal.check_files(limit)
     }
 
-    /// The values of a live group.
+    /// A read-only view of the cells and logs of `group`, or `None` if that group is not live.
     pub(in crate::driver) fn view<V, E>(&self, group: GroupId) -> Option<GroupView<'_, V, E>> {
         (self.state(group) == GroupState::Live).then(|| GroupView::new(&self.wal, group))
     }
 
-    /// Dead bytes count against the budget of a host. While it `is_short`, the store copies more to free them.
+    /// Tells the store whether the host is low on disk space. Dead bytes count against the host's disk
+    /// budget, so while `is_short` is set, garbage collection copies more in order to free them.
     pub(in crate::driver) const fn set_short_of_room(&mut self, is_short: bool) {
         self.may_have_garbage |= is_short && !self.wal.is_short_of_room;
         self.wal.is_short_of_room = is_short;
@@ -326,10 +344,13 @@ impl GroupStore {
         self.wal.volume.free_bytes()
     }
 
-    /// An estimate of what the next snapshots of all groups have yet to write. Each is as large as the last one and the log.
+    /// Estimates how many bytes the groups still have to write for their next snapshots. We assume that a
+    /// group's next snapshot is as large as its last snapshot plus its log.
     pub(in crate::driver) fn unsaved_bytes(&self) -> u64 {
         let of_group = |index: &Index| {
-            // While a snapshot is saved, one of these logs has its first chunks.
+            // Snapshots alternate between the two `CHUNKS` logs. While a new snapshot is being saved, one log
+            // holds the old snapshot and the other the chunks written so far, so the difference remains to be
+            // written.
             let [one, other] = CHUNKS.map(|log| index.log_bytes(log));
             if index.cells.contains_key(&SNAPSHOT) {
                 index.log_bytes(LOG) + one.abs_diff(other)
@@ -358,7 +379,8 @@ impl Wal {
     fn write_groups(&mut self, batches: &[GroupBatch]) -> Result<Vec<(usize, Refusal)>, StoreError> {
         self.failed = true;
         let (mut frame, mut refused) = (self.begin_batch(), Vec::<(usize, Refusal)>::new());
-        // A group sees a prefix of its records, so none may follow a refused one.
+        // What a group has on disk must always be a prefix of the records that it wrote. So once one of its
+        // batches is rejected as invalid, we reject its later batches in this call too.
         let mut broken = BTreeSet::new();
         for (at, batch) in batches.iter().enumerate() {
             let refusal = match (batch.action, self.state(batch.group)) {
@@ -385,7 +407,8 @@ impl Wal {
         Ok(refused)
     }
 
-    /// Adds `batch` to the frame and to the index, or leaves both unchanged.
+    /// Adds `batch` to `frame` and applies it to the index. If the batch is invalid, changes neither and
+    /// returns the reason.
     fn add_group(&mut self, frame: &mut Batch, batch: &GroupBatch) -> Result<Option<Refusal>, StoreError> {
         let (group, bytes_before, changes_before) = (batch.group, frame.frame.len(), frame.changes.len());
         frame.changes.push(if batch.action == Action::Create {

@@ -1,7 +1,8 @@
-//! The head file. Its first block never changes: a magic number, then the sealed format, cluster, node and salt.
+//! The head file, which identifies the store and records its last durable batch. It has three blocks. The
+//! first never changes: a magic number, then the format, cluster, node and salt, with a checksum.
 //!
-//! Each of the other two blocks is a slot with the sealed number of a durable batch. The slots are written in turn, so a
-//! power cut that tears one leaves the other. An unreadable slot is ignored.
+//! Each of the other two blocks is a *slot* that holds a batch number and a checksum. We write the slots
+//! alternately, so if a power cut tears one, the other is still valid. An unreadable slot is ignored.
 
 use std::io;
 
@@ -15,7 +16,8 @@ use crate::durable::Identity;
 use crate::id::{ClusterId, NodeId};
 
 pub(super) const NAME: &str = crate::driver::runtime::directory::HEAD;
-/// The name until the store is complete, and the database has been superseded.
+/// The head's temporary name during creation or migration. It is renamed to `NAME` once the store is complete
+/// and any old redb database has been superseded.
 pub(super) const UNFINISHED: &str = "quorate.wal.new";
 const MAGIC: &[u8] = b"quorate\n";
 const BLOCK_BYTES: usize = 4096;
@@ -27,7 +29,8 @@ pub(super) struct Head {
     pub(super) format: Format,
     pub(super) identity: Identity,
     pub(super) salt: Salt,
-    /// The highest number in a slot. This batch may have been acknowledged.
+    /// The highest batch number in either slot. This batch may have been acknowledged, so recovery must find
+    /// it.
     pub(super) last_batch: u64,
     is_synced: bool,
 }
@@ -47,7 +50,8 @@ pub(super) fn lock(
 }
 
 impl Head {
-    /// Writes every block, so that no later write needs free space.
+    /// Initialises the head file. We write all three blocks now, so that later updates need no free disk
+    /// space.
     pub(super) fn create(
         mut file: Box<dyn VolumeFile>,
         identity: Identity,
@@ -80,7 +84,8 @@ impl Head {
         Ok(Self { file, format, identity, salt, last_batch, is_synced: true })
     }
 
-    /// Records that `batch` is durable. The record survives a kill, but not a power cut.
+    /// Records that `batch` is durable. We do not fsync here, so the record survives if the process is
+    /// killed, but may be lost in a power cut.
     pub(super) fn record(&mut self, batch: u64) -> io::Result<()> {
         (self.last_batch, self.is_synced) = (batch, false);
         let (slot, bytes) = self.last_slot();
@@ -93,9 +98,11 @@ impl Head {
         (slot, seal(&[self.last_batch], &self.salt.of_slot(slot)))
     }
 
-    /// The offset of each block, and the bytes with which the next start needs it to begin.
+    /// What the scrub should find in the file: the offset of each block, and the bytes that the block must
+    /// start with.
     pub(super) fn blocks(&self) -> [(u64, Vec<u8>); 3] {
-        // The other slot may hold anything, but a start reads it too.
+        // The other slot may hold anything, so we expect no particular bytes. We still list it, because
+        // opening reads the whole file and would fail if this block were unreadable.
         let other_slot = (SLOTS[usize::from(self.last_batch.is_multiple_of(2))] as u64, Vec::new());
         [(0, first_bytes(self.format, self.identity, self.salt)), self.last_slot(), other_slot]
     }
@@ -125,7 +132,8 @@ fn first_bytes(format: Format, identity: Identity, salt: Salt) -> Vec<u8> {
 impl Drop for Head {
     fn drop(&mut self) {
         if !self.is_synced {
-            // After a failure, a power cut may leave an older number.
+            // We cannot report an error from `drop`. If the fsync fails, the worst case is that a power cut
+            // leaves an older batch number, which recovery accepts.
             let _ = self.sync();
         }
         let _ = self.file.unlock();

@@ -1,4 +1,5 @@
-//! The index: where each live value is. The serialised form of these types is a part of the format.
+//! The index, which records where on disk each live cell and entry is. The serialised form of these types is
+//! part of the on-disk format.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -10,7 +11,8 @@ use crate::driver::store::StoreError;
 use crate::durable::ApplyError;
 use crate::id::{CellId, GroupId, LogId};
 
-/// A file of values. A new file has a higher number than all existing ones.
+/// Identifies a `.log` file (a segment) or a `.snap` file. A new file gets a higher number than all existing
+/// ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct FileId {
     pub(super) number: u64,
@@ -29,7 +31,7 @@ impl FileId {
     }
 }
 
-/// Whole records in a file.
+/// A byte range in a file that starts and ends at record boundaries.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Span {
     pub(super) file: FileId,
@@ -37,18 +39,21 @@ pub(super) struct Span {
     pub(super) end: u64,
 }
 
-/// Consecutive entries: the first ones in `span`. Records of other kinds may lie between them.
+/// The location of the log entries `first..=last`. They are the first entries of that log in `span`, and may
+/// be interleaved with other records.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Extent {
     pub(super) first: u64,
     pub(super) last: u64,
     pub(super) span: Span,
-    /// Whether truncated entries follow in the file. The extent then cannot grow.
+    /// Set when the log is truncated to end in this extent. The removed entries may still follow in the file,
+    /// so the extent must not grow: it would mistake them for the new entries.
     pub(super) is_closed: bool,
 }
 
 impl Extent {
-    /// Grows by `next` if that follows it closely.
+    /// Merges `next` into this extent if it continues the same entries in the same file, and the result spans
+    /// at most `max_bytes`. Returns whether it did.
     pub(super) fn absorb(&mut self, next: &Self, max_bytes: u64) -> bool {
         let absorbs = !self.is_closed
             && self.last.checked_add(1) == Some(next.first)
@@ -64,10 +69,11 @@ impl Extent {
 /// Invariant: the extents are consecutive, and the first one contains the entry `first`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Log {
-    /// The index of the first entry. In an empty log, that of the next one.
+    /// The index of the first entry. In an empty log, the index that the next entry must have.
     pub(super) first: u64,
     pub(super) extents: VecDeque<Extent>,
-    /// The sum of the live bytes, if it is known. A host asks for it after each write.
+    /// Caches the sum of `live_bytes` over all extents, because a host asks for it after each write. Empty
+    /// when it has to be recomputed.
     #[serde(skip)]
     total: OnceLock<u64>,
 }
@@ -81,7 +87,8 @@ impl Log {
         Self { first, extents, total: OnceLock::new() }
     }
 
-    /// The bytes of `extent`, without an estimated share for its discarded entries.
+    /// Estimates the live bytes in `extent`. If some of its entries were discarded, we subtract their share,
+    /// assuming that all entries have the same size.
     pub(super) fn live_bytes(&self, extent: &Extent) -> u64 {
         let bytes = extent.span.end - extent.span.start;
         match self.first.saturating_sub(extent.first) {
@@ -179,7 +186,9 @@ impl Index {
         Ok(())
     }
 
-    /// A small index that accepts the same changes: each log has at most one extent, with a meaningless span.
+    /// A cheap stand-in for this index that accepts and rejects the same changes, so that a batch can be
+    /// validated without cloning the index. Each log is reduced to at most one extent, whose span is
+    /// meaningless.
     #[cfg(feature = "raft")]
     pub(super) fn outline(&self) -> Self {
         let outline = |log: &Log| {
@@ -204,7 +213,7 @@ impl Index {
         self.logs.get(&log).map_or(0, |log| *log.total.get_or_init(|| count(log)))
     }
 
-    /// The spans of all live values.
+    /// The byte ranges on disk of all live values.
     pub(super) fn spans(&self) -> impl Iterator<Item = Span> {
         let extents = self.logs.values().flat_map(|log| &log.extents);
         self.cells.values().copied().chain(extents.map(|extent| extent.span))

@@ -24,14 +24,17 @@ pub use report::{DamagedPart, Flaw, Inspection, StoredReplica};
 
 const DOING: &str = "inspecting the store";
 
-/// A store up to its first damaged batch. It holds the lock, so the node cannot start.
+/// The readable part of a possibly corrupt store: its state just before the first corrupt batch. This holds
+/// the store's lock, so the node cannot start meanwhile.
 pub(in crate::driver) struct Remains {
     wal: Wal,
-    /// The batches from the damaged one on.
+    /// The number of batches that are lost: the first corrupt one and all after it.
     pub(in crate::driver) lost_batches: u64,
-    /// The newest segment. If its checkpoint is damaged, `wal` ends with an earlier one.
+    /// The newest segment on disk. If its checkpoint is corrupt, `wal` was recovered from an earlier segment
+    /// instead.
     newest: FileId,
-    /// A file that another program keeps to itself would look damaged. No program can take one of these in that way.
+    /// Keeps the store's files open on Windows, so that no other program can open one exclusively. We could
+    /// not read such a file, and would wrongly report it as corrupt.
     _holds: Vec<Hold>,
 }
 
@@ -87,15 +90,17 @@ impl Remains {
         Ok(Self { wal, lost_batches, newest, _holds: holds })
     }
 
-    /// The values of a plain node.
+    /// A read-only view of the Raft state in the store of a single node.
     pub(in crate::driver) const fn view(&self) -> GroupView<'_, Cell, Entry<Operation>> {
         self.wal.replica(PLAIN)
     }
 
-    /// Forgets each log of a plain node from its first damage on. Returns the number of entries that this loses.
+    /// Truncates each log of a single node at its first corrupt entry, in memory only. Returns the number of
+    /// Raft entries that this drops.
     ///
     /// # Errors
-    /// The snapshot is damaged, and the log no longer has its entries.
+    /// The snapshot is corrupt and the log has been compacted, so the state cannot be rebuilt from the log
+    /// either.
     pub(in crate::driver) fn cut(&mut self) -> Result<u64, StoreError> {
         self.cut_group(PLAIN)
     }
@@ -121,7 +126,7 @@ impl Remains {
         Ok(lost_entries)
     }
 
-    /// The error of the first damaged page of a plain node.
+    /// The error for the first corrupt page in the archive of a single node, if there is one.
     pub(in crate::driver) fn damaged_page(&self) -> Option<StoreError> {
         self.wal.first_damage(PLAIN, ARCHIVE, 0).map(|(_, error)| error)
     }
@@ -130,18 +135,20 @@ impl Remains {
         self.wal.index.groups.entry(group).or_default().apply(change, 0)
     }
 
-    /// The Unix time since which a plain node has received no entry.
+    /// Estimates when a single node last received an entry, as Unix time.
     pub(in crate::driver) fn unchanged_since(&self) -> Option<Duration> {
         self.wal.unchanged_since(PLAIN)
     }
 
-    /// Also forgets each log from its first damage on, so that the report shows how far a salvage comes.
+    /// Builds the report. This also truncates each corrupt log in memory, so that the report shows the last
+    /// entry that a salvage would recover.
     fn inspect(&mut self) -> Inspection {
         let mut inspection = self.inspect_uncut();
         for shown in inspection.flaws.iter().map(|flaw| flaw.group) {
             let Some(replica) = inspection.replicas.iter_mut().find(|it| it.group == shown) else { continue };
             let group = shown.unwrap_or(PLAIN);
-            // Without its snapshot, the log of this replica is of no use. The other replicas are.
+            // `cut_group` fails if the snapshot is corrupt and the log is compacted. Nothing of this replica
+            // can then be salvaged, so drop it and carry on with the others.
             if self.cut_group(group).is_err() {
                 self.wal.index.groups.remove(&group);
             }
@@ -166,7 +173,8 @@ impl Remains {
         for (&group, index) in &wal.index.groups {
             let shown = (wal.head.format == Format::Host).then_some(group);
             match wal.describe(group, shown) {
-                // Each group of a host is a replica. A salvage skips this one, and must report that.
+                // Every group on a host is a Raft replica, so `None` means that its identity cell is
+                // unreadable. A salvage would skip this group, so report it as a flaw.
                 None if shown.is_some() && index.cells.contains_key(&IDENTITY) => {
                     let path = wal.volume.path().join(index.cells[&IDENTITY].file.name());
                     let finding = format!("{} is damaged (the identity is unreadable)", path.display());
@@ -184,7 +192,8 @@ impl Remains {
 
 #[cfg(feature = "sharding")]
 impl Remains {
-    /// The store of a stopped host, with each log up to its first damage, and its inspection.
+    /// Opens the store of a stopped host, with each log truncated in memory at its first corrupt entry. Also
+    /// returns the report.
     pub(in crate::driver) fn of_host(directory: &Path) -> Result<(Self, Inspection), StoreError> {
         let mut remains = Self::open(directory)?;
         if remains.wal.head.format != Format::Host {
@@ -205,21 +214,22 @@ impl Remains {
 
 #[cfg(feature = "sharding")]
 impl super::GroupStore {
-    /// The Unix time since which the replica of `group` has received no entry.
+    /// Estimates when the replica of `group` last received an entry, as Unix time.
     pub(in crate::driver) fn unchanged_since(&self, group: GroupId) -> Option<Duration> {
         self.wal.unchanged_since(group)
     }
 }
 
 impl Wal {
-    /// The time of the file with the last entry of `group`, or with its snapshot if that is later.
+    /// The modification time of the file that holds the last entry of `group`. If the snapshot is ahead of
+    /// the log, we use the snapshot's last file instead.
     fn unchanged_since(&self, group: GroupId) -> Option<Duration> {
         let snapshot = self.snapshot(group).filter(|it| it.last.index.0 > self.last_index(group, LOG));
         let extent = self.log(group, snapshot.map_or(LOG, |it| it.chunks))?.extents.back()?;
         modified(&self.volume.path().join(extent.span.file.name()))
     }
 
-    /// The index of the first entry that the snapshot of `group` lacks.
+    /// The index of the first entry after the snapshot of `group`, or 0 if there is no snapshot.
     pub(super) fn first_uncovered(&self, group: GroupId) -> u64 {
         self.snapshot(group).map_or(0, |snapshot| snapshot.last.index.0.saturating_add(1))
     }
@@ -245,7 +255,8 @@ impl Wal {
         self.log(group, log).and_then(|log| log.extents.back()).map_or(0, |extent| extent.last)
     }
 
-    /// `None` for a machine that does not run Raft.
+    /// Summarises the replica of `group`, labelled as `shown` in the report. `None` if the group has no
+    /// readable Raft identity cell, for example because its machine does not run Raft.
     fn describe(&self, group: GroupId, shown: Option<GroupId>) -> Option<StoredReplica> {
         let snapshot = self.snapshot(group).map(|snapshot| snapshot.last).unwrap_or_default();
         let last = self.replica(group).last_entry(LOG).ok().map(|entry| {
@@ -264,7 +275,8 @@ impl Wal {
         })
     }
 
-    /// The first damage in each part that `log` holds.
+    /// Finds the first corrupt entry in `log`, and classifies it. If the snapshot covers that entry, also
+    /// reports the first corrupt entry after the snapshot.
     fn damaged_parts(&self, group: GroupId, log: LogId) -> Vec<(DamagedPart, StoreError)> {
         let Some((index, error)) = self.first_damage(group, log, 0) else { return Vec::new() };
         let uncovered = self.first_uncovered(group);

@@ -7,8 +7,11 @@
 //! | 3. Replace the database by [`NOTICE`] | opening continues at 4 |
 //! | 4. Rename the head | the store is live |
 //!
-//! Step 2 stops an older process that has opened the database already, and locks it later. A store is written only
-//! after step 4, and then never discarded: a database beside a live store is an old copy, and opening is refused.
+//! Step 2 is for a process of an older release that has already opened the database file but not yet locked
+//! it. Replacing the file would not stop that process, but the unknown format number does.
+//!
+//! We accept writes only after step 4, and from then on never discard the store. So a database next to a live
+//! store must be an old copy that someone put back, and we refuse to open the directory.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,10 +38,12 @@ const NEXT_NOTICE: &str = "notice.new";
 const DATABASE_MAGIC: &[u8] = b"redb";
 pub(super) const DOING: &str = "creating the files of the store";
 
-/// Whether the directory is past step 3.
+/// Whether the directory holds a write-ahead log whose installation has completed step 3 (see the module
+/// header).
 pub(super) fn is_installed(volume: &dyn Volume) -> Result<bool, StoreError> {
     let names = volume.list().map_err(failed("opening the store"))?;
-    // Data files without any head are the rest of a live store.
+    // Data files without a head under either name are left from a live store that has lost its head. Count
+    // that as installed, so that it is reported as incomplete and no migration overwrites it.
     let is_orphaned =
         !names.contains_key(head::UNFINISHED) && names.keys().any(|name| FileId::parse(name).is_some());
     Ok(names.contains_key(head::NAME)
@@ -47,7 +52,8 @@ pub(super) fn is_installed(volume: &dyn Volume) -> Result<bool, StoreError> {
         || database_begins_with(volume, &names, HOST_NOTICE)?)
 }
 
-/// Refuses a directory that is not past step 3, which only the feature `redb` can read.
+/// Fails unless `is_installed`. Without the feature `redb` we cannot migrate an older store, so we only work
+/// out which error describes the directory.
 #[cfg(not(feature = "redb"))]
 pub(super) fn require_installed(volume: &dyn Volume) -> Result<(), StoreError> {
     if is_installed(volume)? {
@@ -63,7 +69,9 @@ pub(super) fn require_installed(volume: &dyn Volume) -> Result<(), StoreError> {
     })
 }
 
-/// The name of the head of a store that is past step 2.
+/// Returns the name of the head file, which is still the temporary one if a crash interrupted the
+/// installation. The caller must know that step 2 is done, or is not needed. Fails if an old database lies
+/// next to a live store.
 pub(super) fn find_head(volume: &dyn Volume) -> Result<&'static str, StoreError> {
     let names = volume.list().map_err(failed("opening the store"))?;
     if !names.contains_key(head::NAME) {
@@ -110,7 +118,7 @@ pub(super) fn create_with(
 ) -> Result<(), StoreError> {
     refuse_existing(&*volume)?;
     let file = head::lock(&*volume, head::UNFINISHED, Access::Create)?;
-    // Another creation may have finished since the first check.
+    // Check again under the lock, because another creation may have finished since the first check.
     refuse_existing(&*volume)?;
     let head = Head::create(file, identity, format).map_err(failed(DOING))?;
     let index = if format == Format::Plain { Catalog::plain(Index::default()) } else { Catalog::default() };
@@ -123,7 +131,8 @@ pub(super) fn create_with(
 fn refuse_existing(volume: &dyn Volume) -> Result<(), StoreError> {
     let names = volume.list().map_err(failed(DOING))?;
     let is_interrupted = names.contains_key(head::UNFINISHED);
-    // An older release may have begun to create a database here. The first opening deletes both of its files.
+    // An older release may have crashed while creating a redb database here. That never was a live store, so
+    // we allow its two files. They are deleted when the new store is first opened.
     let is_database_interrupted = names.contains_key(UNFINISHED_DATABASE);
     let is_allowed = |name: &str| match name {
         UNFINISHED_DATABASE | head::UNFINISHED => true,
@@ -140,13 +149,13 @@ fn is_data(name: &str) -> bool {
     FileId::parse(name).is_some() || [NEXT_SEGMENT, NEXT_NOTICE].contains(&name)
 }
 
-/// Deletes the files of step 1, except for the head.
+/// Deletes the data files and temporary files in the directory, but not the head.
 pub(super) fn discard(volume: &dyn Volume) -> io::Result<()> {
     volume.list()?.keys().filter(|name| is_data(name)).try_for_each(|name| volume.remove(name))?;
     volume.sync()
 }
 
-/// Deletes all files of a live store. After a crash, the rest does not open.
+/// Deletes all files of a live store. If we crash midway, the remaining files cannot be opened as a store.
 #[cfg(feature = "raft")]
 pub(super) fn delete(volume: &dyn Volume) -> io::Result<()> {
     discard(volume)?;
@@ -155,7 +164,7 @@ pub(super) fn delete(volume: &dyn Volume) -> io::Result<()> {
     volume.sync()
 }
 
-/// Writes the first segment. `index` has no values.
+/// Writes the first segment of a new store. `index` must not refer to any values yet.
 pub(super) fn begin(
     volume: Box<dyn Volume>,
     head: Head,
@@ -164,7 +173,8 @@ pub(super) fn begin(
 ) -> Result<Wal, StoreError> {
     let id = FileId { number: 1, is_segment: true };
     let checkpoint = Checkpoint::new(&head, id, 1, index.clone(), core::iter::empty())?;
-    // This also makes the name of the head durable, before that of any data file.
+    // `discard` also fsyncs the directory, which makes the head's temporary name durable before any data file
+    // exists. Otherwise a crash could leave data files without a head, which looks like a damaged live store.
     discard(&*volume).map_err(failed(DOING))?;
     let written = checkpoint.write(&*volume, sizes.reserve_bytes).inspect_err(|_| drop(discard(&*volume)));
     let (segment, length) = written.map_err(failed(DOING))?;
@@ -180,7 +190,8 @@ pub(super) fn write_notice(volume: &dyn Volume, format: Format) -> io::Result<()
     file.sync()
 }
 
-/// The steps 3 and 4. They can be repeated.
+/// Makes the store live: replaces the old database with a notice, then gives the head its final name (steps 3
+/// and 4 in the module header). It is safe to run this again after a crash in between.
 pub(super) fn publish(volume: &dyn Volume, format: Format) -> io::Result<()> {
     write_notice(volume, format)?;
     volume.rename(NEXT_NOTICE, DATABASE)?;

@@ -57,7 +57,8 @@ pub(in crate::driver) fn open_tables<V, E>(
     }
 }
 
-/// The lock of `old` excludes other migrations.
+/// Copies the database `old` into a new write-ahead log, and switches the directory over to it. `old` holds
+/// the database's file lock, so no other migration can run concurrently.
 pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
     volume: Box<dyn Volume>,
     sizes: Sizes,
@@ -65,7 +66,7 @@ pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + Deserializ
     old: &mut Tables<V, E>,
 ) -> Result<(), StoreError> {
     let head = Head::create(head::lock(&*volume, head::UNFINISHED, Access::Create)?, identity, Format::Plain);
-    // An empty log retains its next index.
+    // Carry over each log's first index, so that even an empty log still knows the index of its next entry.
     let logs = old.first_indices().map(|(log, first)| (log, Log::empty(first))).collect();
     let mut wal = begin(
         volume,
@@ -73,7 +74,8 @@ pub(super) fn migrate<V: Serialize + DeserializeOwned, E: Serialize + Deserializ
         sizes,
         Catalog::plain(Index { logs, ..Index::default() }),
     )?;
-    // On a full disk, the database needs the space back.
+    // If the copy fails, delete what we wrote. The database stays in use, and if the disk is full, it needs
+    // that space back.
     copy(old, &mut wal).inspect_err(|_| drop(discard(&*wal.volume)))?;
     old.supersede()?;
     publish(&*wal.volume, wal.head.format).map_err(failed(DOING))
@@ -97,6 +99,7 @@ fn copy<V: Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>(
             wal.write::<V, E>(&[Record::Append { log, index, entries: entries.into() }], true)?;
         }
     }
-    // Once the database is superseded, nothing else may need free space.
+    // Write the notice file now, while we can still back out. After the database is superseded there is no
+    // way back, so the remaining steps must not need free disk space.
     wal.head.sync().and_then(|()| write_notice(&*wal.volume, Format::Plain)).map_err(failed(DOING))
 }

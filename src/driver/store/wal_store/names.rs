@@ -1,12 +1,16 @@
-//! Files that another program has deleted, replaced or cut short, as cleaners of logs, `rsync` and `logrotate` do.
+//! Detects and repairs *lost* files: files that another program, such as a log cleaner, `rsync` or
+//! `logrotate`, has deleted, replaced or truncated.
 //!
-//! An open file accepts writes and syncs after it has lost its name, but the next start finds only names. So the store checks the name
-//! after each sync, and writes a lost file anew before it acknowledges the batch.
+//! Writes and fsyncs to an open file still succeed after it is unlinked, but a restart would not find that
+//! data. So after each fsync we check that the name still leads to our file. If it does not, we write the
+//! file again (a *renewal*) before we acknowledge the batch.
 //!
-//! The store has no copy of a file that it has closed. It reports the entries of such a file as unreadable, as the scrub does. It
-//! compares only lengths here, so wrong bytes remain for the scrub to find.
+//! We have no copy of older files, which are closed, so we cannot renew them. We report their entries as
+//! unreadable, as the scrub does. For those files we only compare lengths, and leave wrong bytes for the
+//! scrub to find.
 //!
-//! On Windows the store cannot tell a file from its copy. It holds the head and the newest segment instead, so that they retain their names.
+//! On Windows we cannot distinguish a file from a copy of it. Instead we *hold* the head and the newest
+//! segment: we keep them open in a mode that stops anyone from deleting or replacing them.
 
 use core::ops::Bound;
 use std::collections::BTreeMap;
@@ -24,45 +28,50 @@ use crate::driver::store::directory::check_claim;
 use crate::driver::store::{ScrubStep, StoreError};
 use crate::id::GroupId;
 
-/// How often in a row a file may lose its name while it is written anew.
+/// How many times in a row we rewrite a lost file that another program keeps removing, before we give up.
 const RENEWALS_MAX: usize = 8;
 
-/// What the store knows about the names of its files.
+/// The state for detecting and repairing files that another program has deleted, replaced or truncated.
 #[derive(Default)]
 pub(super) struct Names {
-    /// Whether the store was opened for writing. Otherwise closing it repairs nothing.
+    /// Whether the store was opened for writing. If not, dropping it must not try to rewrite a lost segment.
     pub(super) is_writable: bool,
-    /// Where the last acknowledged frame of the newest segment begins.
+    /// The offset in the newest segment at which the last acknowledged frame begins.
     pub(super) last_frame: u64,
-    /// The last renewal, until it is reported.
+    /// The outcome of rewriting a lost file, kept until `scrub` or `check_files` reports it.
     pub(super) renewal: Option<ScrubStep>,
-    /// The next check begins after this file.
+    /// The position of the round-robin check of files. The next check starts after this file.
     last_checked: Option<FileId>,
-    /// The files that are missing or too short, with the length that is left.
+    /// The files that are missing or too short, with their remaining length.
     lost: BTreeMap<FileId, u64>,
     pub(super) held_head: Hold,
     pub(super) held_segment: Hold,
 }
 
 impl Wal {
-    /// Holds a segment that has just got its name. A store that is being installed holds nothing: after a failure it deletes its files.
+    /// Stops other programs from deleting or replacing the new segment `id`, on Windows. We skip this while
+    /// the store is being created or migrated, because after a failure we must be able to delete its files.
     pub(super) fn hold_segment(&self, id: FileId) -> io::Result<Hold> {
         if self.names.is_writable { self.volume.hold(&id.name()) } else { Ok(Hold::default()) }
     }
 
-    /// Whether the name of `id` leads to fewer bytes than were written, or to another file than the `open` one.
+    /// Whether the file `id` is now missing from the directory, is shorter than what we wrote, or has been
+    /// replaced by a file other than `open`.
     pub(super) fn is_lost(&self, id: FileId, open: Option<&dyn VolumeFile>) -> bool {
         let open = open.and_then(|file| file.status().ok());
         FileStatus::is_lost(self.volume.status(&id.name()), open, self.length(id))
     }
 
     fn is_segment_lost(&mut self) -> bool {
-        // An older copy that is written over the file has its inode, and may have its length. But no frame begins with a zero.
+        // If another program overwrites the file in place with an older copy, the inode is unchanged, and so
+        // may be the length. But that copy has preallocated zeros where our last frame should be, and a frame
+        // never starts with a zero byte.
         let is_outdated = self.segment.file.cached_byte(self.names.last_frame) == Some(0);
         is_outdated || self.is_lost(self.segment.id, Some(&*self.segment.file))
     }
 
-    /// Writes the newest segment anew from memory, if it is lost. After an error, the store refuses every call.
+    /// If another program has deleted or replaced the newest segment, rewrites it from our copy in memory.
+    /// After an error, the store rejects every call.
     pub(super) fn secure_segment(&mut self) -> Result<(), StoreError> {
         if !self.is_segment_lost() {
             return Ok(());
@@ -70,7 +79,7 @@ impl Wal {
         reached("log store: segment written anew");
         let is_writing = core::mem::replace(&mut self.failed, true);
         let id = self.segment.id;
-        // The hold would refuse the renewal too.
+        // Release our hold on the file first. On Windows it would also block our own rename over that name.
         self.names.held_segment = Hold::default();
         let renewal =
             Renewal { volume: &*self.volume, claim: self.claim.as_ref(), id, length: self.length(id) };
@@ -83,7 +92,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes the file `id` anew from its open `file`, if it has lost its name during a write.
+    /// If another program has deleted or replaced the file `id` while we were writing it, recreates it from
+    /// the still open `file`.
     pub(super) fn secure_file(&mut self, id: FileId, mut file: Box<dyn VolumeFile>) -> io::Result<()> {
         if !self.is_lost(id, Some(&*file)) {
             return Ok(());
@@ -115,14 +125,16 @@ impl Wal {
         if self.names.lost.is_empty() {
             return Ok(steps);
         }
-        // A copy from before the loss would hide it from the next load.
+        // Drop the cached extents. Otherwise the next load could succeed from the cache, and the loss would
+        // go unrepaired.
         self.cache.forget_extents();
         let is_lost = |extent: &&Extent| {
             self.names.lost.get(&extent.span.file).is_some_and(|left| *left < extent.span.end)
         };
         for (&group, index) in &self.index.groups {
             for (&name, log) in &index.logs {
-                // A snapshot that replaces the last lost entry replaces all of them.
+                // Report only the last lost entry of each log. A snapshot that covers it also covers all the
+                // earlier ones.
                 if let Some(extent) = log.extents.iter().rfind(is_lost) {
                     let unreadable = Some((name, extent.last));
                     steps.push((ScrubStep { unreadable, ..ScrubStep::default() }, Some(group)));
@@ -139,7 +151,7 @@ impl Wal {
         let turn: Vec<_> = next.take(limit).collect();
         self.names.last_checked = turn.get(limit.saturating_sub(1)).copied();
 
-        // A tool rarely stops at one file.
+        // A program that removes one file usually removes several, so after any new loss we check all files.
         let is_new_loss = |id: &FileId| !self.names.lost.contains_key(id) && self.is_lost(*id, None);
         let checks_all = self.names.renewal.is_some() || turn.iter().any(is_new_loss);
         let suspects = if checks_all { &self.files } else { &self.names.lost };
@@ -156,13 +168,15 @@ impl Drop for Wal {
         }
         if let Err(error) = self.secure_segment() {
             warn(&format!("the store is closed without its newest segment: {error}"));
-            // Outside a node, nothing else delays the exit of the process.
+            // The warning is printed by a background thread. If the store is used outside a node, nothing
+            // else waits for that thread, and the process could exit before the warning appears.
             crate::driver::runtime::log::LogQueue::flush_all();
         }
     }
 }
 
-/// Puts a new file under the name of a lost one, atomically.
+/// Recreates a file that another program has deleted or replaced, by writing a temporary file and renaming
+/// it.
 struct Renewal<'a> {
     volume: &'a dyn Volume,
     claim: Option<&'a Claim>,
@@ -171,15 +185,19 @@ struct Renewal<'a> {
 }
 
 impl Renewal<'_> {
-    /// Replaces `file` by one with `bytes`. The process may hold their last copy, so it waits for space, for a descriptor and for
-    /// other programs without a limit, as for a disk that hangs.
+    /// Writes `bytes` to a new file, gives it the lost file's name, and stores it in `file`.
+    ///
+    /// This process may hold the only remaining copy of the data, so we do not give up if the disk is full,
+    /// descriptors have run out, or another program has the file open. We wait indefinitely, as if the disk
+    /// hung.
     fn run(&self, file: &mut Box<dyn VolumeFile>, bytes: &[u8]) -> io::Result<()> {
         let is_shortage = |error: &io::Error| is_full(error) || is_out_of_descriptors(error);
         let name = self.id.name();
         for _ in 0..RENEWALS_MAX {
             let mut write = || {
                 self.check_claim()?;
-                // This closes the lost file, which frees its space.
+                // Assigning to `file` closes the lost file. If it was unlinked, that frees disk space for the
+                // new one.
                 *file = self.volume.open(NEXT_SEGMENT, Access::Create)?;
                 fill_file(&mut **file, bytes, self.length)
             };
@@ -212,7 +230,8 @@ impl Renewal<'_> {
         ));
     }
 
-    /// If all files were moved away, the name may belong to another store.
+    /// Fails if our whole store was moved away. The directory may then hold another store, whose file of the
+    /// same name we must not overwrite.
     fn check_claim(&self) -> io::Result<()> {
         self.claim.map_or(Ok(()), check_claim).map_err(io::Error::other)
     }

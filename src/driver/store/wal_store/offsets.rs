@@ -1,10 +1,13 @@
-//! Random reads in the archive. The index locates only extents, and an extent holds many pages.
+//! Fast random reads of the archive, whose entries are called *pages*. The index only locates extents, and an
+//! extent holds many pages, so reading one page would otherwise read all of them.
 //!
-//! So each run of pages begins with a record of [`Kind::Offsets`]. It lists where each page begins and where the last one ends, as
-//! `u32`s that count from the end of that record. An extent that has grown over several batches has several runs.
+//! Each *run* of pages that a batch writes therefore begins with a record of [`Kind::Offsets`]. It lists
+//! where each page begins and where the last one ends, as `u32` offsets from the end of that record. An
+//! extent that has grown over several batches has several runs.
 //!
-//! The offsets are only a hint, and have no checksum: that of an entry covers its index. If they are wrong or missing, the reader
-//! loads the whole extent. Earlier releases write none, and skip the record.
+//! The offsets are only a hint and need no checksum, because the checksum of a page covers its index, so a
+//! wrong offset is detected. If the offsets are wrong or missing, we read the whole extent instead. Earlier
+//! releases do not write this record, and skip it when reading.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,14 +22,16 @@ use crate::wire::{self, EncodeError};
 const OFFSET_BYTES: u64 = size_of::<u32>() as u64;
 
 impl Wal {
-    /// Inserts the offsets before each run of pages in `batch`. No checksum covers the position of a page in its file.
+    /// Inserts a table of offsets before each run of archive pages in `batch`. This shifts the already
+    /// encoded pages, which is fine because their checksums do not cover their byte offsets.
     pub(super) fn insert_offsets(&self, batch: &mut Batch) -> Result<(), EncodeError> {
         for (file, bytes) in &mut batch.appended {
             let file_bytes = self.length(*file);
             let mut rest = bytes.as_slice();
             let mut out = Vec::new();
             for change in &mut batch.changes {
-                // The archive shares no file, so its runs follow each other.
+                // An archive file holds no other log, so its runs are contiguous and this one is at the start
+                // of `rest`.
                 if let Change::Append(ARCHIVE, extent) = change
                     && extent.span.file == *file
                 {
@@ -46,7 +51,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Reads one entry of the archive without its neighbours. `None` after any failure, which a read of the extent then explains.
+    /// Reads the archive entry `index` without reading the rest of its extent. Returns `None` on any failure.
+    /// The caller then reads the whole extent, which reports a proper error if there is one.
     pub(super) fn read_page_alone<E: Serialize + DeserializeOwned>(&self, index: u64) -> Option<E> {
         if self.failed || self.head.format != Format::Plain {
             return None;
@@ -72,20 +78,21 @@ fn push_offsets(run: &[u8], out: &mut Vec<u8>) -> Result<(), EncodeError> {
     })
 }
 
-/// The remaining runs of an extent.
+/// A cursor over an extent of the archive. `rest` starts at the offset table of the next run of pages.
 struct Runs {
     file: Box<dyn VolumeFile>,
     rest: Span,
 }
 
 impl Runs {
-    /// The record that follows `skipped` pages.
+    /// Skips `skipped` pages, and returns the record of the next one.
     fn record(mut self, mut skipped: u64) -> Option<Vec<u8>> {
         const TABLE: u64 = PREFIX_BYTES as u64;
         loop {
             let table_bytes = u64::from(frame::content_length(&self.read(0, TABLE)?, Kind::Offsets)?);
             let pages = (table_bytes / OFFSET_BYTES).checked_sub(1)?;
-            // This is the wanted page, or the last one of an earlier run.
+            // If the wanted page is in this run, look up its bounds. Otherwise look up the run's last page,
+            // whose end tells us where the next run starts.
             let at = skipped.min(pages.checked_sub(1)?);
             let bounds = self.read(TABLE + at * OFFSET_BYTES, 2 * OFFSET_BYTES)?;
             let start = u64::from(u32::from_le_bytes(*bounds.first_chunk()?));
@@ -98,7 +105,8 @@ impl Runs {
         }
     }
 
-    /// The extent bounds the read, so a damaged offset causes no large allocation.
+    /// Reads `length` bytes at `offset` within `rest`. We reject reads beyond the extent, so that a corrupt
+    /// offset cannot cause a huge allocation.
     fn read(&mut self, offset: u64, length: u64) -> Option<Vec<u8>> {
         let start = self.rest.start + offset;
         if start + length > self.rest.end {

@@ -1,14 +1,18 @@
 //! Garbage collection in the store of a host: relocation of live entries into a *pack*, a new `N.snap`.
 //!
-//! In a segment, the entries of many groups are interleaved, and they die at different times. So each checkpoint first
-//! copies entries into a pack, sorted by group and log:
-//! - The small extents of the segment that ends. The index then has one extent where it had one for each batch.
-//! - All entries of *sparse* files, of which less than half is live. So an idle group pins no file. A host that is short of room
-//!   tolerates only an eighth of dead bytes.
-//! - Small extents just before the copied ones. So a log that grows slowly does not get an extent for each segment.
+//! In a segment, the entries of many groups are interleaved, and they are discarded at different times. So
+//! before each checkpoint we copy these entries into a pack, sorted by group and log:
+//! - The small extents (*fragments*) of the segment that we are closing. The index then needs one extent
+//!   where it had one for each batch.
+//! - All entries of *sparse* files, in which less than half of the bytes are live. Otherwise an idle group
+//!   could keep a mostly dead file on disk. If the host is low on disk space, a file is sparse once an eighth
+//!   of it is dead.
+//! - Small extents just before the copied ones. Otherwise a log that grows slowly would gain an extent for
+//!   each segment.
 //!
-//! The pack is durable before the checkpoint that refers to it, and the old files are dead only after that checkpoint.
-//! An extent with an unreadable entry stays where it is. The scrub reports it to its group, and the other groups go on.
+//! The pack is fsynced before the checkpoint that refers to it, and the old files are deleted only after that
+//! checkpoint is durable. An extent with an unreadable entry stays where it is. The scrub reports it to its
+//! group, and the other groups are not affected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,22 +24,23 @@ use crate::driver::runtime::lock;
 use crate::driver::store::StoreError;
 use crate::id::{GroupId, LogId};
 
-/// An extent or a file is small if it is shorter than the usual one by this factor.
+/// An extent or a file counts as small if it is below its normal size divided by this factor.
 const SMALL_FACTOR: u64 = 16;
 
 /// A pack that is being filled.
 struct Pack {
     id: FileId,
     bytes: Vec<u8>,
-    /// The files that lose all their entries.
+    /// The files whose live entries are all copied into this pack, so that they can be deleted.
     emptied: BTreeSet<FileId>,
-    /// The bytes that may still be copied only to merge extents.
+    /// The remaining budget, in bytes, for copying small extents just to merge them with their neighbours.
     merge_bytes: u64,
 }
 
 impl Wal {
-    /// Copies entries, and enters their new positions in `catalog`. Returns the content of the pack `id`. Beside the
-    /// newest segment and the sparsest file, it copies at most twice `budget` bytes.
+    /// Builds the pack file `id`: copies live entries into a buffer, updates their positions in `catalog`,
+    /// and returns the buffer. Not counting the newest segment and the sparsest file, it copies at most twice
+    /// `budget` bytes.
     pub(super) fn pack(&self, catalog: &mut Catalog, id: FileId, budget: u64) -> Result<Vec<u8>, StoreError> {
         let mut pack = Pack { id, bytes: Vec::new(), emptied: BTreeSet::new(), merge_bytes: budget };
         let mut copied = 0;
@@ -56,14 +61,16 @@ impl Wal {
         Ok(pack.bytes)
     }
 
-    /// The dead bytes that packs can free, outside of the newest segment.
+    /// The number of dead bytes that we could free by relocating live entries, not counting the newest
+    /// segment.
     #[cfg(feature = "raft")]
     pub(super) fn garbage_bytes(&self) -> u64 {
         let older = self.sparse_files().into_iter().filter(|(file, _)| *file != self.segment.id);
         older.map(|(file, live)| self.length(file).saturating_sub(live)).sum()
     }
 
-    /// The files that are sparse or small, with the bytes that would stay in them. The sparsest comes first.
+    /// The files that are worth emptying because they hold few live bytes, sparsest first. Each comes with
+    /// its live bytes, not counting the newest segment's small extents, which are copied out in any case.
     fn sparse_files(&self) -> Vec<(FileId, u64)> {
         let mut staying = BTreeMap::<FileId, u64>::new();
         for log in self.index.groups.values().flat_map(|index| index.logs.values()) {
@@ -79,7 +86,7 @@ impl Wal {
         sparse
     }
 
-    /// A shorter extent is small.
+    /// An extent with fewer live bytes than this counts as small.
     pub(super) const fn small_bytes(&self) -> u64 {
         self.sizes.extent_bytes / SMALL_FACTOR
     }
@@ -92,13 +99,15 @@ impl Wal {
         extent.span.file == self.segment.id && self.is_small(log, extent)
     }
 
-    /// For each extent of `log`, whether it is copied.
+    /// Decides, for each extent of `log`, whether to copy it into the pack.
     fn choose(&self, pack: &mut Pack, log: &Log) -> Vec<bool> {
         let (mut chosen, mut run_bytes) = (vec![false; log.extents.len()], 0);
         for (extent, is_chosen) in log.extents.iter().zip(&mut chosen).rev() {
             let bytes = log.live_bytes(extent);
             *is_chosen = pack.emptied.contains(&extent.span.file) || self.is_fragment(log, extent);
-            // Each merge at least doubles the extent, so an entry takes part in few merges.
+            // Also copy a small extent that precedes the chosen run, so that they merge, but only if the run
+            // is at least as large. Each such copy doubles the size of an entry's extent, so an entry is
+            // copied only a few times.
             if !*is_chosen && self.is_small(log, extent) && bytes <= run_bytes.min(pack.merge_bytes) {
                 (*is_chosen, pack.merge_bytes) = (true, pack.merge_bytes - bytes);
             }

@@ -19,13 +19,14 @@ use crate::internal::{self, ReadAttempts, ReadFailure};
 /// The length of the longest extent that is cached.
 const CACHED_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes that were read already, so that a restart reads none of them more than twice.
+/// In-memory copies of data on disk, so that a restart does not read the same bytes more than twice.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// All frames of the newest segment. They serve reads, and the scrub repairs the file from them.
+    /// A copy of all frames of the newest segment. We serve reads from it, and use it to repair the file.
     pub(super) recovered: Vec<u8>,
     extents: Mutex<BTreeMap<(LogId, Slot), Cached>>,
-    /// The files from which a pack could not copy an entry. Packs spare them until the next scrub.
+    /// The files in which garbage collection found an unreadable entry. It stops trying to empty them until
+    /// the next scrub begins.
     pub(super) unmovable: Mutex<BTreeSet<FileId>>,
 }
 
@@ -41,7 +42,8 @@ impl Cache {
 
 type Cached = (Span, Arc<Vec<u8>>);
 
-/// The cached extents of a log. Recovery inspects both ends of a log first, and loads then continue within an extent.
+/// Which of a log's three cache slots an extent uses. Recovery looks at both ends of a log before it reads
+/// the log in order, so the first and last extents have their own slots and stay cached.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Slot {
     First,
@@ -49,7 +51,7 @@ enum Slot {
     Last,
 }
 
-/// An encoded entry whose checksum is right.
+/// An encoded entry whose checksum has been verified.
 pub(super) struct Stored<'a> {
     pub(super) index: u64,
     pub(super) bytes: &'a [u8],
@@ -75,7 +77,8 @@ pub(super) fn read(volume: &dyn Volume, Span { file, start, end }: Span) -> Resu
     }
 }
 
-/// Repeats a read of the recovery for as long as its [`ReadAttempts`] allow.
+/// Calls `read`, and retries it after I/O errors for as long as [`ReadAttempts`] allows. Used while opening
+/// the store, so that a transient error does not prevent a start.
 pub(super) fn repeated<T>(
     volume: &dyn Volume,
     mut read: impl FnMut() -> Result<T, StoreError>,
@@ -96,7 +99,7 @@ impl Wal {
         head::BYTES + self.files.values().sum::<u64>()
     }
 
-    /// Retains the frame that was appended to the newest segment.
+    /// Adds `frame`, which was just appended to the newest segment, to our in-memory copy of that segment.
     pub(super) fn mirror(&mut self, frame: &[u8]) {
         self.cache.recovered.extend_from_slice(frame);
     }
@@ -115,7 +118,7 @@ impl Wal {
         Ok(Some(bytes))
     }
 
-    /// The encoded value of a cell, with its checksum, which is right.
+    /// Reads a cell and verifies its checksum. Returns the encoded value including the checksum.
     pub(super) fn read_cell(&self, group: GroupId, cell: CellId, span: Span) -> Result<Vec<u8>, StoreError> {
         let (bytes, place) = (self.read(span)?, self.head.salt.of_group(group).of_cell(cell));
         let value = frame::contents(&bytes, group, Kind::Cell).next();
@@ -142,7 +145,8 @@ impl Wal {
             };
             let bytes = self.read_cached((name, slot), extents[at].span)?;
             for entry in self.entries(group, name, &extents[at], &bytes, from) {
-                // The next read of the device may succeed.
+                // If an entry is corrupt, drop the cached bytes, so that a retry reads the disk again and may
+                // succeed.
                 if !visit(entry.inspect_err(|_| self.cache.forget_extents())?)? {
                     return Ok(());
                 }
@@ -151,7 +155,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Checks the entries of a log from index `from` on that the replay has not checked.
+    /// Verifies the checksums of a log's entries from index `from` on. Skips those in the newest segment if
+    /// recovery has already found that segment intact.
     pub(super) fn verify(&self, group: GroupId, name: LogId, from: u64) -> Result<(), StoreError> {
         let Some(log) = self.log(group, name) else { return Ok(()) };
         let from = from.max(log.first);
@@ -164,7 +169,8 @@ impl Wal {
         Ok(())
     }
 
-    /// The entries of `extent`, whose span contains `bytes`, from index `from` on. Damage to one entry affects no other.
+    /// Parses the entries of `extent` from index `from` on. `bytes` is the content of the extent's span. A
+    /// corrupt entry yields an error, but does not keep us from finding the entries after it.
     pub(super) fn entries<'a>(
         &'a self,
         group: GroupId,
@@ -218,7 +224,8 @@ impl Wal {
         StoreError::Damaged { path: self.volume.path().join(file.name()), found }
     }
 
-    /// After a failed write, the index may be ahead of the disk.
+    /// Fails if an earlier write has failed. We update the index before we write, so it may then refer to
+    /// data that is not on disk.
     pub(super) const fn refuse_after_failure(&self) -> Result<(), StoreError> {
         if self.failed { Err(StoreError::PreviousWriteFailed) } else { Ok(()) }
     }

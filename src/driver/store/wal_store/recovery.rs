@@ -27,19 +27,22 @@ const DOING: &str = "opening the store";
 
 #[derive(Clone, Copy)]
 pub(super) enum Mode {
-    /// For any node. Changes nothing.
+    /// Opens the store read-only, whichever node it belongs to.
     Read,
     Write(Identity),
-    /// As `Write`, but leaves the check of log 0 and of the archive to the caller's reads.
+    /// Like `Write`, but does not verify the entries of log 0 and of the archive. They are verified when the
+    /// caller reads them.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for services"))]
     Replay(Identity),
-    /// As `Write`, for the store of a host. Leaves the check of the archives, and of entries that a snapshot covers, to the caller's reads.
+    /// Like `Write`, for the store of a host. Does not verify the archives, or the entries that a snapshot
+    /// covers. They are verified when the caller reads them.
     #[cfg_attr(not(feature = "raft"), allow(dead_code, reason = "for hosts"))]
     Host(Identity),
 }
 
 impl Mode {
-    /// Opens the head, and refuses that of another node or of the other kind of store.
+    /// Opens the head file. Fails if it belongs to another node, or to a host when we expect a single node,
+    /// or the reverse.
     fn open_head(self, volume: &dyn Volume, name: &str) -> Result<(Head, Access), StoreError> {
         let (identity, access) = match self {
             Self::Read => (None, Access::Read),
@@ -58,7 +61,8 @@ impl Mode {
         }
     }
 
-    /// Only a replica of Raft can do without some of its entries.
+    /// Only Raft replicas continue past corrupt entries, because a snapshot may make those entries
+    /// unnecessary.
     const fn on_damaged_entry(self) -> OnDamagedEntry {
         match self {
             Self::Read | Self::Write(_) => OnDamagedEntry::Stop,
@@ -75,23 +79,24 @@ impl Mode {
     }
 }
 
-/// What a replay does at a frame whose damage is confined to entries of log 0.
+/// What recovery does with a frame in which only entries of log 0 are corrupt (see `confinement.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnDamagedEntry {
     Stop,
     Continue,
 }
 
-/// The valid frames of a segment.
+/// The result of replaying the valid frames of a segment.
 #[derive(Default)]
 pub(super) struct Replayed {
     pub(super) index: Catalog,
     pub(super) batch: u64,
     checkpoint_bytes: usize,
     pub(super) last_frame: Range<usize>,
-    /// The end of the bytes that are not zero, if those of a torn frame follow the last valid one.
+    /// If non-zero bytes follow the last valid frame, as after a torn write, the offset at which they end.
     torn_end: Option<usize>,
-    /// The last batch behind the first invalid frame. It proves that this frame is damaged, and not torn.
+    /// The number of the last batch whose header lies after the first invalid frame. If there is one, the
+    /// invalid frame was once complete, so it is corrupt rather than torn.
     pub(super) later_batch: Option<u64>,
     pub(super) has_damaged_entries: bool,
 }
@@ -104,9 +109,11 @@ impl Wal {
             Access::Write => volume.hold(name).map_err(failed(DOING)),
             _ => Ok(Hold::default()),
         };
-        // An unfinished head must be renamed first.
+        // On Windows, stop other programs from replacing the head while we recover. If it still has its
+        // temporary name we cannot do that yet, because the hold would block our own rename.
         let _held_during_recovery = (head_name == head::NAME).then(|| hold(head_name)).transpose()?;
-        // Listed under the lock.
+        // List the files only now that we hold the head's lock, so that no other process of this store can
+        // still be changing them.
         let names = volume.list().map_err(failed(DOING))?;
         let files: BTreeMap<_, _> =
             names.iter().filter_map(|(name, length)| Some((FileId::parse(name)?, *length))).collect();
@@ -114,7 +121,8 @@ impl Wal {
             return Err(StoreError::Incomplete { path: volume.path().join("*.log") });
         };
         let path = volume.path().join(id.name());
-        // Held first, so that the file which is read and opened below is the one with this name.
+        // Take the hold first, so that on Windows nobody can replace the segment between our reading it and
+        // opening it for writing.
         let held_segment = hold(&id.name())?;
         let mut bytes =
             repeated(&*volume, || reading::read(&*volume, Span { file: id, start: 0, end: length }))?;
@@ -128,10 +136,13 @@ impl Wal {
             has_damaged_entries,
         } = replay(&bytes, &head, id, sizes, mode.on_damaged_entry())
             .map_err(|found| StoreError::Damaged { path: path.clone(), found })?;
+        // A write begins only after the previous one is durable. So if a later frame exists, the invalid one
+        // is not a torn write, and may have been acknowledged. Dropping it would lose data.
         if let Some(later) = later_batch {
             let found = format!("the batch at byte {} is invalid, but batch {later} follows", last_frame.end);
             return Err(StoreError::Damaged { path, found });
         }
+        // The head records a batch only after that batch is durable, so the segment must contain it.
         if batch < head.last_batch {
             return Err(StoreError::LostBatch { path, found: batch, acknowledged: head.last_batch });
         }
@@ -158,7 +169,8 @@ impl Wal {
             wal.names.held_segment = held_segment;
             wal.names.is_writable = true;
             wal.names.last_frame = last_frame.start as u64;
-            // On Windows a reader may keep a file for long, which must not prevent the start.
+            // On Windows, deleting a file fails while another program has it open. Leave dead files to the
+            // background thread there, so that such a program cannot prevent the start.
             if cfg!(windows) {
                 wal.reclaim();
             }
@@ -175,7 +187,9 @@ impl Wal {
         for (&group, index) in &self.index.groups {
             self.require_files(index.cells.values().copied())?;
             for (&name, log) in &index.logs {
-                // Only a replica of Raft has a snapshot. Its recovery does without the entries that the snapshot covers.
+                // A Raft replica does not need the entries that its snapshot covers, so we do not require
+                // those to be intact. For any other machine, `first_uncovered` finds no snapshot and returns
+                // 0.
                 let from = match mode {
                     #[cfg(feature = "raft")]
                     Mode::Write(_) | Mode::Replay(_) | Mode::Host(_) if name == RAFT_LOG => {
@@ -200,7 +214,7 @@ impl Wal {
         }
     }
 
-    /// A store whose last batch is the first one.
+    /// Assembles a store with `batch` set to 1, as for a new store. Recovery overwrites that afterwards.
     pub(super) fn new(
         volume: Box<dyn Volume>,
         head: Head,
@@ -238,11 +252,14 @@ impl Wal {
         let is_recorded = self.head.last_batch == self.batch;
         if !is_recorded {
             reached("log store: last frame written again");
-            // The frame may be only in the page cache. If its sync failed, another sync alone would not write it.
+            // The head does not confirm that the last frame was fsynced, so it may exist only in the page
+            // cache. Write it again: after a failed fsync, Linux marks the pages clean, and another fsync
+            // alone would skip them.
             file.write(last_frame as u64, &self.cache.recovered[last_frame..])?;
         }
         match write_zeros(&mut **file, &mut { *end }, torn_end.unwrap_or(0) as u64) {
-            // A torn frame can have holes.
+            // A torn frame can contain holes, and overwriting those with zeros needs free space. If the disk
+            // is full, truncate the torn bytes instead.
             Err(error) if is_full(&error) => {
                 file.set_len(*end)?;
                 self.files.insert(*id, *end);

@@ -1,9 +1,12 @@
-//! The scrub: reads all bytes that a start or a load could need, one piece at a time, and past the page cache.
+//! The scrub, a background check for corruption. It reads everything that a restart or a load could need, one
+//! piece at a time, bypassing the page cache where possible.
 //!
-//! The store has the head and the newest segment in memory. It writes their damaged blocks again, with the same bytes, so a crash
-//! during the repair does no further harm. A repair counts once it reads back.
+//! We have the head and the newest segment in memory, so we repair their corrupt blocks by rewriting them. We
+//! write the same bytes as before, so a crash during the repair does no further harm. A repair is reported as
+//! successful only if it reads back correctly.
 //!
-//! In other files it checks each live entry. Only the machine can replace one of those.
+//! In the other files we verify each live entry, but can only report corruption. It is up to the machine to
+//! replace the entry, for example with a new snapshot.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -19,11 +22,12 @@ use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
 use crate::internal::{ReadAttempts, ReadFailure};
 
-/// A device can replace a whole block without reading it.
+/// We repair in whole blocks of this size, because a device can overwrite a whole block without first reading
+/// the bad one.
 const BLOCK_BYTES: usize = 4096;
-/// The length of a piece of the newest segment.
+/// How much of the newest segment one scrub step reads.
 const PIECE_BYTES: usize = 256 << 10;
-/// The least time between two segments that snapshots cause.
+/// The minimum time between two new segments that are started because of a snapshot.
 const ROLLOVER_INTERVAL: Duration = Duration::from_secs(10);
 const REPAIRING: &str = "repairing the store";
 
@@ -31,9 +35,11 @@ const REPAIRING: &str = "repairing the store";
 #[derive(Default)]
 pub(super) struct Scrub {
     next: Piece,
-    /// Files with higher numbers wait for the next scrub. Otherwise a fast writer would keep this one from ending.
+    /// The highest file number when this scrub began. Newer files are left to the next scrub, because
+    /// otherwise a fast writer could keep this one from ever finishing.
     last_number: u64,
-    /// Whether a read of this scrub has failed for good. Writes wait during repetitions, so later reads get one attempt.
+    /// Whether a read in this scrub has failed even after retries. Writes are blocked while we retry, so from
+    /// then on we try each read only once.
     has_failed_read: bool,
 }
 
@@ -41,16 +47,19 @@ pub(super) struct Scrub {
 enum Piece {
     #[default]
     Head,
-    /// At this offset.
+    /// The piece of this segment that starts at this byte offset.
     Segment(FileId, usize),
-    /// The first extent from this index on.
+    /// The next extent of this group and log, from this entry index on.
     Entries(GroupId, LogId, u64),
 }
 
-/// Ends the segment after a snapshot. Recovery needs the header and the changes of each frame of the newest segment, but of older
-/// ones only the entries that it reads. So even a lost sector among the covered entries then prevents no start.
+/// Decides when to start a new segment after a Raft snapshot.
+///
+/// Recovery must replay every frame of the newest segment, so a bad sector there can prevent a start even if
+/// it only held entries that the snapshot covers. In older segments, recovery reads only the entries that it
+/// needs. Starting a new segment therefore makes the covered entries harmless to lose.
 pub(super) struct Rollover {
-    /// The cell that completes a snapshot.
+    /// The cell that is written when a snapshot is complete.
     cell: CellId,
     is_due: bool,
     last: Option<Stopwatch>,
@@ -67,7 +76,8 @@ impl Rollover {
             records.iter().any(|record| matches!(record, Record::Put { cell, .. } if *cell == self.cell));
     }
 
-    /// Whether the segment should end now. The next interval then begins.
+    /// Returns true if a snapshot was saved and `ROLLOVER_INTERVAL` has passed since the last rollover. The
+    /// caller should then start a new segment, and the interval restarts.
     pub(super) fn take_turn(&mut self) -> bool {
         if !self.is_due || self.last.is_some_and(|last| last.elapsed() < ROLLOVER_INTERVAL) {
             return false;
@@ -79,7 +89,7 @@ impl Rollover {
 }
 
 impl Wal {
-    /// Checks the next piece. Also returns the group to which it belongs.
+    /// Checks the next piece of the store. If that piece is an extent of entries, also returns their group.
     pub(super) fn scrub(&mut self) -> Result<(ScrubStep, Option<GroupId>), StoreError> {
         self.refuse_after_failure()?;
         self.secure_segment()?;
@@ -147,8 +157,10 @@ impl Wal {
         Ok(step)
     }
 
-    /// Whether the device has the right bytes. Repeats `is_sound` for as long as its [`ReadAttempts`] allow. `None` without a free
-    /// descriptor, which says nothing about the file.
+    /// Runs `is_sound`, which reads from the disk and compares, and retries it after I/O errors for as long
+    /// as [`ReadAttempts`] allows. Returns `Some(false)` if the bytes are wrong or stay unreadable. Returns
+    /// `None` if the failure says nothing about the file: descriptors have run out, or another program has it
+    /// open.
     pub(super) fn compare(
         &mut self,
         step: &mut ScrubStep,
@@ -174,14 +186,16 @@ impl Wal {
         }
     }
 
-    /// Whether the file with the name of the newest segment has these bytes as in memory.
+    /// Whether this byte range of the newest segment is the same on disk as in our in-memory copy. The file
+    /// is opened by name, so we check what a restart would read.
     pub(super) fn matches_mirror(&self, range: Range<usize>) -> io::Result<bool> {
         let span = Span { file: self.segment.id, start: range.start as u64, end: range.end as u64 };
         let found = self.read_device(span)?;
         Ok(found == self.cache.recovered[range])
     }
 
-    /// Writes one block of the newest segment. Zeros follow the last frame.
+    /// Rewrites one block of the newest segment from memory, and fsyncs it. If the last frame ends within the
+    /// block, the rest is padded with zeros.
     fn rewrite(&mut self, range: Range<usize>) -> io::Result<()> {
         let start = range.start as u64;
         let rest = usize::try_from(self.length(self.segment.id).saturating_sub(start)).unwrap_or(BLOCK_BYTES);
@@ -207,7 +221,8 @@ impl Wal {
             Err(error) => (!is_inconclusive(&error)).then_some((log, first)),
         };
         if unreadable.is_some() {
-            // A copy from before the damage would hide it from the next load.
+            // Drop the cached extents. Otherwise the next load could succeed from a copy made before the
+            // corruption, and the entry would never be repaired.
             self.cache.forget_extents();
         }
         (
@@ -241,7 +256,8 @@ impl Wal {
         Ok(bytes)
     }
 
-    /// Runs `change` as a write: unless it succeeds, the store refuses all later calls.
+    /// Runs `change` with the same protection as a write: if it fails or panics, the store rejects all later
+    /// calls.
     fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<(), StoreError>) -> Result<(), StoreError> {
         self.admit_write()?;
         self.failed = true;

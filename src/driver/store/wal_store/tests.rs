@@ -15,7 +15,7 @@ use crate::wire;
 use simulated::Simulated;
 
 const IDENTITY: Identity = Identity { cluster: ClusterId(1), node: NodeId(2) };
-/// A segment holds about four batches.
+/// Sizes so small that a segment holds only about four batches.
 const SMALL: Sizes = Sizes { file_bytes: 400, extent_bytes: 250, reserve_bytes: 100 };
 
 type Disk = WalStore<String, String>;
@@ -43,7 +43,8 @@ fn append(log: u8, indices: RangeInclusive<u64>, text: &str) -> Record<String, S
     Record::Append { log, index, entries: indices.map(|index| format!("{text} {index}")).collect() }
 }
 
-/// The life of a Raft node: elections, a conflict, two snapshots, and an abandoned one.
+/// The batches that a Raft node might write: elections, a log conflict, two snapshots, and an abandoned
+/// snapshot.
 fn history() -> Vec<Batch> {
     let truncate = |log, from| Record::Truncate { log: LogId(log), from };
     let discard = |upto| Record::Discard { log: LogId(0), upto };
@@ -83,7 +84,7 @@ fn content(stored: &impl DurableState<String, String>) -> Result<Content, Recove
     Ok(((0..4).map(|cell| stored.cell(CellId(cell))).collect::<Result<_, _>>()?, entries))
 }
 
-/// The content after each number of batches of the history.
+/// The expected content of the store after each prefix of `history()`.
 fn contents() -> Vec<Content> {
     let mut image = Image::default();
     let apply = |batch: Batch| {
@@ -136,7 +137,8 @@ fn a_plain_node_writes_the_bytes_of_the_pinned_directory() {
 
 #[test]
 fn a_value_that_would_not_read_back_is_not_written() {
-    /// Written as variant 1, which is read as `Withdraw`.
+    /// A type that does not round-trip: because of the skipped variant, `Deposit` is written as variant 1,
+    /// which is read back as `Withdraw`.
     #[derive(Serialize, serde::Deserialize)]
     enum Command {
         #[serde(skip)]

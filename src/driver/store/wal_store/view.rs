@@ -1,4 +1,4 @@
-//! The values of one group, with their types.
+//! Typed, read-only access to the cells and logs of one group.
 
 use core::marker::PhantomData;
 use core::ops::RangeInclusive;
@@ -12,7 +12,8 @@ use crate::durable::{DurableState, RecoverError};
 use crate::id::{CellId, GroupId, LogId};
 use crate::internal::wire::decode_in_any_order;
 
-/// Reads one group, for its recovery and its loads. A failed read has no effect on the store.
+/// Reads and decodes the values of one group, for its recovery and for loading entries. Unlike a failed
+/// write, a failed read leaves the store usable.
 pub(in crate::driver) struct GroupView<'a, V, E> {
     wal: &'a Wal,
     group: GroupId,

@@ -1,7 +1,9 @@
-//! All I/O of the store. Tests replace it, to tear, reorder and fail each call.
+//! The traits through which the store does all its I/O. Unit tests substitute their own implementation, to
+//! tear, reorder and fail each call.
 //!
-//! Those tests copy a volume at each call, and try many power cuts on each copy. The disk of a simulation lies one layer lower, because
-//! it serves all files of a process, and waits in virtual time. Both lose power by the rules of `runtime/simulated/media.rs`.
+//! Those tests copy the volume at each call, and try many different power cuts on each copy. A simulation
+//! replaces the disk one layer lower, in the runtime, because its disk serves all files of a process and
+//! waits in virtual time. Both model power cuts with `runtime/simulated/media.rs`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -19,10 +21,10 @@ use crate::driver::store::directory::open_directory;
 
 pub(super) use crate::driver::runtime::directory::{Access, FileStatus};
 
-/// How often the deletion of a file that another program has open is repeated.
+/// The time between attempts to delete a file that another program has open.
 const DELETION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A directory. Changes of its names are durable only after [`sync`](Self::sync).
+/// A directory. Creating, renaming or removing a file is durable only after [`sync`](Self::sync).
 pub(super) trait Volume: Send + Sync {
     fn path(&self) -> &Path;
     /// The names in the directory, with the length of each file.
@@ -31,16 +33,19 @@ pub(super) trait Volume: Send + Sync {
     fn open(&self, name: &str, access: Access) -> io::Result<Box<dyn VolumeFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Removes a file without waiting, at the latest when the volume is dropped. After a failure the file remains.
+    /// Removes a file in the background. Dropping the volume waits for pending removals. If the removal
+    /// fails, the file stays and no error is returned.
     fn remove_later(&mut self, name: &str);
     fn sync(&self) -> io::Result<()>;
     fn free_bytes(&self) -> Option<u64>;
     /// See [`DirectoryHandle::claim`].
     fn claim(&self, name: &str) -> Option<Claim>;
-    /// Gives the device time to recover from a failed read, or a shortage time to pass.
+    /// Sleeps before a retry, to give the device time to recover, or disk space or descriptors time to become
+    /// free.
     fn pause(&self, time: Duration);
 
-    /// Keeps the file under its name, where the system allows that.
+    /// Stops all programs from renaming, replacing or deleting the file until the result is dropped. Only
+    /// Windows supports this.
     fn hold(&self, _name: &str) -> io::Result<Hold> {
         Ok(Hold::default())
     }
@@ -49,16 +54,19 @@ pub(super) trait Volume: Send + Sync {
 /// An open file. Changes of its bytes and of its length are durable only after [`sync`](Self::sync).
 pub(super) trait VolumeFile: Send + Sync {
     fn status(&self) -> io::Result<FileStatus>;
-    /// A byte that was written a moment ago, and so costs no access to the device.
+    /// Reads one byte that we wrote recently, so that it should come from the page cache without a disk
+    /// access. `None` if the read fails.
     fn cached_byte(&mut self, offset: u64) -> Option<u8>;
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     fn set_len(&mut self, len: u64) -> io::Result<()>;
     fn sync(&mut self) -> io::Result<()>;
-    /// Locks the file, which was opened with `access`, until it is closed. False if it is locked already. Readers share their
-    /// lock, because NFS grants an exclusive one only on a file that is open for writing.
+    /// Locks the file until it is closed, or returns false if someone else holds a conflicting lock. `access`
+    /// is how the file was opened. A read-only file takes a shared lock, because NFS grants an exclusive one
+    /// only on a file that is open for writing.
     fn try_lock(&mut self, access: Access) -> io::Result<bool>;
-    /// Closing alone may not release the lock: a child process that is being started shares the open file.
+    /// Releases the lock explicitly. Closing the file may not be enough, because a child process that is
+    /// being spawned shares our open files until it calls `exec`.
     fn unlock(&mut self) -> io::Result<()>;
 
     /// As [`read`](Self::read), but not from the page cache, where the system allows that.
@@ -73,7 +81,7 @@ pub(super) trait VolumeFile: Send + Sync {
 /// A directory of the operating system.
 pub(super) struct Directory {
     handle: DirectoryHandle,
-    /// The thread that deletes files, from the first deletion on.
+    /// The background thread that deletes files, and its queue. It is started by the first `remove_later`.
     deleter: Option<(Arc<Channel<String>>, Joinable)>,
 }
 
@@ -158,7 +166,8 @@ impl Drop for Directory {
     }
 }
 
-/// Deletes the files of `queue` until it is closed. A file that another program has open delays no other.
+/// Deletes the files named in `queue` until it is closed. If another program has a file open, we retry that
+/// file later and carry on with the others.
 fn delete_all(directory: &DirectoryHandle, queue: &Channel<String>) {
     let mut remaining = Vec::new();
     let mut is_closed = false;
@@ -196,17 +205,19 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Whether `error` says nothing about the file: `ENFILE` and `EMFILE`, which have these numbers on every Unix.
+/// Whether `error` is `ENFILE` or `EMFILE` (out of file descriptors), which have these numbers on every Unix.
 pub(in crate::driver) fn is_out_of_descriptors(error: &io::Error) -> bool {
     cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24))
 }
 
-/// The pauses between the attempts of a call that lacks a descriptor or space: 30 s together.
+/// The pauses between retries of a call that failed for lack of file descriptors or disk space. They add up
+/// to 30 s.
 pub(in crate::driver) fn shortage_pauses() -> impl Iterator<Item = Duration> {
     core::iter::repeat_n(Duration::from_millis(100), 300)
 }
 
-/// Repeats `attempt` while it fails for a shortage, which may pass.
+/// Retries `attempt` for up to 30 s while it fails with an error that `is_shortage` accepts, such as a full
+/// disk.
 pub(super) fn outwait<T>(
     volume: &dyn Volume,
     is_shortage: fn(&io::Error) -> bool,

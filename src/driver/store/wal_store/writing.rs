@@ -19,29 +19,33 @@ use crate::durable::Record;
 use crate::id::{CellId, GroupId, LogId};
 use crate::wire::{self, EncodeError};
 
-/// The name of a segment until its checkpoint is durable. So an invalid checkpoint is always damage. A lost file is written anew
-/// under this name too.
+/// The temporary name of a new segment. It is renamed only once its checkpoint is durable, so an invalid
+/// checkpoint under a final name is always corruption, never a torn write. Rewriting a lost file (see
+/// `names.rs`) uses this name too.
 pub(super) const NEXT_SEGMENT: &str = "next.log.new";
-/// The longest frame that may use up the reserve on a full disk.
+/// On a full disk, only small frames may use the segment's preallocated zeros. That keeps this reserve for
+/// the small writes of an election. A frame of up to this length counts as small.
 const SMALL_FRAME_BYTES: usize = 4096;
-/// The same limit for each group of a frame. Also the share of each group in the reserve of a host.
+/// The space that one group needs for an election. A host preallocates this much per group, and a frame also
+/// counts as small if it has at most this much per group in it.
 const ELECTION_BYTES: usize = 256;
-/// The memory that the buffer for frames retains between batches.
+/// The capacity that the frame buffer keeps between batches.
 const BUFFER_BYTES: usize = 2 << 20;
-/// The same for the copy of the newest segment, between segments.
+/// The capacity that the in-memory copy of the newest segment keeps when a new segment starts.
 const MIRROR_BYTES: usize = 8 << 20;
-/// Zeros are written in small pieces. After a large write, the page cache makes each small one more expensive.
+/// We write zeros in pieces of this size, because one large write makes later small writes to the same part
+/// of the page cache more expensive.
 const ZEROS: &[u8] = &[0; 16 << 10];
 
 /// An encoded batch.
 pub(super) struct Batch {
     pub(super) frame: Vec<u8>,
-    /// The records to append to files of snapshots.
+    /// The encoded records to append to each `.snap` file.
     pub(super) appended: BTreeMap<FileId, Vec<u8>>,
     pub(super) changes: Vec<Change>,
 }
 
-/// The first frame of a segment.
+/// The first frame of a segment, which holds all cells and the whole index.
 pub(super) struct Checkpoint {
     id: FileId,
     pub(super) frame: Vec<u8>,
@@ -49,7 +53,8 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Copies the encoded `cells`, which are those of `index`.
+    /// Builds the checkpoint for the segment `id`. `cells` must yield the encoded value of every cell in
+    /// `index`. They are copied into the frame, and the index is updated to point at the copies.
     pub(super) fn new(
         head: &Head,
         id: FileId,
@@ -147,7 +152,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Refuses after a failure, and once the store has lost its directory.
+    /// Fails if an earlier write has failed, or if the store's directory has been moved, deleted or replaced.
     pub(super) fn admit_write(&mut self) -> Result<(), StoreError> {
         self.refuse_after_failure()?;
         self.check_claim()
@@ -158,8 +163,9 @@ impl Wal {
         check_claim(claim).inspect_err(|_| self.failed = true)
     }
 
-    /// The bytes of frames after which a segment ends. They are a multiple of its checkpoint, so that large cells and many
-    /// groups are copied in linear time.
+    /// How many bytes of frames a segment takes before we start a new one. This is at least a multiple of the
+    /// checkpoint's size. Otherwise, with large cells or many groups, we would spend most of our writes on
+    /// checkpoints.
     pub(super) fn segment_bytes(&self) -> u64 {
         self.sizes.file_bytes.max(self.least_segment_bytes())
     }
@@ -168,7 +174,7 @@ impl Wal {
         self.segment.checkpoint_bytes * if self.head.format == Format::Plain { 2 } else { 4 }
     }
 
-    /// Whether the frames of the segment have this many bytes.
+    /// Whether at least `bytes` have been written to the newest segment since its checkpoint.
     pub(super) const fn has_written(&self, bytes: u64) -> bool {
         self.segment.end - self.segment.checkpoint_bytes >= bytes
     }
@@ -177,7 +183,8 @@ impl Wal {
         self.has_written(self.segment_bytes())
     }
 
-    /// After a restart, all groups hold an election.
+    /// How many zero bytes to keep preallocated after the last frame. This grows with the number of groups,
+    /// because after a restart on a full disk, every group must be able to write the records of an election.
     fn reserve_bytes(&self) -> u64 {
         let groups_per_reserve = Sizes::DEFAULT.reserve_bytes / ELECTION_BYTES as u64;
         self.sizes.reserve_bytes * (1 + self.index.groups.len() as u64 / groups_per_reserve)
@@ -189,7 +196,8 @@ impl Wal {
         Batch { frame, appended: BTreeMap::new(), changes: Vec::new() }
     }
 
-    /// The two functions append a value with its checksum for a place.
+    /// Encodes `record` into `batch`. `encode_cell` and `encode_entry` append a value to a buffer, with a
+    /// checksum that also covers the given place (see `frame.rs`).
     pub(super) fn add_record<V, E>(
         &mut self,
         batch: &mut Batch,
@@ -250,7 +258,9 @@ impl Wal {
         Ok(())
     }
 
-    /// The file for the next entry of a log of snapshots. A lost file is not continued: a hole would hide its loss.
+    /// Chooses the `.snap` file for the next entry of `log`: the current one if it has space, or else a new
+    /// one. We also start a new one if another program has deleted or truncated the current file. Appending
+    /// at the old offset would leave a hole and restore the length, which would hide the loss.
     fn file_for(&mut self, log: LogId, batch: &Batch) -> FileId {
         let file_bytes = self.sizes.file_bytes * if log == ARCHIVE { ARCHIVE_FILE_FACTOR } else { 1 };
         let has_room = |file: &FileId| {
@@ -274,7 +284,8 @@ impl Wal {
         self.files.get(&file).copied().unwrap_or(0)
     }
 
-    /// Writes a batch of this many groups. The index has its changes already.
+    /// Makes a batch durable. `groups` is the number of group batches in it. The caller has already applied
+    /// its changes to the index.
     pub(super) fn commit(
         &mut self,
         Batch { mut frame, appended, changes }: Batch,
@@ -283,6 +294,8 @@ impl Wal {
         self.batch = self.batch.saturating_add(1);
         let place = self.head.salt.of_frame(self.segment.id, self.segment.end);
         frame::finish(&mut frame, &changes, self.batch, &place)?;
+        // The frame commits the batch, so the `.snap` data that it refers to must be durable before we write
+        // it.
         self.write_snapshots(&appended, is_out_of_descriptors).map_err(failed("writing a snapshot"))?;
         let is_small = frame.len() <= SMALL_FRAME_BYTES.max(groups * ELECTION_BYTES);
         let start = self.segment.end;
@@ -290,7 +303,9 @@ impl Wal {
         self.mirror(&frame);
         self.secure_segment()?;
         self.names.last_frame = start;
-        // Only now: after a crash, a copy of the segment that lacks just this batch is a whole store.
+        // Record the batch in the head only after `secure_segment`. If another program replaced the segment
+        // with a copy that lacks just this batch and we crash, that copy still has everything that we
+        // acknowledged. A head that already named the batch would make recovery reject it.
         self.head.record(self.batch).map_err(failed("writing a batch"))?;
         frame.clear();
         frame.shrink_to(BUFFER_BYTES);
@@ -298,7 +313,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Waits while opening a file fails with an error that `is_shortage`.
+    /// Appends to the `.snap` files and fsyncs them. If opening a file fails with an error that `is_shortage`
+    /// accepts, we retry for up to 30 s.
     fn write_snapshots(
         &mut self,
         appended: &BTreeMap<FileId, Vec<u8>>,
@@ -334,10 +350,12 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues in a new segment. False without space or a descriptor: the current one then grows instead. A host first
-    /// [packs](Self::pack) entries, with this `budget`.
+    /// Starts a new segment. Returns false if disk space or file descriptors have run out, in which case we
+    /// keep appending to the current one. A host first [relocates](Self::pack) live entries out of mostly
+    /// dead files, limited by `budget`.
     pub(super) fn begin_segment(&mut self, budget: u64) -> Result<bool, StoreError> {
-        // No checkpoint may refer to a file that is known to be lost.
+        // The new checkpoint may refer to entries in the current segment, so first rewrite that file if
+        // another program has deleted or replaced it.
         self.secure_segment()?;
         let (mut index, mut packs) = (self.index.clone(), BTreeMap::new());
         if self.head.format == Format::Host {
@@ -352,13 +370,15 @@ impl Wal {
         });
         let checkpoint = Checkpoint::new(&self.head, id, batch, index, cells)?;
         let failed = failed("beginning a segment");
-        // No batch needs the pack, so none waits for its descriptor.
+        // Do not wait if there is no file descriptor for the pack. No batch depends on it, so we can give up
+        // and try again later rather than stall all writes.
         let written = self
             .write_snapshots(&packs, |_| false)
             .and_then(|()| checkpoint.write(&*self.volume, self.reserve_bytes()));
         let (segment, length) = match written {
             Err(error) if is_full(&error) || is_out_of_descriptors(&error) => {
-                // The pack may have lacked a descriptor for its sources too.
+                // `pack` may have failed to read some files for the same reason, and marked them as unmovable
+                // although they are intact. Clear those marks.
                 self.cache.forget_unmovable_files();
                 let _ = self.volume.remove(NEXT_SEGMENT);
                 for pack in packs.keys() {
@@ -371,9 +391,12 @@ impl Wal {
         };
         self.volume.rename(NEXT_SEGMENT, &id.name()).and_then(|()| self.volume.sync()).map_err(&failed)?;
         let hold = self.hold_segment(id).map_err(&failed)?;
-        // Without the new segment, the one before looks like a whole store. Only the head reveals such a loss.
+        // Record the checkpoint's batch in the head, and fsync it. If the new segment were later deleted, the
+        // previous one would look like a complete store, and only the head could show that batches are
+        // missing.
         self.head.record(batch).and_then(|()| self.head.sync()).map_err(&failed)?;
-        // The last chance: the copy in memory ends here.
+        // Check the old segment once more. We are about to drop its in-memory copy, and cannot rewrite it
+        // after that.
         self.secure_segment()?;
         let mut previous = core::mem::replace(&mut self.segment, segment);
         previous.file.set_len(previous.end).map_err(&failed)?;
@@ -390,7 +413,8 @@ impl Wal {
         Ok(true)
     }
 
-    /// Forgets and returns the files without a live value. The index must be durable.
+    /// Removes the files without any live value from `files`, and returns them for deletion. Call this only
+    /// when the index is durable. Otherwise a crash could bring back an index that refers to a deleted file.
     pub(super) fn take_dead_files(&mut self) -> Vec<FileId> {
         let live: BTreeSet<_> = self.index.spans().map(|span| span.file).chain([self.segment.id]).collect();
         let dead = self.files.keys().filter(|file| !live.contains(file)).copied().collect();

@@ -93,18 +93,20 @@ fn flip(copied: &Copied, bits: impl Iterator<Item = usize>) -> BTreeMap<&'static
 #[test]
 fn a_flipped_bit_in_the_header_of_a_killed_node_loses_no_batch() {
     let refused = flip(&copied(true, 1), 0..HEADER_BYTES * 8);
-    // If the newest commit is damaged, the database falls back to the one before.
+    // A flip in the newest commit slot makes redb fall back to the previous commit. We must detect that as a
+    // lost batch.
     assert!(refused["lost batch"] > 900, "{refused:?}");
 }
 
 #[test]
 fn a_flipped_bit_in_the_header_of_a_closed_store_loses_no_batch() {
     let refused = flip(&copied(false, 1), 0..HEADER_BYTES * 8);
-    // Closing the store made the two newest commits, and both hold the same batches.
+    // Closing the store cleanly made two more commits with the same batches, so falling back from one to the
+    // other loses nothing.
     assert!(!refused.contains_key("lost batch"), "{refused:?}");
 }
 
-/// Random bits of pages that are or were in use.
+/// Picks `count` random bit positions in the pages of `database` that are not all zeros.
 fn sample(database: &[u8], count: usize) -> impl Iterator<Item = usize> {
     let pages = database.chunks(4096).enumerate().filter(|(_, page)| page.iter().any(|byte| *byte != 0));
     let pages: Vec<_> = pages.map(|(page, _)| page).collect();

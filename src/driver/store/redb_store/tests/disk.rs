@@ -21,7 +21,7 @@ pub(super) enum Change {
     Resize {
         len: usize,
     },
-    /// With the content of the `last-batch` file at that time.
+    /// An fsync, with the content that the `last-batch` file had at that moment.
     Sync {
         last_batch: Vec<u8>,
     },

@@ -8,8 +8,8 @@ use crate::driver::store::redb_store::last_batch;
 /// The size of a disk's atomic write, in bytes.
 const SECTOR: usize = 512;
 
-/// Writes a `last-batch` file with slots of any age in `written`, or torn between two of them, because writes to this
-/// file are never synced.
+/// Writes a `last-batch` file as a power cut could leave it. Its writes are not fsynced, so each slot may
+/// come from any of the earlier versions in `written`, or be torn between two of them.
 fn leave_last_batch(written: &[Vec<u8>], directory: &Path, entropy: &mut Rng) {
     let mut any = |bound: usize| entropy.next_u32() as usize % bound;
     let mut left = written[0].clone();

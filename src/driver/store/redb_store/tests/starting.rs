@@ -64,7 +64,8 @@ fn a_store_is_created_once_and_only_in_an_empty_directory() {
         let refused = Public::create(&path, IDENTITY, &[]).unwrap_err();
         assert!(matches!(refused, StoreError::Exists { .. }), "{refused}");
         assert_eq!(contents(&path), before);
-        // Each file alone is the rest of a store that was partly lost.
+        // Even a single file must prevent the creation, because it may be what remains of a partly lost
+        // store.
         contents(&path).keys().for_each(|path| fs::remove_file(path).unwrap());
         fs::write(path.join(name), "").unwrap();
         assert!(matches!(Public::create(&path, IDENTITY, &[]), Err(StoreError::Exists { .. })), "{name}");

@@ -1,4 +1,5 @@
-//! Each call of a write, a recovery, a creation and a migration fails, and then the power does.
+//! Crash tests. We fail each I/O call of a write, a recovery, a creation and a migration in turn, then cut
+//! the power and check what can be recovered.
 
 use std::fs;
 
@@ -6,7 +7,8 @@ use super::*;
 #[cfg(feature = "redb")]
 use crate::driver::store::redb_store::{RedbStore, Tables};
 
-/// Runs `run` on copies of `volume`: once for each call that ends the process, and once for each that fails alone.
+/// Runs `run` on a copy of `volume` without faults, and then twice for each I/O call that it made: once with
+/// the process dying at that call, and once with only that call failing. Passes each outcome to `check`.
 pub(super) fn fail_each_call<T>(
     volume: &Simulated,
     run: impl Fn(&Simulated) -> T,
@@ -58,7 +60,8 @@ fn a_crash_at_any_call_loses_nothing_acknowledged() {
                 contents[acknowledged..].iter().take(2).position(|content| *content == found);
             let mut batches = acknowledged + unacknowledged.expect("a batch is lost or torn");
             seen[batches - acknowledged] += 1;
-            // The node may rely on what it has recovered, and on what it writes next.
+            // The node will act on the recovered state, so it must be durable, and so must the next write.
+            // Check that both survive another power cut.
             for batch in [None, history.get(batches)] {
                 batches += batch.map_or(0, |batch| store.write(batch).map(|()| 1).unwrap());
                 let cut = volume.after_power_cut(rng.next_u32() % 2, &mut rng);
@@ -131,7 +134,8 @@ pub(super) fn save(files: &Files) -> tempfile::TempDir {
     directory
 }
 
-/// The database is a real file, so the test adds its state to each outcome: a mark is durable once it is committed.
+/// The redb database is a real file outside the simulated volume, so we merge it into each crash outcome as
+/// it was when the migration stopped. That is accurate because its commits are durable.
 #[cfg(feature = "redb")]
 #[test]
 fn a_migration_survives_a_crash_at_any_call() {
@@ -142,7 +146,7 @@ fn a_migration_survives_a_crash_at_any_call() {
         let directory = save(&original);
         let mut old = Tables::<String, String>::open(directory.path(), IDENTITY).unwrap();
         let migrated = migration::migrate(volume.boxed(), SMALL, IDENTITY, &mut old);
-        // The files as a kill leaves them.
+        // Copy the database files while `old` is still open, so that they look as they would after a kill.
         (migrated.is_ok(), load(directory.path()))
     };
     let (mut rng, mut seen) = (Rng::seeded(4), [0; 2]);

@@ -1,8 +1,9 @@
-//! Damaged, missing and outdated files: opening is refused and changes nothing, or the content is whole.
+//! Tests with corrupt, missing and outdated files. Opening must either fail without changing anything, or
+//! recover the complete content.
 
 use super::*;
 
-/// Whether opening is refused. Otherwise checks the content.
+/// Whether opening a store with these `files` fails. If it succeeds, asserts that the content is `expected`.
 fn is_refused(files: &Files, expected: &Content) -> bool {
     let volume = Simulated::of(files.clone());
     let opened = open(&volume).map(|store| assert_eq!(content(&store).as_ref(), Ok(expected)));
@@ -23,7 +24,7 @@ fn a_flipped_bit_in_any_byte_is_refused_or_harmless() {
     let (newest, end) = newest_segment(&files);
     assert!(files.keys().filter(|name| name.ends_with(".log")).count() > 2, "{:?}", files.keys());
     for (name, bytes) in &files {
-        // The rest of each block of the head is never read.
+        // In the head file, flip only the first 64 bytes of each block. The rest is unused padding.
         for at in (0..bytes.len()).filter(|at| name != head::NAME || at % 4096 < 64) {
             let mut damaged = files.clone();
             damaged.get_mut(name).unwrap()[at] ^= 1 << (at % 8);
@@ -121,7 +122,8 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
         for at in (0..bytes.len()).filter(|at| name != head::NAME || at % 4096 < 64) {
             let volume = Simulated::of(files.clone());
             let mut store = open(&volume).unwrap();
-            // Fills the cache, which must not hide the damage.
+            // Read everything first to fill the cache. The scrub must find the corruption on disk in spite of
+            // that.
             content(&store).unwrap();
             overwrite(&volume, name, at, bytes[at] ^ (1 << (at % 8)));
             let reported = scrub(&mut store).unwrap();
@@ -136,7 +138,7 @@ fn a_scrub_repairs_or_names_each_bit_that_matters() {
     }
 }
 
-/// The last batch is in either slot.
+/// Uses both even and odd batch counts, so that the last batch falls into each of the head's two slots.
 #[test]
 fn a_scrub_restores_the_whole_of_an_emptied_head() {
     for batches in 12..=15 {

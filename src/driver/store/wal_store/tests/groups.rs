@@ -1,4 +1,4 @@
-//! The store of a host, compared with an image of each group.
+//! Tests the store of a host by comparing it with an in-memory model of each group.
 
 mod faults;
 mod space;
@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use super::crashes::{load, save};
 use super::*;
 
-/// A segment holds about eight writes, and an entry of a snapshot is no small extent.
+/// Sizes at which a segment holds about eight writes, and a snapshot entry is too large to count as a small
+/// extent.
 const TINY: Sizes = Sizes { file_bytes: 600, extent_bytes: 1600, reserve_bytes: 100 };
-/// The ids of the tests that compare the content are below this one.
+/// Tests that compare the store's content use only group ids below this.
 const IDS: u32 = 40;
 
 #[derive(Clone)]
@@ -82,7 +83,8 @@ impl Model {
         (self.images.iter().map(|(id, image)| (*id, content(image).unwrap())).collect(), self.removed.clone())
     }
 
-    /// A step that is not refused. Group 0 stays idle after its creation. Each value contains `text`.
+    /// Generates a random step that the store will accept. Group 0 stays idle after its creation. Each value
+    /// contains `text`.
     fn draw(&mut self, rng: &mut Rng, text: &str) -> Step {
         let created = u32::try_from(self.bounds.len()).unwrap();
         if self.images.len() < 4 {
@@ -112,7 +114,7 @@ impl Model {
     }
 }
 
-/// Random writes of three steps, and the content after each number of them.
+/// Generates random writes of three steps each, and the expected content after each prefix of them.
 fn life(seed: u64, writes: usize) -> (Vec<Vec<Step>>, Vec<Groups>) {
     let (mut model, mut rng) = (Model::default(), Rng::seeded(seed));
     let (mut life, mut states) = (Vec::new(), vec![model.groups()]);
@@ -201,7 +203,8 @@ fn a_span_of_another_group_is_unreadable() {
     let steps = [1, 2].map(|group| Step::Create(group, vec![put(0, "vote"), append(0, 1..=1, "entry")]));
     write(&mut store, &steps).unwrap();
     let other = store.wal.index.groups[&GroupId(2)].clone();
-    // Even if the records name the wrong group, their checksums differ.
+    // Relabel group 2's records as group 1 (byte 6 of a record starts the group id). They must still be
+    // unreadable, because their checksums also cover the group.
     for span in other.spans() {
         store.wal.cache.recovered[usize::try_from(span.start).unwrap() + 6] = 1;
     }

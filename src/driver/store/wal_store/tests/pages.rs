@@ -9,7 +9,8 @@ fn text() -> String {
     "page".repeat(25)
 }
 
-/// The first two batches share an extent, and the third fills two.
+/// Builds a store with an archive written in three batches. The first two batches share an extent, and the
+/// third fills two.
 fn archive() -> Files {
     let volume = create(SIZES);
     let mut store = reopen(&volume);
@@ -49,7 +50,7 @@ fn wrong_offsets_hide_no_page() {
     let has_offsets =
         |bytes: &[u8]| frame::content_length(bytes.get(..frame::PREFIX_BYTES)?, frame::Kind::Offsets);
     let (name, length) = files.iter().find_map(|(name, bytes)| Some((name, has_offsets(bytes)?))).unwrap();
-    // These are all bytes of the record after its length.
+    // Corrupt each byte of the offsets record in turn, except for its length field.
     for at in size_of::<u32>()..frame::PREFIX_BYTES + length as usize {
         let mut files = files.clone();
         files.get_mut(name).unwrap()[at] ^= 0x10;

@@ -8,7 +8,7 @@ use super::super::volume::{Access, FileStatus};
 use super::*;
 use crate::driver::runtime::simulated::media::{Content, Edit, Names};
 
-/// Smaller than a real one, so that small frames tear.
+/// Smaller than a real sector, so that even small frames can be torn.
 const SECTOR_BYTES: usize = 32;
 const EMFILE: i32 = 24;
 
@@ -27,7 +27,8 @@ pub(super) struct State {
     pub(super) is_fatal: bool,
     pub(super) capacity: Option<usize>,
     pub(super) lacks_descriptors: bool,
-    /// The position in `calls` of the write or sync before which a tool takes the name from that file.
+    /// Simulates another program deleting, replacing or emptying a file, just before the write or fsync of
+    /// that file at this position in `calls`.
     pub(super) displacing: Option<(usize, Tool)>,
 }
 
@@ -131,7 +132,7 @@ impl Simulated {
         self.state().files.iter().flat_map(|file| &file.reads).map(|(start, end)| end - start).sum()
     }
 
-    /// How often the byte was read that was read most often.
+    /// The largest number of times that any single byte has been read.
     pub(super) fn most_reads(&self) -> usize {
         let most = |File { reads, .. }: &File| {
             let starts: BTreeSet<_> = reads.iter().map(|(start, _)| *start).collect();
@@ -243,7 +244,7 @@ impl VolumeFile for Open {
         Ok(())
     }
 
-    /// A write that fails still writes a part.
+    /// Writes `bytes`. If this call is chosen to fail, part of the data is still written, as on a real disk.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (mut state, offset) = (self.volume.state(), usize::try_from(offset).unwrap());
         let is_dead = state.is_fatal && state.failing.is_some_and(|failing| failing < state.calls.len());

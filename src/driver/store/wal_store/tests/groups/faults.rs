@@ -74,7 +74,8 @@ fn damage_to_a_host_is_refused_or_harmless() {
         for at in (0..bytes.len()).step_by(3) {
             let mut damaged = files.clone();
             damaged.get_mut(name).unwrap()[at] ^= 1 << (at % 8);
-            // An entry may be dead. If the store opens with damage in a live one, its groups differ.
+            // A flipped entry may already be discarded, so the store need not reject it. A flip anywhere else
+            // in the frames of the newest segment must be rejected.
             let is_entry = entries.iter().any(|span| span.contains(&(at as u64)));
             let is_needed = *name == segment.id.name() && (at as u64) < segment.end && !is_entry;
             assert!(is_refused(damaged) || !is_needed, "byte {at} of {name}");
@@ -85,7 +86,8 @@ fn damage_to_a_host_is_refused_or_harmless() {
     }
 }
 
-/// Where `segment`, the newest one of `store`, has entries of log 0.
+/// The byte ranges of the entries of log 0 in `segment`, which is the content of the newest segment of
+/// `store`.
 fn raft_entries(store: &GroupStore, segment: &[u8]) -> Vec<Range<u64>> {
     let salt = store.wal.head.salt;
     let mut spans = Vec::new();
@@ -133,7 +135,8 @@ fn relocation_does_not_hide_damage() {
     assert!(matches!(open_host(&volume), Err(StoreError::Damaged { .. })));
 }
 
-/// Edits the changes of each frame, and corrects its checksums, so that the edits reach the catalog.
+/// Corrupts the index changes in each frame and then recomputes the frame's checksums, so that recovery
+/// applies the bad changes to the catalog.
 #[test]
 fn a_wrong_catalog_causes_no_panic() {
     let (files, mut rng, mut seen) = (pinned(), Rng::seeded(5), [0; 2]);
@@ -156,7 +159,8 @@ fn a_wrong_catalog_causes_no_panic() {
             if let Ok(mut store) = opened
                 && let (Ok(found), Ok(_)) = (try_groups(&store), store.wal.begin_segment(u64::MAX / 2))
             {
-                // A pack leaves an unreadable entry in its place, so the next start may refuse it.
+                // Garbage collection leaves an unreadable entry where it is. If that has happened, reopening
+                // the store is allowed to fail.
                 let has_left_damage = !crate::driver::runtime::lock(&store.wal.cache.unmovable).is_empty();
                 match open_host(&volume) {
                     Err(StoreError::Damaged { .. }) if has_left_damage => {}

@@ -44,7 +44,8 @@ fn idle_groups_pin_no_files() {
     for index in 1..=1000 {
         let discard = Record::Discard { log: LogId(0), upto: index - 1 };
         let mut steps = each(50..51, &vec![append(0, index..=index, &"x".repeat(1000)), discard]);
-        // Each idle group has its last write in another segment.
+        // Spread the only writes of the idle groups over different segments, so that each would keep a
+        // segment alive if its entry were not relocated.
         if index % 20 == 1 {
             let group = u32::try_from(index / 20).unwrap();
             steps.push(Step::Write(group, vec![append(1, 1..=1, &"idle".repeat(150))]));
