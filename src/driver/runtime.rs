@@ -1,15 +1,17 @@
-//! The one runtime: time, randomness, tasks, threads, sockets and files, on threads or on tokio. No other module of the driver
-//! reaches the operating system.
+//! The driver's interface to the operating system: time, randomness, tasks, threads, sockets and files, on
+//! plain threads or on tokio. No other module of the driver calls the operating system directly.
 //!
 //! The rest of the driver is written once, as `async` functions. On threads each task has a thread of its own, and the
 //! functions of this module and of [`socket`] block that thread.
 //!
-//! The runtime is a value and not a type parameter, so there is one type of handle. Inside a simulation, that value is ignored, and
-//! the module `simulated` takes the place of the operating system.
+//! The choice of runtime is a value rather than a type parameter, so that handles have the same type on
+//! either runtime. Inside a simulation that value is ignored, and the module `simulated` replaces the
+//! operating system.
 #![allow(clippy::disallowed_methods, reason = "this module is the way to the operating system")]
 #![allow(dead_code, unused_imports, reason = "each adapter uses a part, and each is a feature")]
 
-/// Returns the value of the expression, if this thread runs a simulated process. Without the feature `testing` it is no code.
+/// If this thread belongs to a simulated process, returns `$value` from the enclosing function. Without the
+/// feature `testing`, this expands to nothing.
 macro_rules! if_simulated {
     (|$process:pat_param| $value:expr) => {
         #[cfg(feature = "testing")]
@@ -19,7 +21,8 @@ macro_rules! if_simulated {
     };
 }
 
-/// Evaluates the first expression for the variant `Real`, and the last one for `Simulated`.
+/// Matches on an enum with the variants `Real` and `Simulated`, binding the content to `$inner`. Takes one
+/// expression for each variant, or a single one for both.
 macro_rules! dispatch {
     ($self:ident, $inner:ident => $both:expr) => {
         dispatch!($self, $inner => $both, $both)
@@ -108,7 +111,8 @@ impl Runtime {
     pub(super) async fn timeout<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
         if_simulated!(|process| process.timeout(timeout, future).await);
         match self {
-            // A paused clock would jump to the end of the longest timeout.
+            // Set no timer for an infinite timeout. If a test has paused tokio's clock, an idle runtime would
+            // jump straight to that timer and fire it.
             #[cfg(feature = "driver-tokio")]
             Self::Tokio(_) if timeout == Duration::MAX => Some(future.await),
             // tokio would round a timeout of zero up to the next millisecond.
@@ -118,7 +122,8 @@ impl Runtime {
         }
     }
 
-    /// Lets other tasks of this thread run if `is_busy` returns true: a task that always has work would starve them.
+    /// On tokio or in a simulation, yields to other tasks if `is_busy` returns true. A task that always has
+    /// work would otherwise starve them.
     pub(super) async fn yield_if(&self, is_busy: impl FnOnce() -> bool) {
         if_simulated!(|_| if is_busy() {
             simulated::yield_now().await;
@@ -130,7 +135,7 @@ impl Runtime {
     }
 }
 
-/// A task that can be dropped from outside.
+/// A handle for cancelling a spawned task. `Dropped` means that the task never started.
 pub(in crate::driver) enum Abort {
     Dropped,
     #[cfg(feature = "driver-tokio")]
@@ -151,12 +156,13 @@ impl Abort {
     }
 }
 
-/// Starts a thread for work that blocks, such as that of a disk. Its waits are [`block_on`] and [`block_for`].
+/// Starts a thread for blocking work, such as disk I/O. `work` must wait with [`block_on`] or [`block_for`],
+/// so that it also runs in a simulation.
 pub(super) fn spawn_thread(name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     spawn_joinable(name, Box::new(work)).map(drop)
 }
 
-/// As [`spawn_thread`], for an owner that waits for the end of the thread.
+/// Like [`spawn_thread`], but returns a handle with which the caller can wait for the thread to exit.
 pub(super) fn spawn_joinable(name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<Joinable> {
     if_simulated!(|process| {
         let ended = process.spawn_with_output(name, Box::pin(async { work() }));
@@ -168,13 +174,14 @@ pub(super) fn spawn_joinable(name: String, work: Box<dyn FnOnce() + Send>) -> io
 /// A running thread.
 pub(super) enum Joinable {
     Real(thread::JoinHandle<()>),
-    /// The mutex makes it `Sync`, as a real handle is.
+    /// A future that completes with the simulated thread. The mutex only makes it `Sync`, like a real
+    /// `JoinHandle`.
     #[cfg(feature = "testing")]
     Simulated(Mutex<Boxed<Option<()>>>),
 }
 
 impl Joinable {
-    /// Blocks until the thread has ended, also by a panic.
+    /// Blocks until the thread has exited. A panic of the thread is ignored.
     pub(super) fn join(self) {
         dispatch!(self, thread => drop(thread.join()), drop(thread.into_inner().map(block_on)));
     }
@@ -190,13 +197,15 @@ pub(super) fn block_thread(duration: Duration) {
     block_for(duration, core::future::pending::<()>());
 }
 
-/// Counts a rare path in the report of a simulation, so that a test can demand it.
+/// Marks a rarely taken code path. A simulation counts it under this name, so that a test can assert that the
+/// path was reached. Outside a simulation this does nothing.
 #[inline]
 pub(super) fn reached(_path: &'static str) {
     if_simulated!(|process| process.world.journal.count(_path));
 }
 
-/// Fails a simulation for a bug of the application that a real node survives, and only reports.
+/// Reports an application bug that a real node reports and survives. In a simulation this fails the
+/// run, unless the test tolerates node errors. Otherwise it does nothing.
 pub(super) fn report_defect(_text: &'static str) {
     if_simulated!(|process| if !process
         .world
@@ -207,7 +216,8 @@ pub(super) fn report_defect(_text: &'static str) {
     });
 }
 
-/// As [`std::panic::catch_unwind`]. A simulation learns of the panic, even if its hook was replaced.
+/// Like [`std::panic::catch_unwind`], but also reports the panic to a running simulation. The simulation's
+/// panic hook normally does that, but other code may have replaced the hook.
 pub(crate) fn catch_unwind<R>(work: impl FnOnce() -> R + UnwindSafe) -> thread::Result<R> {
     std::panic::catch_unwind(work).inspect_err(|_payload| {
         #[cfg(feature = "testing")]
@@ -215,17 +225,19 @@ pub(crate) fn catch_unwind<R>(work: impl FnOnce() -> R + UnwindSafe) -> thread::
     })
 }
 
-/// Tells a simulation that this node bypasses its network.
+/// Tells a simulation that this node uses the application's own `Link`, so simulated network faults cannot
+/// affect it.
 pub(super) fn note_own_link() {
     if_simulated!(|process| process.host.has_own_link.store(true, core::sync::atomic::Ordering::Relaxed));
 }
 
-/// Tells a simulation the empty state of this node, so that it can restore a backup of a state machine with arguments.
+/// Gives a simulation an empty instance of this node's state machine. The simulation needs one to restore a
+/// backup if the state machine takes constructor arguments.
 pub(super) fn note_prototype<S: Send + 'static>(_empty: impl FnOnce() -> S) {
     if_simulated!(|process| *lock(&process.host.prototype) = Some(Box::new(_empty())));
 }
 
-/// Adds an event of the level `warn` or `error` to the timeline of a simulation.
+/// Copies a log event to the simulation's timeline, if its level is `warn` or `error`.
 #[cfg(feature = "testing")]
 pub(super) fn log_event(level: &str, message: &dyn Fn() -> String) {
     if matches!(level, "warn" | "error") {
@@ -233,7 +245,8 @@ pub(super) fn log_event(level: &str, message: &dyn Fn() -> String) {
     }
 }
 
-/// A size that users cannot set: `default`, or one of `_small` in some seeds of a simulation.
+/// Returns the value of an internal size that users cannot configure. It is `default`, except that some seeds
+/// of a simulation pick one of `_small` to exercise edge cases.
 #[inline]
 pub(super) fn size<T: Clone + core::fmt::Debug>(_name: &str, default: T, _small: &[T]) -> T {
     if_simulated!(|process| process.world.vary(_name, default, _small));
@@ -255,7 +268,7 @@ impl Tasks {
         Arc::new(Self { runtime, running: Monitor::new(0), on_panic: Box::new(on_panic) })
     }
 
-    /// Starts a task. If it has a `role` and panics, the panic handler gets that role.
+    /// Starts a task. If the task panics and has a `role`, `on_panic` is called with that role.
     pub(super) fn spawn(
         self: &Arc<Self>,
         name: String,
@@ -313,7 +326,7 @@ impl Tasks {
     }
 }
 
-/// Counts a task until it returns, panics or is cancelled.
+/// A guard that keeps a task counted in `Tasks::running` until the task returns, panics or is cancelled.
 struct Running {
     tasks: Arc<Tasks>,
     role: Option<&'static str>,

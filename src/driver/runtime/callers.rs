@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::id::RequestId;
 
-/// The waiting callers by the ids of their requests. `W` is what an answer needs, usually a promise.
+/// The waiting callers, by request id. `W` is whatever is needed to answer one, usually a promise.
 ///
-/// The owner keeps the table behind a lock, and completes a promise after it has released the lock: wakers are code of the user.
+/// The owner keeps the table behind a lock, and must release that lock before it completes a promise.
+/// Completing one calls a waker, which is user code and could take the lock again.
 #[derive(Debug)]
 pub(crate) struct Callers<W> {
     last: RequestId,
@@ -15,7 +16,7 @@ pub(crate) struct Callers<W> {
     is_closed: bool,
 }
 
-/// Why a table takes no further caller.
+/// Why the table cannot accept another caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoRoom {
     Full,
@@ -23,7 +24,7 @@ pub(crate) enum NoRoom {
 }
 
 impl NoRoom {
-    /// The error of an adapter for this reason.
+    /// Maps this reason to the matching one of the caller's two errors.
     pub(crate) fn pick<E>(self, if_full: E, if_closed: E) -> E {
         match self {
             Self::Full => if_full,
@@ -54,7 +55,7 @@ impl<W> Callers<W> {
         Ok(RequestId(self.last.0.wrapping_add(1)))
     }
 
-    /// Adds a caller under the [next id](Self::next_id), or returns it.
+    /// Adds `caller` under the [next id](Self::next_id). If the table is full or closed, gives `caller` back.
     pub(crate) fn insert(&mut self, caller: W) -> Result<RequestId, (W, NoRoom)> {
         match self.next_id() {
             Ok(id) => {
@@ -82,17 +83,18 @@ impl<W> Callers<W> {
         self.waiting.is_empty()
     }
 
-    /// Removes all callers, for example after the loss of a leadership. Their ids are not used again.
+    /// Removes and returns all callers, for example to fail them when we lose the leadership. Their ids are
+    /// not reused.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = W> + use<W> {
         core::mem::take(&mut self.waiting).into_values()
     }
 
-    /// Refuses further callers. Those in the table stay.
+    /// Rejects new callers from now on. Those already in the table keep waiting.
     pub(crate) const fn refuse(&mut self) {
         self.is_closed = true;
     }
 
-    /// Refuses further callers, and removes all.
+    /// Rejects new callers from now on, and removes and returns the waiting ones.
     pub(crate) fn close(&mut self) -> impl Iterator<Item = W> + use<W> {
         self.refuse();
         self.take_all()

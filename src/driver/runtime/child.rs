@@ -1,4 +1,5 @@
-//! A test runs itself again in a child process, which ends as in a crash.
+//! Lets a test simulate a real crash: it reruns itself in a child process, which kills itself without running
+//! destructors.
 
 use core::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -7,22 +8,24 @@ use std::{env, fs, io, thread};
 
 use super::{random, tree};
 
-/// The number of the call that a child takes over, and its directory.
+/// The environment variables that tell a child which of the test's calls to `Role::of_next_call` it was
+/// spawned for, and which directory to work in.
 const CALL: &str = "QUORATE_CHILD_CALL";
 const DIRECTORY: &str = "QUORATE_CHILD_DIRECTORY";
-/// The status of a killed child on systems without signals.
+/// The exit code with which a child reports that it killed itself, on systems without signals.
 const KILLED: i32 = 137;
 
 thread_local! {
     static CALLS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// The part that this process has in one call. A test may make several calls, and its child repeats them.
+/// What this process should do in one crash check. A test may run several checks. The child reruns the whole
+/// test, so it also passes through the checks before the one that it was spawned for.
 pub(in crate::driver) enum Role {
     Parent(Parent),
-    /// It works in the directory of its parent.
+    /// We are the child spawned for this check, and work in this directory, which the parent created.
     Child(PathBuf),
-    /// It is the child of a later call.
+    /// We are a child that was spawned for a later check, and should skip this one.
     Bystander,
 }
 
@@ -48,7 +51,8 @@ pub(in crate::driver) struct Parent {
 }
 
 impl Parent {
-    /// Runs the current test in a child. Fails with its output, unless it has ended by [`kill_self`].
+    /// Reruns the current test in a child process. Unless the child exits through [`kill_self`], returns an
+    /// error with its output.
     pub(in crate::driver) fn run_child(&self) -> io::Result<()> {
         let mut command = Command::new(env::current_exe()?);
         // The test harness gives each thread the name of its test.

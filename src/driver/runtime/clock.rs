@@ -8,11 +8,13 @@ use std::time::{Instant, SystemTime};
 use super::Runtime;
 use crate::time::Time;
 
-/// The real instant whose time is [`HEAD_START`].
+/// The reference point for converting an `Instant` to a `Time`. This instant maps to [`HEAD_START`].
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-/// A paused clock of tokio may stand before [`ORIGIN`]. This much room keeps its time above zero.
+/// The `Time` at [`ORIGIN`]. A paused tokio clock can lag behind the real one and so be earlier than
+/// `ORIGIN`. This offset keeps its `Time` above zero.
 const HEAD_START: Duration = Duration::from_secs(30 * 24 * 3600);
-/// The longest real time for which [`Runtime::hold_clock`] has an effect. So virtual time goes on beside a disk that hangs.
+/// The longest real time for which [`Runtime::hold_clock`] stops virtual time. Without a limit, a hung disk
+/// would freeze the clock for ever.
 #[cfg(feature = "driver-tokio")]
 const HOLD_MAX: Duration = Duration::from_secs(10);
 
@@ -42,8 +44,9 @@ impl Runtime {
         }
     }
 
-    /// Keeps a paused clock from jumping to its next timer until the guard is dropped. Work on a thread takes no virtual time
-    /// with it; otherwise tokio would find all of its tasks idle, and every timeout would pass during one write to the disk.
+    /// If a test has paused tokio's clock, keeps it from auto-advancing until the guard is dropped. Hold this
+    /// while another thread works for a task. Otherwise tokio would see only idle tasks and jump ahead, so
+    /// that every timeout would expire during a single disk write.
     pub(crate) fn hold_clock(&self) -> ClockHold {
         match self {
             #[cfg(feature = "driver-tokio")]
@@ -57,7 +60,8 @@ impl Runtime {
         }
     }
 
-    /// The instant of a runtime whose clock is not the real one.
+    /// Tokio's current instant if it differs from the real clock, as it does once a test has paused it.
+    /// Otherwise `None`.
     fn virtual_instant(&self) -> Option<Instant> {
         self.can_be_paused().then_some(())?;
         let before = Instant::now();
@@ -65,7 +69,7 @@ impl Runtime {
         (instant < before || instant > Instant::now()).then_some(instant)
     }
 
-    /// Only a runtime of tokio with one thread can pause its clock.
+    /// Whether this is tokio's current-thread runtime, the only kind whose clock can be paused.
     fn can_be_paused(&self) -> bool {
         if_simulated!(|_| false);
         match self {
@@ -75,12 +79,13 @@ impl Runtime {
         }
     }
 
-    /// The instant of a runtime that can pause its clock.
+    /// Reads tokio's clock, if this is a runtime that can pause it. Otherwise `None`.
     fn tokio_instant(&self) -> Option<Instant> {
         match self {
             #[cfg(feature = "driver-tokio")]
             Self::Tokio(handle) if self.can_be_paused() => {
-                // `enter` would panic in the destructor of a thread-local value.
+                // We may be called from the destructor of a thread-local, after tokio's own thread-locals are
+                // gone. `handle.enter()` would then panic.
                 if tokio::runtime::Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed())
                 {
                     return None;
@@ -93,7 +98,7 @@ impl Runtime {
     }
 }
 
-/// The wall clock, for code that belongs to no node.
+/// The current wall-clock time, for code that has no `Runtime` because it does not belong to a node.
 pub(crate) fn wall_clock() -> SystemTime {
     if_simulated!(|process| SystemTime::UNIX_EPOCH + process.wall_time());
     SystemTime::now()
@@ -106,7 +111,8 @@ fn instant() -> Instant {
     Instant::now()
 }
 
-/// A point in time for code that belongs to no node, such as a circuit breaker. Inside a tokio runtime it is that runtime's.
+/// A monotonic timestamp for code that does not belong to a node, such as a circuit breaker. Inside a tokio
+/// runtime it follows tokio's clock, so a test can pause it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment(AmbientInstant);
 
@@ -144,7 +150,8 @@ pub(crate) struct ClockHold {
     _release: Option<Sender<()>>,
 }
 
-/// Measures how long work really takes, also under a paused clock: for metrics and time slices, never for a deadline.
+/// Measures real elapsed time, even if tokio's clock is paused. Use it for metrics and time slices, but not
+/// for deadlines.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 

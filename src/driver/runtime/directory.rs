@@ -1,9 +1,12 @@
-//! The directory of a node, in all store formats: some names, and the handle through which a store reaches its files.
+//! The data directory of a node: the file names that all store formats share, and the handle through which a
+//! store accesses its files.
 //!
-//! An operator may move a directory aside and restore a backup in its place, while the old process still runs. By path,
-//! that process would create and delete files in the new store. So a store opens its directory once, and each later call
-//! is relative to that handle. It also holds a [`Claim`], and stops once its path leads elsewhere: the next start would
-//! not find what it went on to acknowledge.
+//! An operator may move a directory aside and restore a backup at the same path while the old process is
+//! still running. If that process used paths, it would create and delete files in the new store. So a store
+//! opens its directory once, and makes each later call relative to that handle.
+//!
+//! The store also holds a [`Claim`], with which it notices that its path now leads elsewhere. It then stops,
+//! because a restart at that path would not find any further writes that we acknowledged.
 
 mod handle;
 #[cfg_attr(unix, path = "directory/unix.rs")]
@@ -22,16 +25,17 @@ use super::sharing::Hold;
 pub(in crate::driver) use self::handle::DirectoryHandle;
 pub(in crate::driver) use self::system::Permissions;
 
-/// The head of the write-ahead log.
+/// The head file of the write-ahead log, which holds the store's identity and its lock.
 pub(in crate::driver) const HEAD: &str = "quorate.wal";
-/// The database of the formats 1 and 2. Later formats keep a short text under this name.
+/// The redb database of formats 1 and 2. Later formats keep a short text under this name, so that older
+/// releases refuse the directory.
 pub(in crate::driver) const DATABASE: &str = "quorate.redb";
 /// The name of a database until its creation is complete. A directory with this file has no store yet.
 pub(in crate::driver) const UNFINISHED_DATABASE: &str = "quorate.redb.new";
-/// The file beside a database of format 2 that has the number of its last batch.
+/// The file next to a format 2 database that records the number of its last acknowledged batch.
 pub(in crate::driver) const LAST_BATCH: &str = "last-batch";
-/// The names in a directory that its user takes for empty: in the root of a new volume on Linux and on Windows, or after a visit of
-/// the Finder of macOS.
+/// Names that we ignore when checking that a directory is empty. Linux and Windows create them in the root of
+/// a new volume, and the macOS Finder in directories that it has shown.
 pub(in crate::driver) const SYSTEM_NAMES: [&str; 4] =
     ["lost+found", "System Volume Information", "$RECYCLE.BIN", ".DS_Store"];
 
@@ -43,7 +47,7 @@ pub(in crate::driver) enum Access {
     Create,
 }
 
-/// What tells a file from a copy of it, and from a part of it.
+/// The identity and length of a file, from which we can detect that it was replaced by a copy or truncated.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::driver) struct FileStatus {
     /// The device and the inode, whose types differ between systems. `None` where files have no identity.
@@ -52,7 +56,8 @@ pub(in crate::driver) struct FileStatus {
 }
 
 impl FileStatus {
-    /// Whether a name with the status `named` no longer leads to `length` bytes, or to another file than the `open` one.
+    /// Whether a file has been deleted, truncated below `length`, or replaced. `named` is the result of
+    /// looking up its name now, and `open` is the status of our open handle to it, if we have one.
     pub(in crate::driver) fn is_lost(named: io::Result<Self>, open: Option<Self>, length: u64) -> bool {
         match named {
             Ok(named) => named.length < length || open.is_some_and(|open| open.identity != named.identity),
@@ -65,13 +70,15 @@ impl FileStatus {
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct RealDirectory {
     descriptor: Arc<Descriptor>,
-    /// For messages, as the user has named it. Absolute, because the process may change its working directory.
+    /// The path, for error messages. Symbolic links are not resolved, so that the user recognises it. It is
+    /// made absolute, because the process may change its working directory.
     path: PathBuf,
-    /// Those of new files.
+    /// The owner and mode to give to new files.
     permissions: Permissions,
 }
 
-/// The identity of a file that a store holds open, and the place where the next start will look for it.
+/// Remembers the identity (device and inode) of a file that a store has open, and the path at which a restart
+/// would look for it. `lost_path` checks that the path still leads to that file.
 #[derive(Debug)]
 pub(in crate::driver) struct Claim {
     path: PathBuf,
@@ -81,8 +88,8 @@ pub(in crate::driver) struct Claim {
 impl RealDirectory {
     /// Opens the directory of an existing store.
     ///
-    /// New files get the owner and the mode of that store, so an operator's `chmod` lasts, and so does the owner when root
-    /// migrates it.
+    /// New files get the same owner and mode as the store's existing files. So an operator's `chmod` stays in
+    /// effect, and the owner does not change when root migrates the store.
     pub(in crate::driver) fn open(path: &Path) -> io::Result<Self> {
         let opened = Descriptor::open(path).and_then(|descriptor| Self::new(descriptor, path, None));
         opened.map_err(|error| explain_denial(error, path))
@@ -90,7 +97,8 @@ impl RealDirectory {
 
     /// Opens the directory for a new store, and creates it durably if it is missing. An existing directory keeps its mode.
     ///
-    /// Without the permissions `inherited` from its source, the store is private to the owner of the directory.
+    /// `inherited` has the permissions of the backup or store that the new one is made from. If it is `None`,
+    /// only the owner of the directory can access the store.
     pub(in crate::driver) fn create(path: &Path, inherited: Option<Permissions>) -> io::Result<Self> {
         let inherited = Permissions::for_new_directory(path, inherited);
         if let Some(parent) = path.parent() {
@@ -117,17 +125,20 @@ impl RealDirectory {
         Ok(Self { descriptor: Arc::new(descriptor), path: std::path::absolute(path)?, permissions })
     }
 
-    /// Claims the file `name`. The caller keeps it open, so that no other file can get its inode. `None` where files have no
-    /// identity.
+    /// Creates a `Claim` for the file `name`. The caller must keep that file open, so that its inode number
+    /// cannot be reused for another file. Returns `None` if the file cannot be opened, or the system has no
+    /// inode numbers.
     pub(in crate::driver) fn claim(&self, name: &str) -> Option<Claim> {
         let file = self.open_file(name, Access::Read).ok()?;
         let status = FileStatus::of(&file).ok().filter(|status| status.identity.is_some())?;
-        // A link or the working directory may vanish while the store stays where it is.
+        // Resolve symbolic links in the path. Otherwise removing a link would look as if the store had been
+        // moved, although it is still in place.
         let directory = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         Some(Claim { path: directory.join(name), status })
     }
 
-    /// Keeps the file under its name, where the system allows that.
+    /// Stops all programs from renaming, replacing or deleting the file until the result is dropped. Only
+    /// Windows supports this.
     pub(in crate::driver) fn hold(&self, name: &str) -> io::Result<Hold> {
         self.descriptor.hold(name)
     }
@@ -137,7 +148,8 @@ impl RealDirectory {
         self.descriptor.list()
     }
 
-    /// The status of the file with this name. It needs no descriptor.
+    /// The status of the file `name`. This does not open the file, so it works even when file descriptors
+    /// have run out.
     pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
         self.descriptor.status(name)
     }
@@ -155,7 +167,7 @@ impl RealDirectory {
         self.descriptor.remove(name)
     }
 
-    /// Makes the names in the directory durable.
+    /// Fsyncs the directory, so that created, renamed and removed files are durable.
     pub(in crate::driver) fn sync(&self) -> io::Result<()> {
         self.descriptor.sync()
     }
@@ -167,7 +179,8 @@ impl RealDirectory {
 }
 
 impl Claim {
-    /// The path, if it leads to another file, or to none.
+    /// Returns the claimed path if it no longer leads to the claimed file, because that was moved, deleted or
+    /// replaced.
     pub(in crate::driver) fn lost_path(&self) -> Option<&Path> {
         let is_lost = match FileStatus::at(&self.path) {
             Ok(found) => found.identity != self.status.identity,
@@ -177,12 +190,14 @@ impl Claim {
     }
 }
 
-/// Other errors say nothing about the file. A process that has given up its privileges may be denied the path.
+/// Whether `error` proves that the file is gone. Other errors do not: for example, a process that has dropped
+/// its privileges may be denied access to a path that still exists.
 fn is_absence(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle)
 }
 
-/// Syncs the directories above `path`, which may be new. The process may have no access to some, but those existed before.
+/// Fsyncs all directories above `path`, because we may have just created some of them. Errors are ignored: we
+/// may lack access to some ancestors, but those are not the ones that we created.
 fn sync_ancestors(path: &Path) {
     if let Ok(path) = fs::canonicalize(path) {
         for ancestor in path.ancestors().skip(1) {
@@ -191,7 +206,8 @@ fn sync_ancestors(path: &Path) {
     }
 }
 
-/// The error of the system names neither the file nor a remedy.
+/// Adds the path and some advice to a "permission denied" error, which has neither. Other errors are returned
+/// unchanged.
 fn explain_denial(error: io::Error, path: &Path) -> io::Error {
     if error.kind() != ErrorKind::PermissionDenied {
         return error;

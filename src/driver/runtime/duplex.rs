@@ -1,4 +1,5 @@
-//! One end of a connection: of a socket, a simulated socket, or a link of the application.
+//! One end of a connection, which may be a socket, a simulated socket, or a stream of the application's own
+//! `Link`.
 
 use core::fmt;
 use core::task::{Context, Poll, Waker};
@@ -25,25 +26,29 @@ impl fmt::Debug for Duplex {
 /// Closes a connection from another task, which interrupts its reads and writes.
 pub(in crate::driver) type Closer = Arc<dyn Fn() + Send + Sync>;
 
-/// A connection of a link. Unlike the halves of a user's connection, it copies no bytes.
+/// The byte stream behind a `Duplex`. Unlike the public `SendFrames` and `ReceiveFrames`, it works on
+/// borrowed buffers, so a socket needs no extra copy.
 pub(in crate::driver) trait Wire: Send {
-    /// Prepares the connection in its task. On threads a poll may then block, and fails after `timeout`.
+    /// Prepares the connection for use. Call it from the task that will poll it. On the thread runtime, polls
+    /// may then block, and fail after `timeout`.
     fn open(&mut self, _timeout: Duration) -> io::Result<()> {
         Ok(())
     }
 
-    /// Reads some bytes; none at the end of the connection.
+    /// Reads some bytes into `buffer`. Returns 0 at the end of the stream.
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>>;
 
-    /// Writes the start of `bytes`. Until that has succeeded, each call must have the same bytes.
+    /// Writes a prefix of `bytes`, and returns its length. Until a call has succeeded, each retry must pass
+    /// the same bytes.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
 
-    /// Reads while the task waits for something else. A socket needs no task to make progress, and is only checked afterwards.
+    /// Polled while the task has nothing to write. An application's link only makes progress when it is
+    /// polled, so it reads here. A socket makes progress in the kernel, so the default does nothing.
     fn poll_idle(&mut self, _cx: &mut Context<'_>, _buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         Poll::Pending
     }
 
-    /// Whether the link has not finished an earlier write. A further one would wait for that.
+    /// Whether an earlier write is still in progress, so that another write would have to wait.
     fn is_sending(&mut self) -> io::Result<bool> {
         Ok(false)
     }
@@ -53,7 +58,8 @@ pub(in crate::driver) trait Wire: Send {
         at_once(|cx| self.poll_read(cx, buffer))
     }
 
-    /// Writes after a poll has been pending for the whole timeout, or fails with [`io::ErrorKind::WouldBlock`].
+    /// Makes one last attempt to write after `poll_write` has timed out. Fails with
+    /// [`io::ErrorKind::WouldBlock`] if the connection still accepts nothing.
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         at_once(|cx| self.poll_write(cx, bytes))
     }

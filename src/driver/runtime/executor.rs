@@ -1,7 +1,10 @@
-//! Runs many small futures in one task of a runtime, and serves timers that work on any executor.
+//! Runs many small futures inside one task of a runtime, and provides timers that can be awaited on any
+//! executor.
 //!
-//! On threads, a task of the runtime is a thread, and its timeouts block. An adapter has thousands of watches, renewals and calls,
-//! and its callers may use any executor. So it has its own list of futures and its own timers. The futures must not block.
+//! An adapter may have thousands of concurrent watches, lease renewals and calls. On the thread runtime, a
+//! task for each would cost a thread each, and the runtime's timeouts block their thread. The adapter's
+//! callers may also use any executor. So an adapter has its own list of futures and its own timers. The
+//! futures must not block.
 
 use core::fmt;
 use core::future::poll_fn;
@@ -17,7 +20,7 @@ use std::task::Wake;
 use super::{Boxed, OnDrop, Runtime, Tasks, either, lock};
 use crate::time::Time;
 
-/// The number of a future or a timer.
+/// Identifies a spawned future or a timer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Id(u64);
 
@@ -33,7 +36,7 @@ struct State {
     woken: BTreeSet<Id>,
     timers: BTreeMap<(Time, Id), Waker>,
     last_id: Id,
-    /// The task of [`Executor::run`] while it waits, and the end of that wait.
+    /// While [`Executor::run`] is asleep: its waker, and the time at which it will wake up by itself, if any.
     runner: Option<(Waker, Option<Time>)>,
     is_closed: bool,
 }
@@ -55,7 +58,7 @@ impl Executor {
         Arc::new(Self { runtime: runtime.clone(), state: Mutex::default() })
     }
 
-    /// An executor with a task of its own, which ends with [`close`](Self::close).
+    /// Creates an executor and spawns a task that runs it until [`close`](Self::close) is called.
     pub(crate) fn start(runtime: &Runtime, name: &str) -> io::Result<Arc<Self>> {
         let executor = Self::new(runtime);
         Tasks::new(runtime.clone(), |_| {}).spawn(name.to_owned(), None, executor.run())?;
@@ -70,7 +73,8 @@ impl Executor {
         self.runtime.now()
     }
 
-    /// Runs `work`. If it panics, the executor closes. A closed executor drops it at once.
+    /// Runs `work` on this executor. If it panics, the executor closes. If the executor is already closed,
+    /// `work` is dropped immediately.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(work));
     }
@@ -86,7 +90,7 @@ impl Executor {
         });
     }
 
-    /// Drops all futures. From then on each sleep ends at once.
+    /// Shuts the executor down, which drops all its futures. Pending and future sleeps complete immediately.
     pub(crate) fn close(&self) {
         let (timers, _dropped_after_the_guard) = self.notify(|state| {
             state.is_closed = true;
@@ -107,7 +111,7 @@ impl Executor {
         Sleep { executor: Arc::clone(self), until, timer: None }
     }
 
-    /// Waits for `future`, at most for `timeout`, and not beyond the end of the executor.
+    /// Waits for `future`. Returns `None` if `timeout` passes or the executor closes first.
     pub(crate) async fn timeout<F: Future>(
         self: &Arc<Self>,
         timeout: Duration,
@@ -120,14 +124,16 @@ impl Executor {
         .await
     }
 
-    /// Runs until the executor is closed. However this future ends, also unpolled or by a panic, it closes the executor.
+    /// Drives the executor until it is closed. The returned future closes the executor when it is dropped,
+    /// even if it was never polled or has panicked.
     pub(crate) fn run(self: &Arc<Self>) -> impl Future<Output = ()> + Send + use<> {
         let executor = Arc::clone(self);
         let closed = Arc::clone(self);
         let closer = OnDrop(move || closed.close());
         async move {
             let mut futures = BTreeMap::new();
-            // Declared last, so the futures find the executor closed when they are dropped.
+            // Locals are dropped in reverse order. Declaring this after `futures` closes the executor first,
+            // so that their destructors see it closed.
             let _closer = closer;
             while !executor.is_closed() {
                 let next_timer = executor.fire_timers();
@@ -176,7 +182,8 @@ impl Executor {
         !woken.is_empty()
     }
 
-    /// Ready if the runner has something to do before `until`.
+    /// Ready if `run` should stop sleeping: a future needs polling, a timer was set for earlier than `until`,
+    /// or the executor was closed.
     fn poll_work(&self, cx: &Context<'_>, until: Option<Time>) -> Poll<()> {
         let mut state = lock(&self.state);
         let has_earlier_timer = state.next_timer().is_some_and(|next| is_before(next, until));
@@ -187,7 +194,7 @@ impl Executor {
         Poll::Pending
     }
 
-    /// Changes the state, and wakes the runner.
+    /// Applies `change` to the state, then wakes the task in `run` if it is asleep.
     fn notify<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
         let result = change(&mut state);
@@ -204,7 +211,7 @@ impl fmt::Debug for Executor {
     }
 }
 
-/// `None` is never.
+/// Whether `time` is earlier than `other`, where `None` means infinitely late.
 fn is_before(time: Time, other: Option<Time>) -> bool {
     other.is_none_or(|other| time < other)
 }
@@ -222,7 +229,7 @@ impl Wake for Wakeup {
     }
 }
 
-/// Ends at its time, or when its executor closes.
+/// A future that completes at the time `until`, or earlier if its executor closes.
 #[derive(Debug)]
 pub(crate) struct Sleep {
     executor: Arc<Executor>,
@@ -238,7 +245,8 @@ impl Future for Sleep {
         if executor.now() >= *until {
             return Poll::Ready(());
         }
-        // Wakers are code of the user, so they are cloned and dropped without the lock.
+        // Cloning or dropping a waker runs user code, which could take our lock again. So do both without
+        // holding it.
         let waker = cx.waker().clone();
         let mut state = lock(&executor.state);
         if state.is_closed {

@@ -51,22 +51,25 @@ impl File {
         })
     }
 
-    /// Drops the unchanged pages with these bytes from the page cache, on Linux.
+    /// Evicts this byte range from the page cache, so that the next read goes to the disk. It affects only
+    /// clean pages, and only works on Linux.
     pub(in crate::driver) fn evict(&self, offset: u64, length: u64) {
         dispatch!(self, _file => hints::evict(_file, offset, length), ());
     }
 
-    /// Lets later writes to this empty file reuse its blocks, on btrfs.
+    /// Disables copy-on-write for this file on btrfs, so that overwriting it needs no free space. The file
+    /// must still be empty.
     pub(in crate::driver) fn forbid_copy_on_write(&self) {
         dispatch!(self, _file => hints::forbid_copy_on_write(_file), ());
     }
 
-    /// `None` for a pipe or a device.
+    /// The length of a regular file, or `None` for a pipe or a device.
     pub(in crate::driver) fn length(&self) -> io::Result<Option<u64>> {
         Ok(dispatch!(self, file => regular(file)?.map(|found| found.len()), Some(file.length())))
     }
 
-    /// Access for the owner of this file alone. `None` for a pipe or a device, which says nothing about the owner of the data.
+    /// Permissions that give access only to this file's owner. `None` for a pipe or a device, whose owner
+    /// says nothing about who owns the data.
     pub(in crate::driver) fn private_permissions(&self) -> io::Result<Option<Permissions>> {
         Ok(dispatch!(self, _file => regular(_file)?.as_ref().map(Permissions::private_to), None))
     }
@@ -102,7 +105,8 @@ fn try_lock(file: &fs::File, access: Access) -> io::Result<bool> {
     }
 }
 
-/// The locks of the standard library are unsupported on Android. On Linux they are this `flock`, so older releases respect it.
+/// File locks through `flock`, because the standard library's locks are unsupported on Android. On Linux the
+/// standard library uses `flock` too, so these locks also exclude older releases that use it.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(in crate::driver) mod locks {
     use rustix::fs::{FlockOperation, flock};
@@ -163,7 +167,7 @@ pub(in crate::driver) fn is_directory(path: &Path) -> bool {
     path.is_dir()
 }
 
-/// The Unix time of the last change of a file. A simulated disk records none.
+/// The modification time of a file, as Unix time. Always `None` in a simulation, which records no file times.
 #[cfg(feature = "raft")]
 pub(in crate::driver) fn modified(path: &Path) -> Option<core::time::Duration> {
     if_simulated!(|_process| None);
@@ -175,7 +179,8 @@ pub(in crate::driver) fn open(path: &Path) -> io::Result<File> {
     open_when_free(path, || fs::File::open(path)).map(File::Real)
 }
 
-/// A new file under a temporary name, which only its owner may read. It is removed unless it is published.
+/// A new file under a temporary name, readable only by its owner. Dropping the draft deletes the file, unless
+/// `publish` has renamed it.
 pub(in crate::driver) struct Draft {
     pub(in crate::driver) file: File,
     /// `None` once the file has its final name.
@@ -190,7 +195,7 @@ impl Draft {
         Ok(Self { file, temporary: Some(temporary.into()) })
     }
 
-    /// Gives the file the name `path`, durably. Sync its content first.
+    /// Renames the file to `path`, and fsyncs the directory. The caller must fsync the content first.
     pub(crate) fn publish(mut self, path: &Path) -> io::Result<()> {
         self.temporary.iter().try_for_each(|temporary| rename(temporary, path))?;
         self.temporary = None;
@@ -200,7 +205,8 @@ impl Draft {
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // The error that has ended the work is the one to report.
+        // Ignore a failure to clean up. The caller is already handling the error that made it abandon the
+        // draft.
         let _ = self.temporary.as_deref().map(remove);
     }
 }
@@ -213,7 +219,7 @@ fn create_private(path: &Path) -> io::Result<File> {
     options.write(true).create_new(true).open(path).map(File::Real)
 }
 
-/// Both paths are in one directory.
+/// Renames a file. `from` and `to` must be in the same directory.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if_simulated!(|process| {
         let (directory, from) = simulated::Directory::of(process, from, Access::Write)?;
@@ -238,7 +244,8 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A file system that lacks one of these refuses it, and then works as before.
+/// Optional hints to the kernel. We ignore errors, because a file system that does not support a hint still
+/// works correctly without it.
 #[cfg(target_os = "linux")]
 mod hints {
     use core::num::NonZeroU64;
@@ -246,14 +253,16 @@ mod hints {
 
     use rustix::fs::{Advice, IFlags, fadvise, ioctl_getflags, ioctl_setflags};
 
-    /// The kernel drops only whole folios, which are at most this large on the usual systems.
+    /// The kernel evicts only whole folios (groups of pages), so we round the range out to this size, the
+    /// largest folio on common systems.
     const FOLIO_BYTES: u64 = 2 << 20;
 
     pub(super) fn evict(file: &File, offset: u64, length: u64) {
         let start = offset - offset % FOLIO_BYTES;
         let end = (offset + length).next_multiple_of(FOLIO_BYTES);
         let _ = fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
-        // Without this, the kernel would read ahead what the next call drops again.
+        // Disable read-ahead. Otherwise the kernel would read pages that the next call to `evict` throws away
+        // again.
         let _ = fadvise(file, 0, None, Advice::Random);
     }
 

@@ -21,7 +21,8 @@ pub(crate) async fn either<T>(first: impl Future<Output = T>, second: impl Futur
     .await
 }
 
-/// Polls all of `futures` in this task, and passes the index and the output of each to `on_end`.
+/// Runs all `futures` concurrently in this task. As each one completes, calls `on_end` with its index and its
+/// output.
 pub(crate) async fn as_each_ends<F: Future>(futures: Vec<F>, mut on_end: impl FnMut(usize, F::Output)) {
     let mut running: Vec<_> = futures.into_iter().map(Box::pin).enumerate().collect();
     poll_fn(|cx| {
@@ -47,7 +48,8 @@ pub(crate) async fn catching<T>(future: impl Future<Output = T>) -> Result<T, Bo
     .await
 }
 
-/// Runs a function when it is dropped. A future uses it to end its waiters, even if it is never polled.
+/// A guard that runs a closure when it is dropped. Move one into a future to run cleanup, such as waking its
+/// waiters, even if the future is dropped without ever being polled.
 pub(crate) struct OnDrop<F: FnMut()>(pub(crate) F);
 
 impl<F: FnMut()> Drop for OnDrop<F> {

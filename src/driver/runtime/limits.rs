@@ -1,4 +1,5 @@
-//! The limits of a node. Every layer of the driver reads its own from here.
+//! The configurable limits of a node. They are defined in the lowest layer of the driver, because every layer
+//! reads some of them.
 
 use core::time::Duration;
 

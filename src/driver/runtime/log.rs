@@ -1,4 +1,5 @@
-//! Logging that never blocks: a bounded queue, and a thread that writes, for each sink of the process.
+//! Logging that never blocks the caller. Each sink (stderr, stdout and `tracing`) has a bounded queue, and a
+//! background thread that writes it out.
 
 use core::fmt;
 use core::panic::AssertUnwindSafe;
@@ -13,7 +14,7 @@ use std::time::Instant;
 use super::lock;
 
 const MAX_LINES: usize = 1024;
-/// The longest wait for one sink.
+/// How long `flush` waits for one sink, at most.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static STDERR: LogQueue = LogQueue::new(|line| drop(io::stderr().write_all(format!("{line}\n").as_bytes())));
@@ -48,9 +49,9 @@ type Job = Box<dyn FnOnce() + Send>;
 
 struct Backlog {
     jobs: VecDeque<Job>,
-    /// When the thread began its present job. `None` without a thread.
+    /// When the writer thread began its current job. `None` if no writer thread is running.
     busy_since: Option<Instant>,
-    /// The dropped lines that the sink has not been notified of.
+    /// The number of dropped lines that we have not yet reported in the log itself.
     dropped: u64,
 }
 
@@ -95,7 +96,8 @@ impl LogQueue {
     fn flush(&'static self) {
         let mut backlog = lock(&self.backlog);
         self.start_thread(&mut backlog);
-        // A sink that has long hung delays nobody.
+        // Count the time that the current write has already taken against the timeout, so that a sink that
+        // has been stuck for long does not delay us at all.
         let patience =
             backlog.busy_since.map_or(Duration::ZERO, |since| FLUSH_TIMEOUT.saturating_sub(since.elapsed()));
         drop(self.emptied.wait_timeout_while(backlog, patience, |backlog| backlog.busy_since.is_some()));
@@ -118,14 +120,16 @@ impl LogQueue {
         }
     }
 
-    /// The thread ends once the queue is empty. If none can be started, the next line tries again.
+    /// Starts the writer thread if there are jobs and it is not running. It exits once the queue is empty. If
+    /// spawning fails, the next `push` or `flush` tries again.
     fn start_thread(&'static self, backlog: &mut Backlog) {
         if backlog.busy_since.is_some() || backlog.jobs.is_empty() {
             return;
         }
         let started = thread::Builder::new().name("quorate-log".to_owned()).spawn(|| {
             while let Some(job) = self.next_job() {
-                // A subscriber is the application's code.
+                // The job may call the application's `tracing` subscriber. Do not let a panic in it kill the
+                // writer thread.
                 let _ = super::catch_unwind(AssertUnwindSafe(job));
             }
             self.emptied.notify_all();
@@ -165,7 +169,8 @@ pub(in crate::driver) fn warn(text: &str) {
     print_problem(&text);
 }
 
-/// Calls `emit` with the subscriber and the span of the caller, but on another thread: most subscribers write to a pipe.
+/// Calls `emit` on a background thread, with the caller's `tracing` subscriber and span. Most subscribers
+/// write to a pipe, which could otherwise block the caller.
 #[cfg(feature = "driver-tracing")]
 pub(crate) fn trace_later(message: String, emit: fn(&str)) {
     if_simulated!(|_| emit(&message));
@@ -173,7 +178,8 @@ pub(crate) fn trace_later(message: String, emit: fn(&str)) {
     let subscriber = tracing::dispatcher::get_default(Clone::clone);
     TRACING.push(Box::new(move || {
         if subscriber.is::<tracing::subscriber::NoSubscriber>() {
-            // Setting any subscriber would end the forwarding to the crate `log`.
+            // Do not call `with_default` here. Once any subscriber has been set, even a no-op one, `tracing`
+            // stops forwarding events to the `log` crate.
             emit(&message);
         } else {
             tracing::dispatcher::with_default(&subscriber, move || span.in_scope(|| emit(&message)));
@@ -181,7 +187,7 @@ pub(crate) fn trace_later(message: String, emit: fn(&str)) {
     }));
 }
 
-/// The lines that all queues have dropped.
+/// The total number of lines that the queues of this process have dropped.
 pub(crate) fn dropped_lines() -> u64 {
     if_simulated!(|_| 0);
     DROPPED.load(Ordering::Relaxed)

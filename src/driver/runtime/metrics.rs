@@ -84,7 +84,8 @@ impl Counters {
     }
 }
 
-/// A histogram. The last bucket has the batches beyond all of [`BUCKET_MICROS`].
+/// A histogram of the time taken to write and fsync a batch. The extra last bucket counts the batches that
+/// exceed every bound in [`BUCKET_MICROS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::driver) struct BatchTimes {
     pub(in crate::driver) counts: [u64; BUCKET_MICROS.len() + 1],

@@ -20,7 +20,7 @@ pub(in crate::driver) struct Monitor<T>(Mutex<State<T>>);
 #[derive(Debug, Default)]
 struct State<T> {
     value: T,
-    /// Sorted by their numbers.
+    /// The id and waker of each waiting task, sorted by id.
     waiters: SmallVec<[(u64, Waker); 1]>,
     last_waiter: u64,
 }
@@ -49,7 +49,8 @@ impl<T> Monitor<T> {
         result
     }
 
-    /// Calls `attempt` now and after each change, until it returns a result. That last call counts as a change.
+    /// Returns a future that calls `attempt` when first polled and after each change, until it returns
+    /// `Some`. The successful call may have modified the value, so it wakes the other waiters.
     pub(in crate::driver) fn until<R, F: FnMut(&mut T) -> Option<R>>(&self, attempt: F) -> Until<'_, T, F> {
         Until { monitor: self, attempt, waiter: None }
     }
@@ -72,7 +73,8 @@ impl<T, R, F: FnMut(&mut T) -> Option<R> + Unpin> Future for Until<'_, T, F> {
     type Output = R;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
-        // Wakers are code of the user. Both are declared before the guard, so they are dropped after it.
+        // Dropping a waker runs user code, so it must not happen under the lock. Declaring both wakers before
+        // the guard `state` makes them drop after it.
         let (waker, _previous);
         waker = cx.waker().clone();
         let mut state = lock(&self.monitor.0);
@@ -96,7 +98,7 @@ impl<T, F> Drop for Until<'_, T, F> {
     }
 }
 
-/// A queue to the application, and whether it is closed.
+/// A queue that tasks and threads can wait on. The `bool` is set once it is closed.
 pub(in crate::driver) struct Channel<T>(Monitor<(VecDeque<T>, bool)>);
 
 impl<T> Channel<T> {
@@ -104,7 +106,7 @@ impl<T> Channel<T> {
         Self(Monitor::default())
     }
 
-    /// Adds an item. If there are `max` already, it replaces the oldest.
+    /// Appends `item`. If the queue already holds `max` items, the oldest is dropped.
     pub(in crate::driver) fn push(&self, item: T, max: usize) {
         self.0.change(|(items, _)| {
             if items.len() >= max {

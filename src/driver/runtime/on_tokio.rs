@@ -14,7 +14,8 @@ impl Runtime {
         }
     }
 
-    /// Starts a task on this runtime of tokio. On threads, or after the runtime's end, `task` is dropped.
+    /// Spawns `task` on this tokio runtime. If this is the thread runtime, or tokio has shut down, `task` is
+    /// dropped without running.
     pub(in crate::driver) fn spawn_abortable(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -39,8 +40,8 @@ pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Starts `work` at once in a task of the caller's tokio runtime. Dropping the result does not interrupt it, and awaiting the
-/// result passes its panic on.
+/// Spawns `work` immediately on the caller's tokio runtime, and returns a future for its output. Dropping
+/// that future does not cancel `work`. If `work` panics, awaiting the future resumes the panic.
 pub(crate) fn detach<T, F>(work: F) -> impl Future<Output = T> + Send
 where
     T: Send + 'static,
@@ -51,7 +52,8 @@ where
         match task.join().await {
             Some(Ok(result)) => result,
             Some(Err(panic)) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down, and drops the waiting task too.
+            // The task was cancelled, so the runtime is shutting down. It will drop our task too, so just
+            // wait for that.
             None => core::future::pending().await,
         }
     }
@@ -84,8 +86,8 @@ impl<T: Send + 'static> Detached<T> {
     }
 }
 
-/// Runs each of `works` in a task of the caller's tokio runtime, and passes its result to `on_end` as soon as there is one.
-/// Dropping this future drops those that still run.
+/// Spawns each of `works` on the caller's tokio runtime, and calls `on_end` with each result as it arrives.
+/// Dropping this future aborts the tasks that are still running.
 pub(crate) async fn each<T: Send + 'static>(
     works: Vec<impl Future<Output = T> + Send + 'static>,
     mut on_end: impl FnMut(T),

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use super::monitor::{Channel, block_for};
 use super::{ClockHold, Runtime, catch_unwind, lock, spawn_thread};
 
-/// A thread ends after this time without a job.
+/// A thread exits after this long without a job.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 type Job = (Box<dyn FnOnce() + Send>, ClockHold);
@@ -28,15 +28,17 @@ pub(crate) struct Pool {
 struct Queue {
     jobs: VecDeque<Job>,
     threads: usize,
-    /// The threads that are starting or waiting.
+    /// The number of threads that are starting up or waiting for a job.
     idle: usize,
-    /// An item in one of these wakes one waiting thread. A shared `Monitor` would wake all of them for each job.
+    /// One channel for each sleeping thread; pushing to it wakes that thread. A shared `Monitor` would wake
+    /// all of them for each job.
     sleepers: Vec<Arc<Channel<()>>>,
     is_stopped: bool,
 }
 
 impl Pool {
-    /// At `max_threads`, jobs wait for a thread. The caller bounds their number.
+    /// Creates a pool. Once `max_threads` are busy, further jobs queue up. The queue is unbounded, so the
+    /// caller must limit the number of jobs.
     pub(crate) fn new(runtime: &Runtime, name: &str, max_threads: usize) -> Arc<Self> {
         Arc::new(Self {
             runtime: runtime.clone(),
@@ -84,15 +86,16 @@ impl Pool {
         })
     }
 
-    /// Lets each thread end once the queue is empty.
+    /// Tells the threads to exit as soon as the queue is empty, instead of waiting for more jobs.
     pub(crate) fn stop(&self) {
         let mut queue = lock(&self.queue);
         queue.is_stopped = true;
         queue.sleepers.drain(..).for_each(|sleeper| sleeper.push((), 1));
     }
 
-    /// Provides a thread for the first job. That thread does the same for the next one, so no job waits for another to finish, and
-    /// a burst of short jobs starts few threads.
+    /// Wakes or starts one thread for the first queued job, within `max_threads`. That thread calls this
+    /// again before it runs its job. So below the limit no job waits for another to finish, yet a burst of
+    /// short jobs starts only a few threads.
     fn staff(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
         if queue.jobs.is_empty() {
             return;
@@ -117,7 +120,8 @@ impl Pool {
             let mut queue = lock(&self.queue);
             queue.idle -= 1;
             queue.threads -= 1;
-            // The jobs wait for a busy thread. Without one, they would wait for ever.
+            // If other threads exist, one of them will run the queued jobs later. If there are none, the jobs
+            // would wait for ever, so drop them, after releasing the lock.
             let _dropped_after_the_guard = (queue.threads == 0).then(|| core::mem::take(&mut queue.jobs));
             drop(queue);
         }
@@ -136,7 +140,8 @@ impl Pool {
             queue = lock(&self.queue);
             if !was_woken {
                 queue.sleepers.retain(|other| !Arc::ptr_eq(other, sleeper));
-                // A wake-up may be on its way, and must not end a later wait.
+                // We timed out, but someone may already have taken our channel from `sleepers` and be about
+                // to signal it. Use a fresh channel, so that this stale signal cannot end a later wait.
                 *sleeper = Arc::new(Channel::new());
                 break;
             }
@@ -155,7 +160,8 @@ impl Pool {
                 return;
             };
             self.staff(queue);
-            // A job that panics has replied while it unwound.
+            // Ignore a panic, so that the thread survives. A job that owes its caller a reply sends it from a
+            // destructor while it unwinds.
             let _ = catch_unwind(AssertUnwindSafe(job));
             drop(hold);
             #[cfg(feature = "testing")]

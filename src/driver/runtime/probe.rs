@@ -1,6 +1,8 @@
-//! Detects a deadlock: a call that blocks the only thread of the runtime for which it waits.
+//! Detects a deadlock in which a blocking call runs on the only worker thread of the tokio runtime that it is
+//! waiting for.
 //!
-//! tokio does not reveal which thread drives a runtime. So the caller starts an empty task, and checks that it ends.
+//! tokio does not tell us which thread drives a runtime. So we spawn an empty task as a probe, block, and see
+//! whether it runs.
 
 use core::time::Duration;
 
@@ -10,7 +12,8 @@ use super::{Runtime, either};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Runtime {
-    /// Whether the runtime has one thread, and runs no task while this thread blocks. False once `_awaited` is ready.
+    /// Whether this is a single-threaded tokio runtime that runs no task for `PROBE_TIMEOUT` while we block
+    /// the calling thread. Returns false early if `_awaited`, the future that the caller wants, completes.
     pub(crate) fn is_blocked(&self, _awaited: impl Future) -> bool {
         if_simulated!(|_| false);
         match self {

@@ -1,16 +1,17 @@
-//! Random numbers for jitter and choices. They need not be unpredictable. But two stores must never draw the same id,
-//! so only a simulation sets the seed.
+//! Random numbers for jitter, random choices and ids. They need not be cryptographically secure. But two
+//! stores must never generate the same id, so users cannot set the seed; only a simulation does.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
 
-/// A number from the operating system, taken from the keys of a standard hasher.
+/// A random number. It comes from the standard library's hash keys, which the operating system seeds.
 pub(crate) fn random() -> u64 {
     if_simulated!(|process| process.host.entropy.any());
     RandomState::new().hash_one(0u8)
 }
 
-/// A hash under a key that only this process knows.
+/// Hashes `value` with a random key that is fixed for this process, so that outsiders cannot predict the
+/// result.
 pub(crate) fn secret_hash(value: impl Hash) -> u64 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     if_simulated!(|process| xxhash_rust::xxh3::Xxh3Builder::new()

@@ -1,7 +1,8 @@
 //! The share modes of Windows, where an open file can keep other programs from renaming, deleting or writing it.
 //!
-//! Indexers and backup tools open new files in that way for a moment, so the store waits for them. The store in turn holds the
-//! files that nobody may replace. On other systems this module does nothing.
+//! Search indexers and backup tools briefly open new files in that way, so the store retries when it meets
+//! such a file. The store also uses share modes itself, through `Hold`, to protect the files that nobody may
+//! replace. On other systems this module does nothing.
 
 use core::fmt;
 use core::time::Duration;
@@ -10,17 +11,19 @@ use std::path::{Path, PathBuf};
 
 use super::block_thread;
 
-/// Windows also reports this for a directory with an open file, and for an open target of a rename.
+/// We treat this error as "in use" too, because Windows reports it for a directory that contains an open
+/// file, and for a rename whose target is open.
 const ACCESS_DENIED: i32 = 5;
 const SHARING_VIOLATION: i32 = 32;
 const LOCK_VIOLATION: i32 = 33;
 const USER_MAPPED_FILE: i32 = 1224;
 
 const PAUSE: Duration = Duration::from_millis(20);
-/// Five seconds together.
+/// The number of retries before we give up. With `PAUSE`, that is five seconds.
 const PAUSES: usize = 250;
 
-/// Keeps every program, also this one, from renaming, replacing or deleting a file. The default holds nothing.
+/// An open handle that stops every program, including this one, from renaming, replacing or deleting a file.
+/// The default value protects nothing.
 #[derive(Debug, Default)]
 pub(in crate::driver) struct Hold(Option<std::fs::File>);
 
@@ -29,7 +32,8 @@ impl Hold {
     pub(super) fn take(path: &Path) -> io::Result<Self> {
         use std::os::windows::fs::OpenOptionsExt;
 
-        // The standard library would add `FILE_SHARE_DELETE`.
+        // By default the standard library also sets `FILE_SHARE_DELETE`, which would allow deletes and
+        // renames. So we set only these two flags.
         const FILE_SHARE_READ: u32 = 1;
         const FILE_SHARE_WRITE: u32 = 2;
 
@@ -44,12 +48,12 @@ impl Hold {
     }
 }
 
-/// Repeats the opening of a file while another program refuses to share it.
+/// Calls `open`, and retries for up to 5 s while another program has the file open without sharing it.
 pub(super) fn open_when_free<T>(path: &Path, open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     repeat_while(Some(path), |error| has_code(error, &[SHARING_VIOLATION]), open)
 }
 
-/// Repeats a rename or a deletion while another program has a file open.
+/// Calls `change`, a rename or a deletion, and retries for up to 5 s while another program has the file open.
 pub(in crate::driver) fn change_when_free(
     path: &Path,
     change: impl FnMut() -> io::Result<()>,
@@ -57,7 +61,8 @@ pub(in crate::driver) fn change_when_free(
     repeat_while(Some(path), may_be_in_use, change)
 }
 
-/// Repeats the shortening of an open file while another program has mapped it into its memory.
+/// Calls `resize`, and retries for up to 5 s while another program has memory-mapped the file, which prevents
+/// truncating it.
 pub(super) fn resize_when_free(resize: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     repeat_while(None, |error| has_code(error, &[USER_MAPPED_FILE]), resize)
 }
@@ -67,7 +72,8 @@ pub(in crate::driver) fn may_be_in_use(error: &io::Error) -> bool {
     has_code(error, &[ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION])
 }
 
-/// Whether a call has waited in vain for another program. That says nothing about the content of the file.
+/// Whether `error` means that we gave up waiting for another program to release a file. That is not a sign of
+/// corruption.
 pub(in crate::driver) fn is_still_in_use(error: &io::Error) -> bool {
     error.get_ref().is_some_and(<dyn core::error::Error + Send + Sync>::is::<StillInUse>)
 }
@@ -98,7 +104,8 @@ fn repeat_while<T>(
     }
 }
 
-/// The error of the system names neither the file nor a remedy.
+/// The error after we gave up waiting for a file. It adds the path and some advice, which the system's error
+/// lacks.
 #[derive(Debug)]
 struct StillInUse {
     path: Option<PathBuf>,

@@ -22,7 +22,8 @@ pub(crate) fn look_up(host: &str, port: u16) -> io::Result<std::vec::IntoIter<So
     (host, port).to_socket_addrs()
 }
 
-/// Binds the first of `addresses` that belongs to this machine. If that one is in use, another process runs under the same name.
+/// Binds the first of `addresses` that can be bound on this machine. If an address is already in use, we fail
+/// instead of trying the next, because another process is probably running as this node.
 pub(in crate::driver) fn bind(addresses: Vec<SocketAddr>) -> io::Result<Bound> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for address in addresses {
@@ -34,7 +35,7 @@ pub(in crate::driver) fn bind(addresses: Vec<SocketAddr>) -> io::Result<Bound> {
     Err(failure)
 }
 
-/// A bound socket that no task serves yet.
+/// A bound listening socket on which no task is accepting connections yet.
 #[derive(Debug)]
 pub(in crate::driver) enum Bound {
     Real(TcpListener),
@@ -76,7 +77,8 @@ pub(in crate::driver) enum Acceptor {
 }
 
 impl Acceptor {
-    /// The closer interrupts an [`accept`](Self::accept) that blocks its thread.
+    /// Also returns a `Closer`. On the thread runtime, calling it interrupts an [`accept`](Self::accept) that
+    /// is blocked.
     pub(in crate::driver) fn new(runtime: &Runtime, bound: Bound) -> io::Result<(Self, Closer)> {
         match bound {
             Bound::Real(listener) => Self::real(runtime, listener),
@@ -114,7 +116,8 @@ impl Acceptor {
                     io::ErrorKind::WouldBlock => io::ErrorKind::Interrupted.into(),
                     _ => error,
                 })?;
-                // On some systems, a connection inherits the mode of its listener.
+                // On some systems, an accepted socket inherits the listener's non-blocking mode. The thread
+                // runtime needs it to block.
                 stream.set_nonblocking(false)?;
                 Ok(Socket::new(&Runtime::Threads, stream).into_duplex())
             }
@@ -127,7 +130,8 @@ impl Acceptor {
     }
 }
 
-/// Ends the wait of a thread for connections. It does not use the network: a node may be unable to reach its own address.
+/// Wakes a thread that is blocked waiting for connections. We use a socket pair rather than connecting to the
+/// listener, because a node may be unable to reach its own address.
 pub(in crate::driver) struct Doorbell(#[cfg(unix)] UnixStream);
 
 #[cfg(unix)]
@@ -137,7 +141,7 @@ impl Doorbell {
         Ok((Self(bell), Arc::new(move || _ = button.shutdown(Shutdown::Both))))
     }
 
-    /// Blocks until `listener` has a connection, or the bell has rung.
+    /// Blocks until `listener` has a pending connection, or the `Closer` from `new` has been called.
     fn wait(&self, listener: &TcpListener) -> io::Result<()> {
         use rustix::event::{PollFd, PollFlags, poll};
 
@@ -146,7 +150,8 @@ impl Doorbell {
     }
 }
 
-/// Without `poll` nothing blocks. The caller of `accept` pauses after each interruption, and then tries again.
+/// These systems lack `poll`, so `wait` returns immediately and `accept` fails with `Interrupted` if nothing
+/// is pending. Its caller then sleeps briefly and tries again.
 #[cfg(not(unix))]
 impl Doorbell {
     fn new() -> io::Result<(Self, Closer)> {
@@ -200,7 +205,7 @@ impl Socket {
     fn into_duplex(self) -> Duplex {
         let stream = Arc::clone(&self.stream);
         Duplex {
-            // An error means that the connection is already closed.
+            // Ignore errors from `shutdown`, which mean that the connection is already closed.
             closer: Arc::new(move || _ = stream.shutdown(Shutdown::Both)),
             local: self.stream.local_addr().ok(),
             remote: self.stream.peer_addr().ok(),

@@ -1,4 +1,4 @@
-//! The executor, the pool and the table of callers.
+//! Tests of the executor, the thread pool and the table of waiting callers.
 
 use core::future::pending;
 use core::time::Duration;

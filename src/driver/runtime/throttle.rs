@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Stopwatch;
 
-/// Lets one report of each kind `K` pass in an interval of real time.
+/// A rate limiter for reports: allows at most one for each key `K` per `interval` of real time.
 #[derive(Debug)]
 pub(crate) struct Throttle<K = ()> {
     interval: Duration,
@@ -17,7 +17,8 @@ impl<K: Ord> Throttle<K> {
         Self { interval, reported: BTreeMap::new() }
     }
 
-    /// Whether a report of `kind` is due. If so, the next one is due after the interval.
+    /// Whether a report of `kind` may be made now. If so, further reports of that kind are suppressed for the
+    /// interval.
     pub(crate) fn admits(&mut self, kind: K) -> bool {
         self.reported.retain(|_, since| since.elapsed() < self.interval);
         let is_due = !self.reported.contains_key(&kind);

@@ -1,12 +1,15 @@
-//! Lets a guard distinguish a timeout from a cancellation, as [`std::thread::panicking`] lets it recognise a panic.
+//! Lets a drop guard distinguish a timeout from a cancellation, much as [`std::thread::panicking`] lets it
+//! recognise a panic.
 //!
-//! Both drop the future that holds the guard. That future may be any code of the user, so no argument can carry the reason.
+//! In both cases the future that holds the guard is simply dropped. That future can be arbitrary user code,
+//! so we cannot pass the reason as an argument, and set a thread-local flag during the drop instead.
 
 use core::cell::Cell;
 
 thread_local!(static IS_ACTIVE: Cell<bool> = const { Cell::new(false) });
 
-/// Calls `drop_future`, which drops a future that has timed out.
+/// Calls `drop_future`, which should drop a future that has timed out. `is_active` returns true during the
+/// call.
 pub(crate) fn scope(drop_future: impl FnOnce()) {
     let before = IS_ACTIVE.replace(true);
     let _restore = super::futures::OnDrop(|| IS_ACTIVE.set(before));

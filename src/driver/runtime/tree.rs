@@ -1,5 +1,5 @@
-//! Trees of files that an application's database owns. A simulation has them only for the database of this crate's tests: it cannot replace
-//! the I/O of any other.
+//! File system operations on the directory trees that belong to an application's database. A simulation
+//! supports them only for this crate's own test database, because it cannot intercept the I/O of a real one.
 
 use core::panic::AssertUnwindSafe;
 use std::fs;
@@ -12,7 +12,8 @@ use super::sharing::{change_when_free, is_still_in_use, open_when_free};
 #[cfg(feature = "testing")]
 use super::simulated;
 
-/// Whether a database finds the same files as this module. In a simulation, a real database does not.
+/// Whether a service may keep its state in a database. In a simulation this is false by default, because a
+/// real database would use the real file system while this module sees the simulated one.
 pub(in crate::driver) fn admits_databases() -> bool {
     if_simulated!(|process| process.world.admits_databases.load(core::sync::atomic::Ordering::Relaxed));
     true
@@ -34,7 +35,8 @@ pub(in crate::driver) fn create_directory(path: &Path) -> io::Result<()> {
     builder.create(path).map_err(at(path))
 }
 
-/// Makes the names in a directory durable. Only Unix can open one.
+/// Fsyncs a directory, so that created, renamed and removed entries are durable. This does nothing except on
+/// Unix, because elsewhere we cannot open a directory.
 pub(in crate::driver) fn sync_directory(path: &Path) -> io::Result<()> {
     if_simulated!(|process| simulated::Directory::open(process, path, Access::Write)?
         .sync()
@@ -86,7 +88,8 @@ fn open_or_create(path: &Path) -> io::Result<File> {
         .map(File::Real)
 }
 
-/// An exclusive lock on a file. Public types that hold one are unwind safe, also with the feature `testing`.
+/// An exclusive lock on a file. `AssertUnwindSafe` keeps the public types that contain one `UnwindSafe` when
+/// the feature `testing` is enabled.
 pub(in crate::driver) struct Lock(AssertUnwindSafe<File>);
 
 impl Lock {
@@ -98,7 +101,7 @@ impl Lock {
     }
 }
 
-/// Whether the file exists, and has a [`Lock`]. Nothing is written.
+/// Whether the file exists and someone holds a [`Lock`] on it. This creates and modifies nothing.
 pub(in crate::driver) fn is_locked(path: &Path) -> bool {
     files::open(path).is_ok_and(|file| {
         let mut lock = Lock(AssertUnwindSafe(file));
@@ -106,20 +109,22 @@ pub(in crate::driver) fn is_locked(path: &Path) -> bool {
     })
 }
 
-/// A child process that is being started shares the descriptor, so closing it might not end the lock.
+/// Unlocks explicitly. Closing the file may not be enough, because a child process that is being spawned
+/// shares our open files until it calls `exec`.
 impl Drop for Lock {
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
 }
 
-/// A name in a directory.
+/// An entry of a directory, as returned by `list`.
 pub(in crate::driver) struct Listed {
     pub(in crate::driver) name: String,
     pub(in crate::driver) is_directory: bool,
 }
 
-/// The content of a directory, by name. It refuses what a copy could not carry: links, devices, and names that are not UTF-8.
+/// Lists a directory, sorted by name. Fails on entries that we could not copy to another node: symbolic
+/// links, devices, and names that are not UTF-8.
 pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
     if_simulated!(|process| simulated::tree::list(process, path).map_err(at(path)));
     let mut listed = Vec::new();
@@ -137,10 +142,12 @@ pub(in crate::driver) fn list(path: &Path) -> io::Result<Vec<Listed>> {
 
 /// The size of all files below `path`. Files that vanish meanwhile do not count.
 ///
-/// No file is opened: closing it would release the locks that SQLite holds in this process.
+/// This must not open any of the files. Closing a descriptor releases all of this process's POSIX locks on
+/// that file, including those that SQLite holds.
 pub(in crate::driver) fn size(path: &Path) -> u64 {
     if_simulated!(|process| simulated::tree::size(&process, path));
-    // NTFS updates the entry of an open file late, so the path is asked.
+    // Query the path rather than the directory entry, because NTFS updates the size in the entry of an open
+    // file only lazily.
     let size_of = |entry: fs::DirEntry| match entry.path().symlink_metadata() {
         Ok(found) if found.is_dir() => size(&entry.path()),
         found => found.map_or(0, |found| found.len()),
@@ -148,7 +155,8 @@ pub(in crate::driver) fn size(path: &Path) -> u64 {
     fs::read_dir(path).into_iter().flatten().flatten().map(size_of).fold(0, u64::saturating_add)
 }
 
-/// If root has created the tree at `path`, gives it to the owner of the directory `model`.
+/// If we are running as root, recursively gives the tree at `path` the same owner and group as the directory
+/// `model`.
 pub(in crate::driver) fn adopt_owner(path: &Path, model: &Path) -> io::Result<()> {
     // Simulated files have no owner.
     if_simulated!(|_process| Ok(()));
@@ -169,7 +177,7 @@ pub(in crate::driver) fn adopt_owner(path: &Path, model: &Path) -> io::Result<()
     Ok(())
 }
 
-/// The error of the system does not name the file.
+/// Returns a function that adds `path` to an I/O error, because the system's errors do not name the file.
 fn at(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -1,5 +1,7 @@
-//! A directory as a path, on systems other than Unix. Windows refuses to move a directory that has open files, and new
-//! files inherit its access control list. Files have no identity here, so a store holds them instead: see `sharing.rs`.
+//! Directory access by path, for systems other than Unix. Paths are safe on Windows, because it refuses to
+//! move a directory that has open files. New files inherit the directory's access control list, so we set no
+//! permissions. We have no inode numbers with which to detect a replaced file, so a store prevents the
+//! replacement instead: see `sharing.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -15,7 +17,8 @@ pub(super) struct Descriptor(PathBuf);
 #[derive(Clone, Copy, Debug)]
 pub(in crate::driver) struct Permissions;
 
-/// The standard library names no file's identity here.
+/// The standard library exposes nothing like an inode number on these systems, so `identity` is always
+/// `None`.
 impl FileStatus {
     pub(in crate::driver) fn of(file: &File) -> io::Result<Self> {
         Ok(Self { identity: None, length: file.metadata()?.len() })
@@ -47,7 +50,8 @@ impl Permissions {
 impl Descriptor {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         fs::read_dir(path)?;
-        // A link may lead to another store later. Some virtual volumes have no canonical paths.
+        // Resolve symbolic links now, because a link could later be pointed at another store. Some virtual
+        // volumes have no canonical paths, so fall back to the absolute path.
         fs::canonicalize(path).or_else(|_| std::path::absolute(path)).map(Self)
     }
 
@@ -65,7 +69,7 @@ impl Descriptor {
         for entry in fs::read_dir(&self.0)? {
             let entry = entry?;
             let length = match fs::metadata(entry.path()) {
-                // A running node has deleted the file meanwhile.
+                // A running node deleted the file after we listed it, so skip it.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 found => found?.len(),
             };
@@ -98,14 +102,16 @@ impl Descriptor {
         fs::remove_file(self.0.join(name))
     }
 
-    /// Nothing is synced: after a power cut, the names are as durable as the file system has made them.
+    /// Does nothing, because we cannot fsync a directory on these systems. Whether a new or renamed file
+    /// survives a power cut is up to the file system.
     pub(super) const fn sync(&self) -> io::Result<()> {
         Ok(())
     }
 
     #[cfg(windows)]
     pub(super) fn free_bytes(&self) -> Option<u64> {
-        // As on Unix, a volume without a size says nothing about its room.
+        // As on Unix, a volume that reports a total size of 0 does not know its free space. Do not treat it
+        // as full.
         let volume = fs4::statvfs(&self.0).ok().filter(|volume| volume.total_space() > 0)?;
         Some(volume.available_space())
     }

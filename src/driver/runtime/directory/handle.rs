@@ -12,7 +12,8 @@ use crate::driver::runtime::sharing::Hold;
 #[cfg(feature = "testing")]
 use crate::driver::runtime::simulated;
 
-/// An open directory. [`RealDirectory`] documents the methods. Simulated files have no owner, and nobody moves their directory.
+/// An open directory, real or simulated. See [`RealDirectory`] for what the methods do. A simulation models
+/// neither file ownership nor moved directories, so there `permissions` and `claim` return `None`.
 #[derive(Clone, Debug)]
 pub(in crate::driver) enum DirectoryHandle {
     Real(RealDirectory),
@@ -69,7 +70,8 @@ impl DirectoryHandle {
         )
     }
 
-    /// Opens a file for redb, which makes its own system calls.
+    /// Opens a `std::fs::File` for redb. This fails in a simulation, because redb makes its own system calls,
+    /// which we cannot simulate.
     pub(in crate::driver) fn open_real_file(&self, name: &str, access: Access) -> io::Result<std::fs::File> {
         match self.open_file(name, access)? {
             File::Real(file) => Ok(file),
@@ -82,7 +84,7 @@ impl DirectoryHandle {
         dispatch!(self, directory => directory.rename(from, to))
     }
 
-    /// Does not wait for another program that has the file open.
+    /// Deletes a file in a single attempt. On Windows this may fail if another program has the file open.
     pub(in crate::driver) fn remove(&self, name: &str) -> io::Result<()> {
         dispatch!(self, directory => directory.remove(name))
     }

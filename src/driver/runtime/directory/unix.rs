@@ -1,4 +1,5 @@
-//! A directory as a file descriptor. Each call is relative to it, so none reaches a directory that took over its path.
+//! Directory access through a file descriptor. Every call is relative to that descriptor, so if the directory
+//! is moved, we never touch another directory that now has its path.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Metadata};
@@ -51,11 +52,14 @@ impl FileStatus {
         Ok(Self::new(&rustix::fs::statat(directory, path, AtFlags::empty())?))
     }
 
-    /// The store checks its files for each batch. Once the times of a file have been read, Linux records the exact time of its next
-    /// write (multigrain timestamps). Writes to other files then get a new time too, so each sync may have to write an inode.
-    /// `statx` can omit the times.
+    /// Gets the inode and size with `statx`, without asking for timestamps.
     ///
-    /// After `None`, `stat` decides: a kernel or a sandbox may refuse `statx`.
+    /// The store checks its files on every batch. Once a file's timestamps have been read, Linux records the
+    /// exact time of its next write (multigrain timestamps). Writes to other files then get a new time too,
+    /// so every fsync may also have to write an inode.
+    ///
+    /// Returns `None` on any failure, and the caller falls back to `stat`, because a kernel or sandbox may
+    /// not allow `statx`.
     #[cfg(target_os = "linux")]
     fn without_times(base: BorrowedFd<'_>, path: &Path, flags: AtFlags) -> Option<Self> {
         use rustix::fs::{StatxFlags, makedev, statx};
@@ -74,7 +78,7 @@ impl FileStatus {
 }
 
 impl Permissions {
-    /// Access for the owner of `file` alone.
+    /// Permissions that give access only to the owner of `file`.
     pub(in crate::driver) fn private_to(file: &Metadata) -> Self {
         Self {
             user: file.uid(),
@@ -84,7 +88,8 @@ impl Permissions {
         }
     }
 
-    /// Those of an existing store. Its owner can always write, also if the store is a read-only copy.
+    /// The permissions of an existing store, taken from its `directory` and one `file` in it. We always add
+    /// write access for the owner, because the store may have been copied from a read-only source.
     pub(super) fn of_store(directory: &Metadata, file: &Metadata) -> Self {
         Self {
             file_mode: file.mode() & 0o666 | PRIVATE_FILE,
@@ -93,8 +98,11 @@ impl Permissions {
         }
     }
 
-    /// Root creates a store below the directory of a user for that user, unless its source belongs to another one. A directory to
-    /// which everyone may write says nothing about the owner.
+    /// Chooses the permissions for a store directory that we are about to create at `path`.
+    ///
+    /// Normally these are the `inherited` ones. But if root creates the directory below one that a user owns,
+    /// the store goes to that user, unless it inherits a non-root owner. A world-writable parent, such as
+    /// `/tmp`, does not count.
     pub(super) fn for_new_directory(path: &Path, inherited: Option<Self>) -> Option<Self> {
         let would_be_roots =
             rustix::process::geteuid().is_root() && inherited.is_none_or(|it| it.user == ROOT);
@@ -107,7 +115,9 @@ impl Permissions {
         of_user.as_ref().map(Self::private_to).or(inherited)
     }
 
-    /// An operator who has given a directory to a user has chosen the owner of its store.
+    /// Adapts inherited permissions to the `directory` that the store is created in. If that belongs to a
+    /// different, non-root user, the operator evidently wants that user to own the store, so we make it
+    /// private to them.
     pub(super) fn within(self, directory: &Metadata) -> Self {
         if directory.uid() == ROOT || directory.uid() == self.user {
             return self;
@@ -115,8 +125,10 @@ impl Permissions {
         Self::private_to(directory)
     }
 
-    /// Applies the owner and `mode` to a new file, which is private so far. Only root can give a file away, and some file
-    /// systems have neither owners nor modes. The file then stays as it is: `mode` is meant for that owner and group.
+    /// Sets the owner, group and `mode` of a file that we have just created with a private mode.
+    ///
+    /// Changing the owner can fail: only root can give a file away, and some file systems have no owners. We
+    /// then leave the file private, because `mode` could otherwise give access to the wrong group.
     fn apply(&self, new: &File, mode: u32) {
         let user = rustix::process::geteuid().is_root().then_some(self.user);
         if fchown(new, user, Some(self.group)).is_ok() {
@@ -131,7 +143,7 @@ impl Descriptor {
         Ok(Self(rustix::fs::open(path, flags, Mode::empty())?.into()))
     }
 
-    /// Creates the directory, unless it exists. Its parent exists.
+    /// Opens the directory, creating it if necessary. Its parent must exist.
     pub(super) fn create(path: &Path, permissions: Option<&Permissions>) -> io::Result<Self> {
         match DirBuilder::new().mode(PRIVATE_DIRECTORY).create(path) {
             Err(_) if path.is_dir() => return Self::open(path),
@@ -157,7 +169,7 @@ impl Descriptor {
                 continue;
             }
             let length = match rustix::fs::statat(&self.0, name, AtFlags::empty()) {
-                // A running node has deleted the file meanwhile.
+                // A running node deleted the file after we listed it, so skip it.
                 Err(Errno::NOENT) => continue,
                 found => u64::try_from(found?.st_size).unwrap_or(0),
             };
@@ -182,7 +194,8 @@ impl Descriptor {
         match access {
             Access::Read => open(OFlags::RDONLY),
             Access::Write => open(OFlags::RDWR),
-            // Exclusive, so that the permissions never reach a file that existed, or the target of a link.
+            // Use `EXCL` to learn whether we really created the file. We must not change the owner or mode of
+            // an existing file, or of the target of a symbolic link.
             Access::Create => match open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => open(OFlags::RDWR),
                 created => created.inspect(|file| permissions.apply(file, permissions.file_mode)),
@@ -190,7 +203,8 @@ impl Descriptor {
         }
     }
 
-    /// Unix cannot keep a file under its name. The store compares identities instead.
+    /// Does nothing, because Unix cannot stop other programs from deleting or replacing a file. The store
+    /// detects that afterwards, by comparing inode numbers.
     pub(super) fn hold(&self, _: &str) -> io::Result<Hold> {
         Ok(Hold::default())
     }
@@ -208,7 +222,8 @@ impl Descriptor {
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {
-        // A volume without a size, such as ramfs and many of FUSE, reports 0 for all numbers.
+        // Some volumes, such as ramfs and many FUSE file systems, report 0 for all sizes. Their free space is
+        // unknown, not zero.
         let volume = rustix::fs::fstatvfs(&self.0).ok().filter(|volume| volume.f_blocks > 0)?;
         Some(volume.f_bavail.saturating_mul(volume.f_frsize))
     }

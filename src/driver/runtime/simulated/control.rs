@@ -1,4 +1,5 @@
-//! The operating system as a control: the same calls run on real and on simulated files and sockets, and must have the same results.
+//! Differential tests of the simulator: the same calls run on real and on simulated files and sockets, and
+//! must give the same results.
 #![cfg(unix)]
 
 use core::future::poll_fn;
@@ -22,7 +23,8 @@ const DIRECTORIES: [&str; 4] = ["a", "a/b", "a/b/./c/", "d/e"];
 const NAMES: [&str; 3] = ["x", "y", "z"];
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs `script` outside of a simulation, and then inside of one.
+/// Runs `script` on the real operating system and then in a simulation, and asserts that it returns the same
+/// results.
 fn assert_alike(script: impl Fn() -> Vec<String> + Send + Sync + 'static) {
     let real = script();
     Simulation::new(0..1).default_limits().run(async move |_| {
@@ -34,12 +36,13 @@ fn assert_alike(script: impl Fn() -> Vec<String> + Send + Sync + 'static) {
     });
 }
 
-/// A missing file is the only error that must have the same kind.
+/// Formats `result` for comparison. Of an error we keep only whether it is `NotFound`, because the simulator
+/// need not match other kinds.
 fn outcome(result: io::Result<impl core::fmt::Debug>) -> String {
     format!("{:?}", result.map_err(|error| error.kind() == ErrorKind::NotFound))
 }
 
-/// Random calls of the file system.
+/// Generates and runs random file system calls.
 struct Script<'a> {
     root: &'a Path,
     dice: Dice,
@@ -63,7 +66,8 @@ impl Script<'_> {
             }
             2 => format!("exists {} {}", files::exists(&path), files::exists(&path.join(name))),
             3 => {
-                // The length of a directory depends on the file system.
+                // Compare the lengths of files only. The length of a subdirectory depends on the real file
+                // system.
                 let names = directory.list().unwrap().into_iter();
                 let names = names.map(|(name, length)| (NAMES.contains(&&*name).then_some(length), name));
                 format!("list {:?}", Vec::from_iter(names))
@@ -103,7 +107,8 @@ impl Script<'_> {
             5 | 6 => format!("lock {}", outcome(file.try_lock(*access))),
             7 => format!("unlock {}", outcome(file.unlock())),
             _ => {
-                // A child process of another test may hold the file for a moment, and with it the lock.
+                // Unlock before closing. Another test may be spawning a child process, which briefly inherits
+                // the open file and would keep the lock alive.
                 file.unlock().unwrap();
                 files.remove(index);
                 "close".to_owned()
@@ -127,7 +132,8 @@ fn simulated_files_behave_as_real_ones() {
     }
 }
 
-/// A random call of `tree`. Files and directories have different names, because a simulated path may lead through a file.
+/// Makes one random call to the `tree` module, and describes the result. Files and directories never share a
+/// name here, because the simulator does not reject a path that leads through a file.
 #[cfg(feature = "raft")]
 fn call_of_tree(root: &Path, dice: &Dice, locks: &mut Vec<crate::driver::runtime::tree::Lock>) -> String {
     use crate::driver::runtime::tree;
@@ -216,7 +222,8 @@ fn write_all(to: &mut Duplex, mut bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The text up to the end of the connection. A reset counts as an end: Linux sends one for unread bytes, and the simulation does not.
+/// Reads until the connection ends. A reset counts as a normal end, because Linux sends one when a socket is
+/// closed with unread bytes, and the simulator does not.
 fn read_to_end(from: &mut Duplex) -> String {
     let mut text = Vec::new();
     let mut buffer = [0; 3];
@@ -238,7 +245,7 @@ fn simulated_sockets_behave_as_real_ones() {
             socket::bind(vec![server.address]).map(drop).map_err(|it| it.kind())
         )];
 
-        // Bytes wait for the accept, and outlast their sender.
+        // Bytes sent before the connection is accepted are still delivered, even after the sender has closed.
         let mut client = server.connect();
         write_all(&mut client, b"early bytes").unwrap();
         drop(client);
@@ -251,7 +258,7 @@ fn simulated_sockets_behave_as_real_ones() {
         let refused = block_on(Socket::connect(&Runtime::Threads, client.local.unwrap(), PATIENCE));
         results.push(format!("connect {:?}", refused.map(drop).map_err(|it| it.kind())));
 
-        // The closer ends both directions.
+        // Calling `closer` shuts down both directions of the connection.
         (client.closer)();
         results.push(format!("write after close {:?}", write_all(&mut client, b"x").map_err(|it| it.kind())));
         results.extend([&mut client, &mut peer].map(read_to_end));

@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::lock;
 use crate::internal::nanos;
 
-/// A stream of random numbers. Each purpose has its own, so a run without one of its faults remains similar.
+/// A seeded stream of random numbers. Each purpose, such as scheduling or the network, has its own stream. So
+/// leaving one fault out of a run does not shift all the other random choices.
 pub(in crate::driver) struct Dice(Mutex<Rand64>);
 
 impl Dice {
@@ -22,7 +23,7 @@ impl Dice {
         lock(&self.0).rand_u64()
     }
 
-    /// A number below `bound`, or 0 if there is none.
+    /// A random number below `bound`, or 0 if `bound` is 0.
     pub(in crate::driver) fn below(&self, bound: u64) -> u64 {
         self.any().checked_rem(bound).unwrap_or(0)
     }

@@ -1,4 +1,5 @@
-//! The simulated disk of a host, and the open directories and files of its process. The directory of a store is durable at once.
+//! The simulated disk of a host, and the directories and files that its process has open. Creating the
+//! directory of a store is immediately durable; other changes need an fsync.
 
 #[cfg(feature = "raft")]
 pub(in crate::driver) mod tree;
@@ -18,7 +19,8 @@ use crate::driver::runtime::directory::{Access, FileStatus};
 
 const CAPACITY_BYTES: u64 = 64 << 30;
 const SYNC_TIME: RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(3);
-/// The first is smaller than a real sector, so that small frames tear too.
+/// The sector sizes from which a power cut picks. 32 is smaller than any real sector, so that even short
+/// writes can be torn.
 const SECTOR_BYTES: [usize; 2] = [32, 512];
 const EMFILE: i32 = 24;
 
@@ -36,11 +38,11 @@ struct State {
     is_rotten: bool,
 }
 
-/// A crash that waits for calls of the disk.
+/// A scheduled crash that strikes after a given number of further disk calls.
 struct ArmedCrash {
     cause: Fault,
     crash: Crash,
-    /// The changes and syncs that still succeed.
+    /// How many more modifications and fsyncs may complete before the crash.
     calls_left: u32,
 }
 
@@ -51,7 +53,8 @@ struct Inode {
 }
 
 impl Inode {
-    /// The address serves as the number of the inode. It is only compared, so runs stay deterministic.
+    /// The status of a file, with the memory address as its inode number. Addresses vary between runs, but
+    /// they are only compared for equality, so runs stay deterministic.
     fn status(inode: &Arc<Mutex<Self>>) -> FileStatus {
         let number = Arc::as_ptr(inode).addr() as u64;
         FileStatus { identity: Some((0, number.into())), length: lock(inode).content.bytes().len() as u64 }
@@ -77,7 +80,7 @@ impl Disk {
         lock(&self.state).errors
     }
 
-    /// How often a program has asked for the free space while a fault had filled the disk.
+    /// How many times a program has asked for the free space and got 0 because of a `FullDisk` fault.
     pub(in crate::driver) fn reports_of_no_room(&self) -> u64 {
         lock(&self.state).reports_of_no_room
     }
@@ -90,7 +93,8 @@ impl Disk {
         lock(&self.state).armed.push(ArmedCrash { cause, crash, calls_left });
     }
 
-    /// Withdraws the crash of one fault, unless it has happened. The crashes of other faults remain.
+    /// Cancels the crash that the fault `cause` has scheduled, if it has not happened yet. Crashes scheduled
+    /// by other faults are unaffected.
     pub(super) fn disarm(&self, cause: Fault) {
         let armed = &mut lock(&self.state).armed;
         if let Some(index) = armed.iter().position(|armed| armed.cause == cause) {
@@ -98,7 +102,8 @@ impl Disk {
         }
     }
 
-    /// Returns whether a file had unsynced data.
+    /// Simulates a power cut: keeps a random subset of the changes that were not fsynced, and discards the
+    /// rest. Returns whether any file had such changes.
     pub(super) fn cut_power(&self) -> bool {
         let surviving_quarters = self.dice.pick(&[0, 0, 1, 2, 3, 4]);
         let sector_bytes = self.dice.pick(&SECTOR_BYTES);
@@ -119,7 +124,8 @@ impl Disk {
         was_unsynced
     }
 
-    /// Flips one bit, and describes it. Zeros are spared, because most of them are reserved space.
+    /// Flips one random bit in a file, and returns a description for the timeline. We only pick non-zero
+    /// bytes, because most zeros are preallocated space where a flip would test nothing.
     pub(super) fn rot(&self) -> String {
         let mut state = lock(&self.state);
         let files = state
@@ -160,7 +166,8 @@ impl Disk {
         error
     }
 
-    /// Counts one change or sync, and returns the crash that precedes it.
+    /// Counts one modification or fsync against the scheduled crashes. Returns a crash if one is due before
+    /// this call takes effect.
     fn due_crash(&self) -> Option<Crash> {
         let armed = &mut lock(&self.state).armed;
         if let Some(index) = armed.iter().position(|armed| armed.calls_left == 0) {
@@ -179,7 +186,8 @@ enum Call {
     Sync,
 }
 
-/// The part of a system call that precedes its effect: it takes time, and meets the faults of the disk.
+/// Runs at the start of a simulated disk call, before the call takes effect. It waits for the call's latency
+/// and applies the active faults, so it may hang, crash the host, or return an error.
 fn begin(process: &Arc<Process>, call: Call) -> io::Result<()> {
     let Process { world, host, .. } = &**process;
     if !process.is_dead() {
@@ -215,7 +223,7 @@ fn begin(process: &Arc<Process>, call: Call) -> io::Result<()> {
     Ok(())
 }
 
-/// `path` from the root, without `.` and `..`. There are no symbolic links.
+/// Makes `path` absolute, and resolves `.` and `..`. The simulator has no symbolic links.
 fn resolved(path: &Path) -> PathBuf {
     let mut resolved = PathBuf::from("/");
     for component in path.components() {
@@ -234,14 +242,16 @@ fn is_full(process: &Process) -> bool {
 
 /// An open directory.
 pub(in crate::driver) struct Directory {
-    /// Public types that hold a directory are unwind safe, also with the feature `testing`.
+    /// Wrapped so that public types that contain a directory stay `UnwindSafe` when the feature `testing` is
+    /// enabled.
     process: core::panic::AssertUnwindSafe<Arc<Process>>,
     pub(in crate::driver) path: PathBuf,
     number: usize,
 }
 
 impl Directory {
-    /// The working directory of a simulated process is the root.
+    /// Opens the directory at `path`, and creates it if `access` is `Create`. A relative path starts at the
+    /// root.
     pub(in crate::driver) fn open(process: Arc<Process>, path: &Path, access: Access) -> io::Result<Self> {
         begin(&process, Call::Lookup)?;
         let path = resolved(path);
@@ -254,7 +264,7 @@ impl Directory {
         Ok(Self { process: core::panic::AssertUnwindSafe(process), path, number })
     }
 
-    /// The directory of the file `path`, and its name there.
+    /// Opens the parent directory of the file `path`, and also returns the file's name.
     pub(in crate::driver) fn of(
         process: Arc<Process>,
         path: &Path,
@@ -280,7 +290,7 @@ impl Directory {
             || Self::open(process, path, Access::Read).is_ok()
     }
 
-    /// As [`files`](Self::files), with the subdirectories.
+    /// Like [`files`](Self::files), but also lists the subdirectories, with length 0.
     pub(in crate::driver) fn list(&self) -> io::Result<BTreeMap<String, u64>> {
         let mut names = self.files()?;
         let mut state = lock(&self.process.host.disk.state);
@@ -296,7 +306,8 @@ impl Directory {
         })
     }
 
-    /// A kernel answers this from its cache, so it meets no fault of the disk.
+    /// The status of the file `name`. A real kernel answers this from its cache, so disk faults do not affect
+    /// it.
     pub(in crate::driver) fn status(&self, name: &str) -> io::Result<FileStatus> {
         if self.process.is_dead() {
             return Err(io::Error::other("the simulated process has ended"));
@@ -325,7 +336,8 @@ impl Directory {
         Ok(File { process: Arc::clone(&self.process), inode, access, position: 0, lock: None })
     }
 
-    /// As a tool outside of the process: durably deletes a file, or gives its name to a new one with the bytes of `successor`.
+    /// Simulates an external program that deletes the file `name` or, if `successor` is given, replaces it
+    /// with a new file with that content. The change is immediately durable.
     pub(in crate::driver) fn displace(&self, name: &str, successor: Option<Vec<u8>>) -> io::Result<()> {
         self.call(Call::Lookup, |Folder { files: names, .. }| {
             names.files().get(name)?;
@@ -437,7 +449,8 @@ impl File {
         Ok(())
     }
 
-    /// Readers share their lock. The locks of a killed process end at once.
+    /// Tries to lock the file, shared if it is open for reading and otherwise exclusively. Locks held by a
+    /// killed process are ignored, even if its threads have not finished unwinding.
     pub(in crate::driver) fn try_lock(&mut self) -> bool {
         self.unlock();
         let is_shared = self.access == Access::Read;

@@ -10,13 +10,14 @@ use crate::id::NodeId;
 /// A simulated computer, with an address, a clock and a disk. It prints as its host name, such as `n2`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId {
-    /// A twin of a cluster has the same names and addresses, in another realm.
+    /// Distinguishes a cluster from its *twins*: copies that a test creates with the same host names and
+    /// addresses. The original cluster is in realm 0, and each twin has a realm of its own.
     pub(in crate::driver) realm: usize,
     pub(in crate::driver) node: NodeId,
 }
 
 impl HostId {
-    /// The host of the test itself. No fault is drawn for it.
+    /// The host on which the test's own code runs. Random faults never target it.
     pub(in crate::driver) const TEST: Self = Self { realm: 0, node: NodeId(0) };
 }
 
@@ -119,7 +120,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The longest duration in a fault. With it, no clock overflows.
+    /// The longest duration that a fault may specify. The limit keeps the simulated clocks from overflowing.
     pub(in crate::driver) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
     pub(super) fn objection(self) -> Option<&'static str> {
@@ -186,14 +187,16 @@ impl Fault {
         )
     }
 
-    /// A blackout spares a host whose node is still being set up.
+    /// Whether this fault applies to `host`. A `Blackout` names no host, and applies to all that are in
+    /// service, so it does not interrupt a node's very first start.
     pub(in crate::driver) fn affects(self, host: &Host) -> bool {
         self.hosts().contains(&host.id)
             || (self == Self::Blackout && host.is_in_service.load(Ordering::Relaxed))
     }
 
-    /// Whether this fault may hold up a call, a start or a stop on `host`. A reset, rot and a replacement take only a moment, although they are
-    /// active until they are healed.
+    /// Whether this fault can delay a call to `host`, or the start or stop of its node. Clock faults do not.
+    /// Neither do `Reset`, `Rot` and `ReplacedFiles`, which act once although they count as active until they
+    /// are healed.
     pub(in crate::driver) fn may_delay(self, host: &Host) -> bool {
         let is_harmless = matches!(
             self,
@@ -207,7 +210,7 @@ impl Fault {
         !is_harmless && self.affects(host)
     }
 
-    /// Whether no process starts on `host` during this fault.
+    /// Whether this fault keeps the node on `host` from restarting until it is healed.
     pub(in crate::driver) fn prevents_start(self, host: &Host) -> bool {
         matches!(self, Self::Kill(_) | Self::PowerCut(_) | Self::Blackout | Self::Stop(_) | Self::Pause(_))
             && self.affects(host)

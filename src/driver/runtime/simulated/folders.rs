@@ -1,4 +1,5 @@
-//! The directories of a simulated disk. Each has a number, so it retains its files when it is renamed.
+//! The directories of a simulated disk. Each is identified by a number, like an inode, so it keeps its files
+//! when it is renamed.
 
 use std::path::Path;
 
@@ -10,11 +11,12 @@ const ROOT: usize = 0;
 #[derive(Default)]
 pub(super) struct Folder<F> {
     pub(super) files: Names<F>,
-    /// The number of each subdirectory.
+    /// Maps the name of each subdirectory to its index in `Folders`.
     pub(super) folders: Names<usize>,
 }
 
-/// All directories that a disk has ever had. A power cut may bring a removed one back.
+/// All directories that a disk has ever had. We keep removed ones, because a power cut can undo a removal
+/// that was not fsynced.
 #[derive(Default)]
 pub(super) struct Folders<F>(Vec<Folder<F>>);
 
@@ -44,7 +46,8 @@ impl<F: Clone + Default> Folders<F> {
         })
     }
 
-    /// Creates a directory whose name is not durable yet.
+    /// Creates the directory `name` in `parent`, and returns its number. It may be lost in a power cut until
+    /// `parent` is fsynced.
     pub(super) fn create(&mut self, parent: usize, name: &str) -> usize {
         let number = self.0.len();
         self.0.push(Folder::default());
@@ -59,12 +62,13 @@ impl<F: Clone + Default> Folders<F> {
         [number].into_iter().chain(deeper).collect()
     }
 
-    /// The directories that have a path.
+    /// All directories that are reachable from the root, so not the removed ones.
     pub(super) fn all(&self) -> Vec<usize> {
         self.below(ROOT)
     }
 
-    /// Decides which of the unsynced changes of directories' names survive.
+    /// Simulates a power cut for the directory tree. `survives` decides the fate of each creation, rename or
+    /// removal of a directory that was not fsynced.
     pub(super) fn cut_power(&mut self, survives: &mut dyn FnMut() -> bool) {
         for folder in &mut self.0 {
             folder.folders = Names::synced(folder.folders.after_power_cut(survives));

@@ -18,13 +18,16 @@ pub(in crate::driver) enum Crash {
 
 pub(in crate::driver) struct Host {
     pub(in crate::driver) id: HostId,
-    /// Whether faults are drawn for it: from the first start of its node until that is destroyed.
+    /// Whether random faults may target this host. Set once its node has first started, and cleared when the
+    /// test destroys it.
     pub(in crate::driver) is_in_service: AtomicBool,
-    /// Whether one of its nodes has a link of the application, which no fault of the network reaches.
+    /// Whether a node on this host uses the application's own `Link`, which simulated network faults cannot
+    /// affect.
     pub(in crate::driver) has_own_link: AtomicBool,
-    /// The empty state that its program has last passed to `Setup::with_state`. A restore begins with it.
+    /// An empty instance of the state machine that this host's program last passed to `Setup::with_state`.
+    /// Restoring a backup starts from it.
     pub(in crate::driver) prototype: Mutex<Option<Box<dyn Any + Send>>>,
-    /// The random numbers of its programs.
+    /// The source of random numbers for the programs on this host.
     pub(in crate::driver) entropy: Dice,
     pub(in crate::driver) disk: Disk,
     pub(super) clock: Mutex<Clock>,
@@ -50,7 +53,7 @@ impl Host {
     }
 }
 
-/// A monotonic clock whose rate may differ from that of the true time.
+/// A host's monotonic clock. It can run faster or slower than the simulation's true time.
 pub(super) struct Clock {
     set_at: Duration,
     set_to: Duration,
@@ -62,13 +65,13 @@ impl Clock {
         self.set_to + (now - self.set_at) * self.rate_ppm / MILLION
     }
 
-    /// The true time in which this clock advances by at least `duration`.
+    /// How much true time must pass for this clock to advance by at least `duration`.
     pub(super) fn true_duration(&self, duration: Duration) -> Duration {
         duration.saturating_mul(MILLION).saturating_add(Duration::from_nanos(u64::from(self.rate_ppm) - 1))
             / self.rate_ppm
     }
 
-    /// Returns whether the rate has changed.
+    /// From `now` on, makes the clock gain `ppm` parts per million. Returns whether that changed its rate.
     pub(super) fn set_drift(&mut self, now: Duration, ppm: i32) -> bool {
         self.set_to = self.read(now);
         self.set_at = now;

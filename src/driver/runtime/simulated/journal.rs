@@ -1,4 +1,5 @@
-//! What a run leaves behind: its timeline, its counters, its first failure, and a hash of all that it did.
+//! The record of one simulation run: its timeline of events, its counters, its first failure, and a hash of
+//! everything that it did.
 
 use core::fmt;
 use core::panic::Location;
@@ -11,9 +12,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::scheduler::Turn;
 use super::{HostId, lock};
 
-/// At this length a timeline forgets its older half, except for the faults.
+/// When the timeline reaches this length, we drop its older half, except for the entries about faults.
 const ENTRIES_MAX: usize = 200_000;
-/// A run marks each of its first turns, and then a sample.
+/// We record a `TurnMark` for each of the first `MARKED_TURNS` scheduler turns. After that, to bound memory,
+/// we record only one in `TURNS_PER_SAMPLE`.
 const MARKED_TURNS: u64 = 1 << 16;
 const TURNS_PER_SAMPLE: u64 = 1 << 10;
 
@@ -33,7 +35,8 @@ pub(in crate::driver) struct Entry {
     at: Duration,
     pub(in crate::driver) host: HostId,
     text: String,
-    /// The hash of the run so far. It locates a divergence.
+    /// The hash of the run up to this entry. Comparing it between two runs of a seed shows where they
+    /// diverge.
     pub(in crate::driver) digest: u64,
 }
 
@@ -44,7 +47,8 @@ impl fmt::Display for Entry {
     }
 }
 
-/// The beginning of a turn. It locates a divergence, also in a run without a timeline.
+/// Records which task the scheduler ran, and when. If two runs of a seed diverge, these marks show where,
+/// even if the timeline is empty.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct TurnMark {
     at: Duration,
@@ -63,7 +67,8 @@ impl fmt::Display for TurnMark {
 /// Why a run has failed.
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Cause {
-    /// Two runs with the same kind have failed for the same reason. For a panic it is the place in the source.
+    /// Identifies the failure, so that we can tell whether two runs failed for the same reason. For a panic
+    /// it is the source location.
     pub(in crate::driver) kind: String,
     pub(in crate::driver) text: String,
 }
@@ -73,16 +78,18 @@ pub(in crate::driver) struct Record {
     pub(in crate::driver) timeline: Vec<Entry>,
     pub(in crate::driver) turns: Vec<TurnMark>,
     pub(in crate::driver) counters: BTreeMap<&'static str, u64>,
-    /// The settings for which the seed has drawn another value than the default.
+    /// The settings for which this seed picked a non-default value, with that value.
     pub(in crate::driver) choices: BTreeMap<String, String>,
-    /// The numbers of the drawn faults that were injected.
+    /// The sequence numbers of the planned random faults that were actually injected.
     pub(in crate::driver) injected: Vec<usize>,
-    /// How many faults were planned. `None` if the test expects none.
+    /// How many random faults were planned. `None` if the test has not asked for any.
     pub(in crate::driver) planned: Option<usize>,
-    /// The places at which the test has asked whether the faults continue, and whether one of the answers was true.
+    /// For each source location at which the test called `faults_continue`, whether it ever returned true
+    /// there.
     pub(in crate::driver) questions: BTreeMap<&'static Location<'static>, bool>,
     pub(in crate::driver) failure: Option<Cause>,
-    /// A task has blocked its thread in real time, and still does.
+    /// Whether the run was abandoned because a task kept its real thread busy or blocked for too long. That
+    /// thread may still be stuck.
     pub(in crate::driver) is_stuck: bool,
     /// The hash of the schedule, and of each byte that was sent or written.
     pub(in crate::driver) digest: u64,

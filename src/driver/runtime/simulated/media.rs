@@ -1,9 +1,11 @@
-//! What a power cut leaves of a file and of a directory. The model promises no more than POSIX: until a sync, each sector, each change of
-//! the length and each change of a name may survive or not, independently of the others.
+//! Models what remains of a file or directory after a power cut. We assume no more than POSIX guarantees:
+//! until an fsync, each written sector, each change of length and each change of a name may survive or be
+//! lost, independently of the others.
 
 use std::collections::BTreeMap;
 
-/// The bytes of a gap before a sector that has survived.
+/// If a sector beyond the durable end of a file survives a power cut and earlier ones do not, the gap is
+/// filled with this byte.
 const GARBAGE: u8 = 0xa5;
 
 /// The bytes of a file.
@@ -21,7 +23,7 @@ pub(in crate::driver) enum Edit {
 }
 
 impl Edit {
-    /// The least length of the file afterwards.
+    /// The minimum length of the file after this edit.
     pub(in crate::driver) const fn end(&self) -> usize {
         match self {
             Self::Write(offset, data) => *offset + data.len(),
@@ -29,7 +31,7 @@ impl Edit {
         }
     }
 
-    /// A gap before a write holds `filler`.
+    /// Applies this edit to `bytes`. If a write starts beyond the end, the gap is filled with `filler`.
     fn apply(&self, bytes: &mut Vec<u8>, filler: u8) {
         match self {
             Self::Write(offset, data) => {
@@ -65,7 +67,8 @@ impl Content {
         self.unsynced.drain(..).for_each(|edit| edit.apply(&mut self.durable, 0));
     }
 
-    /// As on Linux, a failed sync forgets that the bytes are unsynced. They remain in the cache.
+    /// Models a failed fsync on Linux, which marks the dirty pages clean. The written bytes can still be read
+    /// from the cache, but no later fsync makes them durable.
     pub(in crate::driver) fn fail_sync(&mut self) {
         self.unsynced.retain(|edit| matches!(edit, Edit::Resize(_)));
     }

@@ -1,5 +1,5 @@
-//! The simulated network: host names, listening sockets, and the way of a packet. The host `n7` has the address 10.0.0.7. No packet leaves
-//! the memory of the process.
+//! The simulated network: host names, listening sockets, and the routing and delay of packets. The host `n7`
+//! has the address 10.0.0.7. Everything happens in memory, without real sockets.
 
 use core::fmt;
 use core::num::NonZeroU64;
@@ -19,9 +19,9 @@ use crate::id::NodeId;
 use crate::internal::nanos;
 
 const SUBNET: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 0);
-/// The first port for a listener that asks for any.
+/// The first port that we try for a listener that binds to port 0.
 const EPHEMERAL_PORT: u16 = 49_152;
-/// The port of each connecting socket.
+/// The local port that every outgoing connection reports.
 const CLIENT_PORT: u16 = 40_000;
 const LATENCY: RangeInclusive<Duration> = Duration::from_micros(50)..=Duration::from_millis(1);
 const BACKLOG_MAX: usize = 128;
@@ -33,7 +33,7 @@ pub(super) struct Network {
     connections: Mutex<Vec<Weak<Connection>>>,
 }
 
-/// The links between two hosts, without a fault.
+/// The latency and bandwidth between any two hosts, in the absence of faults.
 #[derive(Clone, Copy, Default)]
 pub(in crate::driver) struct Links {
     pub(in crate::driver) round_trip: Duration,
@@ -83,12 +83,14 @@ impl Network {
         self.connections().iter().filter(|it| it.hosts.contains(&host)).for_each(|it| it.reset());
     }
 
-    /// A partition may be about to end.
+    /// Call this before healing a fault. It reschedules the packets that a partition is holding up, as TCP
+    /// would retransmit them.
     pub(super) fn retransmit(&self, world: &World) {
         self.connections().iter().for_each(|connection| connection.retransmit(world));
     }
 
-    /// A partition may have ended.
+    /// Wakes all blocked readers and writers. Call this after healing a fault, because packets that a
+    /// partition held up may now be deliverable.
     pub(super) fn wake_all(&self) {
         self.connections().iter().for_each(|connection| connection.wake());
     }
@@ -108,7 +110,8 @@ impl World {
         *lock(&self.network.links) = links;
     }
 
-    /// A host reaches itself without a link.
+    /// The latency and bandwidth between two hosts. Traffic from a host to itself gets no added latency or
+    /// rate limit.
     pub(super) fn link(&self, from: HostId, to: HostId) -> Links {
         if from == to { Links::default() } else { self.links() }
     }
@@ -129,7 +132,8 @@ impl World {
         arrival
     }
 
-    /// The arrival of a packet that is sent again, and would arrive at `earliest` if no host flapped.
+    /// The arrival time of a retransmitted packet: `earliest`, postponed if a `Flap` fault has either host
+    /// disconnected at that time.
     pub(super) fn arrival_after_flaps(&self, from: HostId, to: HostId, earliest: Duration) -> Duration {
         self.active.read(Vec::clone).into_iter().fold(earliest, |arrival, active| match active.fault {
             Fault::Flap(host, phase) if host == from || host == to => {
@@ -139,13 +143,15 @@ impl World {
         })
     }
 
-    /// Whether a partition has begun before the packet with this `arrival` was through.
+    /// Whether an active partition blocks a packet that is due at `arrival`. A partition that began after
+    /// that time does not, because the packet had already arrived.
     pub(super) fn holds_up(&self, from: HostId, to: HostId, arrival: Duration) -> bool {
         self.active.read(|all| all.iter().any(|it| it.since <= arrival && it.fault.drops_packets(from, to)))
     }
 }
 
-/// How long a packet waits at this time since the begin of a flap. The host is isolated in the first of two phases.
+/// How long a packet must wait for a flapping host to reconnect, `elapsed` after the fault began. The host
+/// alternates between being isolated for `phase` and connected for `phase`, and starts isolated.
 fn wait_in_flap(phase: Duration, elapsed: Duration) -> Duration {
     let in_cycle = nanos(elapsed).checked_rem(nanos(phase.saturating_mul(2)));
     phase.saturating_sub(Duration::from_nanos(in_cycle.unwrap_or(0)))
@@ -182,7 +188,7 @@ impl Process {
         Ok(Listener(AssertUnwindSafe(backlog)))
     }
 
-    /// Connects, or waits for ever.
+    /// Connects to `to`. This has no timeout: during a partition, it waits until the partition is healed.
     pub(in crate::driver) async fn connect(self: &Arc<Self>, to: SocketAddr) -> io::Result<Duplex> {
         let world = &self.world;
         let me = self.host.id;
@@ -207,7 +213,8 @@ impl Process {
         Ok(ours)
     }
 
-    /// The host that has `address` now.
+    /// The host that `address` currently leads to from this process, taking `SwapAddresses` faults into
+    /// account.
     fn route(&self, address: IpAddr) -> Option<HostId> {
         let me = self.host.id;
         if address.is_loopback() || address.is_unspecified() {

@@ -1,7 +1,8 @@
 //! A simulated process: the owner of tasks, sockets and open files, which a fault can pause or kill.
 //!
-//! Safe Rust cannot end a thread from outside. So a killed process first loses its sockets and files. Then its futures are dropped, and
-//! its blocked threads unwind. Destructors run, but reach neither the network nor the disk.
+//! Safe Rust cannot terminate a thread from outside. So to kill a process, we first cut it off from its
+//! sockets and files. Then we drop its futures, and make its blocked threads unwind. Unlike in a real kill,
+//! destructors run, but they cannot reach the network or the disk.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -17,9 +18,10 @@ use crate::driver::runtime::{Boxed, OnDrop, either};
 
 /// The wall time at the start of each run: 2030-01-01T00:00:00Z.
 const START_OF_RUN: Duration = Duration::from_secs(1_893_456_000);
-/// In a run with slow work, one in this many measurements finds that the work took [`SLOW_WORK`].
+/// Computation normally takes no virtual time. In seeds that simulate slow work, one in this many `Stopwatch`
+/// readings advances the time by [`SLOW_WORK`].
 const SLOW_WORK_RARITY: u64 = 200;
-/// Longer than a slice of the event loop.
+/// The duration of simulated slow work. It exceeds the event loop's time slice, so that the slice expires.
 const SLOW_WORK: Duration = Duration::from_millis(2);
 
 pub(in crate::driver) struct Process {
@@ -30,7 +32,7 @@ pub(in crate::driver) struct Process {
 
 #[derive(Clone, Copy, Default)]
 pub(in crate::driver) struct Status {
-    /// Its node has started, and has not ended.
+    /// Whether the node in this process has started and is still running.
     pub(in crate::driver) is_serving: bool,
     pub(in crate::driver) is_asked_to_stop: bool,
     pub(super) is_paused: bool,
@@ -44,7 +46,8 @@ impl Process {
         process
     }
 
-    /// A process beside that of the node, which no fault ends: an operator's shell.
+    /// Creates a process that is not registered as the host's current one, so no fault kills it. The test
+    /// uses it to access the host's files, like an operator's shell.
     pub(in crate::driver) fn unlisted(world: &Arc<World>, host: &Arc<Host>) -> Arc<Self> {
         Arc::new(Self { world: Arc::clone(world), host: Arc::clone(host), status: Monitor::default() })
     }
@@ -57,7 +60,8 @@ impl Process {
         self.status.read(|status| status.is_paused)
     }
 
-    /// Lets a fault take effect at once that the caller has inflicted on its own process.
+    /// Call this after injecting a fault that may hit the caller's own process. It blocks while that process
+    /// is paused, and unwinds if it was killed, so that the caller does not keep running.
     pub(in crate::driver) fn obey_faults(self: &Arc<Self>) {
         super::block_for(self, Duration::MAX, wait_until(&self.status, |status| !status.is_paused));
         super::unwind_if_killed();
@@ -77,7 +81,9 @@ impl Process {
         })
     }
 
-    /// Lets work that is being measured take some time, so that time slices end.
+    /// Called when a `Stopwatch` is read. In some seeds, it occasionally advances the virtual time as if the
+    /// measured work had been slow. Otherwise code that stops when its time slice is used up would never be
+    /// tested.
     pub(in crate::driver) fn work(&self) {
         if self.world.slow_work.as_ref().is_some_and(|dice| dice.one_in(SLOW_WORK_RARITY)) {
             self.world.timers.advance(SLOW_WORK);
@@ -131,7 +137,8 @@ impl Process {
         }
     }
 
-    /// Runs `future` as a part of this process, in the task of the caller. Returns `None` if the process ends first.
+    /// Polls `future` in the caller's task, but as if it ran in this process: it uses this host's clock and
+    /// disk, and is paused and killed with the process. Returns `None` if the process dies first.
     pub(in crate::driver) async fn run<F: Future>(self: &Arc<Self>, future: F) -> Option<F::Output> {
         let mut guest = Guest { process: self, future: Some(Box::pin(future)) };
         while !self.is_dead() {
@@ -144,7 +151,8 @@ impl Process {
                     guest.future.as_mut().and_then(|future| enter(self, || future.as_mut().poll(cx)));
                 polled.map_or(Poll::Ready(None), |polled| polled.map(Some))
             });
-            // The driver may catch the unwinding of a kill, and return an error that no real caller would live to see.
+            // A kill is simulated by unwinding, which the driver may catch and turn into an error result.
+            // After a real kill nobody would see that result, so discard the output if the process is dead.
             if let Some(output) = either(interrupted, polled).await.filter(|_| !self.is_dead()) {
                 return Some(output);
             }
@@ -154,7 +162,8 @@ impl Process {
     }
 }
 
-/// A future whose destructors run in its process, too.
+/// Owns the future of `Process::run`, and drops it inside `process`, so that its destructors also act as part
+/// of that process.
 struct Guest<'a, F> {
     process: &'a Arc<Process>,
     future: Option<Pin<Box<F>>>,
@@ -167,7 +176,8 @@ impl<F> Drop for Guest<'_, F> {
     }
 }
 
-/// Waits for a condition. If it holds already, no other waiter is woken.
+/// Waits until `holds` returns true. It checks with `read` first, because a successful `Monitor::until` would
+/// needlessly wake all other waiters.
 pub(in crate::driver) async fn wait_until<T>(monitor: &Monitor<T>, holds: impl Fn(&T) -> bool) {
     if !monitor.read(&holds) {
         monitor.until(|value| holds(value).then_some(())).await;

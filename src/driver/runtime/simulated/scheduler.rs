@@ -1,5 +1,5 @@
-//! Decides which task runs next. One task runs at a time, until it waits; the seed picks the next among those that are ready. When none
-//! is ready, the time jumps to the next timer.
+//! Decides which task runs next. One task runs at a time, until it waits; we call that a *turn*. The seed
+//! picks the next task among those that are ready. When none is ready, virtual time jumps to the next timer.
 
 use core::task::Waker;
 use core::time::Duration;
@@ -11,14 +11,17 @@ use super::thread::{Seat, belongs_to};
 use super::{Dice, Process, World, lock};
 use crate::driver::runtime::Boxed;
 
-/// The virtual time of one turn. With it, a task that polls a clock in a loop makes progress.
+/// The virtual time that passes each time a task is scheduled. Without it, a task that yields in a loop until
+/// the clock reaches some time would never finish.
 const TURN: Duration = Duration::from_micros(1);
-/// After this many turns without an idle moment, some task is in a busy loop.
+/// If tasks are scheduled this many times without all of them ever being idle, we assume a busy loop and fail
+/// the run.
 const BUSY_TURNS_MAX: u64 = 2_000_000;
-/// Without a limit of the test, a run hangs once it has exceeded both of these. So an idle node may sleep for days.
+/// If the test sets no time limit, a run counts as hung once it exceeds both this virtual time and this
+/// number of turns. Requiring both lets an idle node sleep for days.
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 const DEFAULT_TURN_LIMIT: u64 = 1_000_000;
-/// How long destructors may wait after the end of a run.
+/// How much virtual time destructors get to finish after a run has ended.
 const TEARDOWN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +35,8 @@ pub(super) struct Scheduler {
 #[derive(Default)]
 struct State {
     tasks: BTreeMap<TaskId, Task>,
-    /// Ordered, because some channels wake their receivers in a random order.
+    /// The tasks that can run. We keep them sorted by id rather than in wake order, because some channels
+    /// wake their receivers in a random order, which would make runs nondeterministic.
     ready: BTreeSet<TaskId>,
     /// The tasks that were ready while their process was paused.
     held: Vec<TaskId>,
@@ -40,15 +44,16 @@ struct State {
     running: TaskId,
     turns: u64,
     turns_at_last_idle: u64,
-    /// It is added to the default time limit.
+    /// The longest period of random faults that the test has asked for. It extends the default time limit.
     longest_period: Duration,
 }
 
 struct Task {
     name: Arc<str>,
-    /// Its owner, and the processes that it had entered when it blocked.
+    /// The process that owns the task, followed by any processes that it was inside (see `Process::run`) when
+    /// it blocked.
     processes: Vec<Arc<Process>>,
-    /// `None` while it runs.
+    /// How the task is waiting, or `None` while it is running.
     wait: Option<Wait>,
     is_woken: bool,
     is_aborted: bool,
@@ -58,11 +63,11 @@ struct Task {
 pub(super) enum Wait {
     /// The future is pending. Any thread can poll it.
     Suspended(Boxed<()>),
-    /// The task has blocked this thread.
+    /// The task is inside a blocking call, and can only continue on the thread that waits at this `Seat`.
     Blocked(Arc<Seat>),
 }
 
-/// The right of a task to run.
+/// The scheduler's decision to run one task until it next waits, with everything needed to resume that task.
 pub(super) struct Turn {
     /// Counts the turns of the run from 1.
     pub(super) number: u64,
@@ -117,7 +122,8 @@ impl Scheduler {
         lock(&self.state).tasks.remove(&id);
     }
 
-    /// A process was killed or resumed. Its tasks need a turn.
+    /// Call this after a process was killed, paused or resumed. It makes the tasks that a pause held back
+    /// ready again, and wakes the tasks of dead processes so that they get dropped.
     pub(super) fn review(&self) {
         let mut state = lock(&self.state);
         let held = core::mem::take(&mut state.held);
@@ -139,7 +145,8 @@ impl Scheduler {
         state.tasks.get(&state.running).map_or_else(|| "a task".to_owned(), describe)
     }
 
-    /// The next turn. `None` once the run has ended, and its tasks are gone.
+    /// Picks the next task to run, advancing virtual time if none is ready. Returns `None` once the run has
+    /// ended and its tasks have finished or been given up on.
     pub(super) fn next(&self, world: &World) -> Option<Turn> {
         loop {
             self.check_limits(world);
@@ -235,7 +242,8 @@ impl Scheduler {
 }
 
 impl World {
-    /// Makes room for a period of faults in the default time limit. Periods do not add up, so an endless loop of them is still a hang.
+    /// Extends the default time limit by a `period` of random faults. Only the longest period counts, so a
+    /// test that runs such periods in an endless loop is still reported as hung.
     pub(in crate::driver) fn extend_time_limit(&self, period: Duration) {
         let mut state = lock(&self.scheduler.state);
         state.longest_period = state.longest_period.max(period);
@@ -250,7 +258,8 @@ pub(in crate::driver) struct TaskHandle {
 }
 
 impl TaskHandle {
-    /// Drops the future of the task, once that is pending.
+    /// Cancels the task. Its future is dropped instead of being polled again, so a blocking call in progress
+    /// finishes first.
     pub(in crate::driver) fn abort(&self) {
         let Some(world) = self.world.upgrade() else { return };
         let mut state = lock(&world.scheduler.state);

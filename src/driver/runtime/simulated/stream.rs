@@ -12,12 +12,14 @@ use super::{Crash, HostId, World, lock};
 use crate::driver::runtime::duplex::{Duplex, Wire};
 use crate::internal::nanos;
 
-/// One in this many writes takes only a part of its bytes.
+/// One in this many writes is a short write, which accepts only some of its bytes.
 const SHORT_WRITE_RARITY: u64 = 16;
-/// A link with a limited rate carries this many full packets a second. So a long write arrives bit by bit, and not after a silence.
+/// On a rate-limited link, we split writes into packets so that this many are sent per second. A long write
+/// then arrives gradually, as on a real link, instead of all at once after a long silence.
 const PACKETS_PER_SECOND: u64 = 100;
 
-/// Each array has the side that has connected first.
+/// A connection between two hosts. In each array, index 0 is the side that connected, and index 1 the side
+/// that accepted.
 pub(super) struct Connection {
     pub(super) hosts: [HostId; 2],
     buffer_bytes: usize,
@@ -30,7 +32,8 @@ struct End {
     /// What the other end has sent, and this one has not read.
     incoming: VecDeque<Packet>,
     incoming_bytes: usize,
-    /// When the link has taken the last of those bytes.
+    /// On a rate-limited link, the time at which the sender will have finished transmitting everything in
+    /// `incoming`.
     busy_until: Duration,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -46,7 +49,7 @@ enum State {
 
 struct Packet {
     arrival: Duration,
-    /// Empty at the end of the stream.
+    /// The payload. An empty packet marks the end of the stream, like a FIN.
     bytes: VecDeque<u8>,
 }
 
@@ -83,7 +86,8 @@ impl Connection {
         self.wake();
     }
 
-    /// The packets that a partition holds up are sent again, so a later partition holds them up too.
+    /// Treats the packets that a partition is holding up as retransmitted now, by moving their arrival time
+    /// forward. If another partition has begun meanwhile, it then holds them up too.
     pub(super) fn retransmit(&self, world: &World) {
         let now = world.now();
         for (side, end) in lock(&self.ends).iter_mut().enumerate() {
@@ -99,11 +103,13 @@ impl Connection {
         }
     }
 
-    /// The process on `host` has ended.
+    /// Closes the ends of this connection that are on `host`, whose process has crashed.
     pub(super) fn lose(&self, world: &World, host: HostId, crash: Crash) {
         for side in (0..2).filter(|side| self.hosts[*side] == host) {
             if crash == Crash::PowerCut {
-                // The host sends nothing more: neither the end of the stream, nor the packets that a partition has dropped.
+                // A host without power sends nothing more. Mark its end closed first, so that `close` sends
+                // no FIN, and discard the packets that a partition holds up, because nobody will retransmit
+                // them.
                 let mut ends = lock(&self.ends);
                 ends[side].state = State::Closed;
                 let peer = self.hosts[1 - side];
@@ -139,7 +145,8 @@ impl Connection {
     }
 }
 
-/// One end of a connection. As a real socket, it stays open while its closer exists.
+/// One end of a connection. The `Duplex`'s wire and its `Closer` share it, so like a real socket it is closed
+/// on drop only when both are gone.
 struct Socket {
     world: Arc<World>,
     connection: Arc<Connection>,
@@ -203,7 +210,8 @@ impl Wire for Arc<Socket> {
         if ends[*side].state != State::Open {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        // The first write to a closed socket succeeds, and its host replies with a reset.
+        // As in real TCP, the first write after the peer has closed still succeeds, and the peer's host
+        // answers with a reset that fails later calls. During a partition, no such reset can arrive.
         let [one, other] = connection.hosts;
         if ends[1 - side].state != State::Open
             && !world.has_fault(|fault| fault.drops_packets(one, other) || fault.drops_packets(other, one))

@@ -1,7 +1,9 @@
-//! The real threads under the simulated tasks. Exactly one of them runs, and hands over to the next.
+//! The real threads that run the simulated tasks. Only one of them runs at a time, and it explicitly hands
+//! control to the next.
 //!
-//! A thread polls one future after another, which needs no context switch. A task that blocks, such as that of a disk, retains its
-//! thread, and another thread takes over. So blocking and asynchronous code both run unchanged.
+//! Normally one thread polls one future after another, which needs no context switch. If a task blocks, as
+//! the disk task does, it keeps its thread, and another thread takes over the polling. So both blocking and
+//! asynchronous code run unchanged.
 
 use core::cell::RefCell;
 use core::future::poll_fn;
@@ -17,9 +19,10 @@ use super::scheduler::{TaskId, Turn, Wait};
 use super::unwinding::{Unwinding, report_uncaught, report_unwinding, unwind_if_killed};
 use super::{Process, World, lock};
 
-/// As much as the main thread of a process has: the futures of unoptimised tests are large.
+/// The stack size of a simulation thread. It matches a typical main thread, because the futures of
+/// unoptimised tests are large.
 const STACK_BYTES: usize = 8 << 20;
-/// The pause between two attempts to take a lock whose holder waits.
+/// The virtual time between attempts to take a mutex that another, currently waiting task holds.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
 thread_local!(static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) });
@@ -29,7 +32,8 @@ pub(super) struct Worker {
     seat: Arc<Seat>,
     pub(super) task: TaskId,
     waker: Waker,
-    /// The owner of the task, and the processes that it has entered.
+    /// The process that owns the task, followed by any processes that it is currently inside (see
+    /// `Process::run`).
     pub(super) processes: Vec<Arc<Process>>,
     /// How often the task has blocked this thread.
     parks: u64,
@@ -49,7 +53,7 @@ pub(super) fn belongs_to(world: &Arc<World>) -> bool {
     with_worker(|worker| Arc::ptr_eq(&worker.processes[0].world, world)).unwrap_or(false)
 }
 
-/// The place at which a thread waits for its turn.
+/// A mailbox on which a thread sleeps until it is told to run.
 #[derive(Default)]
 pub(super) struct Seat {
     order: Mutex<Option<Order>>,
@@ -58,7 +62,8 @@ pub(super) struct Seat {
 
 enum Order {
     Poll(Turn),
-    /// A blocked thread continues its task. An idle one ends.
+    /// Wakes the thread without a new task. If it is blocked inside a task, it resumes that task. If it is
+    /// idle, it exits.
     Return,
 }
 
@@ -79,7 +84,8 @@ impl Seat {
     }
 }
 
-/// Passes `turn` to a thread that can take it. Without a turn, the run is over.
+/// Wakes the thread that must run `turn`: the task's own thread if it is blocked, and otherwise an idle or a
+/// new one. `None` means that the run is over, so the idle threads are told to exit.
 pub(super) fn hand_over(world: &Arc<World>, turn: Option<Turn>) {
     let Some(turn) = turn else {
         lock(&world.idle_threads).drain(..).for_each(|seat| seat.give(Order::Return));
@@ -128,7 +134,7 @@ fn poll(world: &World, seat: &Arc<Seat>, turn: Turn) {
         parks: 0,
         unwinding: Unwinding::default(),
     }));
-    // The future is dropped inside, because its destructors may block or panic too.
+    // A finished future is dropped inside `catch_unwind`, because its destructors may block or panic too.
     let polled = catch_unwind(AssertUnwindSafe(|| {
         let is_live = !is_aborted && !owner.is_dead();
         let is_pending = is_live && poll_with(&waker, &mut |cx| future.as_mut().poll(cx)).is_pending();
@@ -166,7 +172,9 @@ fn block(process: &Arc<Process>, timeout: Duration, poll: &mut dyn FnMut(&mut Co
     }
 }
 
-/// Polls once. A poll that has blocked may have consumed a wake-up for another part of its future, so it is repeated.
+/// Polls once. A blocking call inside the poll shares the task's waker, so it may have consumed a wake-up
+/// that was meant for another part of the future. If the poll blocked and is still pending, we therefore wake
+/// the task again.
 fn poll_with(waker: &Waker, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) -> Poll<()> {
     let parks = || with_worker(|worker| worker.parks);
     let before = parks();
@@ -177,7 +185,7 @@ fn poll_with(waker: &Waker, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) 
     polled
 }
 
-/// Blocks this thread until its task is woken, and has its turn.
+/// Lets other tasks run, and blocks this thread until its task has been woken and the scheduler picks it.
 fn park(world: &Arc<World>) {
     report_unwinding();
     let suspend = |worker: &mut Worker| {
@@ -205,7 +213,8 @@ pub(in crate::driver) async fn yield_now() {
     .await;
 }
 
-/// Locks a mutex of the driver. If its holder waits in a simulation, a real wait would never end.
+/// Locks one of the driver's mutexes. In a simulation only one thread runs at a time, so blocking on a mutex
+/// that a waiting task holds would deadlock. There we sleep in virtual time and try again instead.
 pub(in crate::driver) fn lock_in_turns<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     loop {
         match mutex.try_lock() {

@@ -1,4 +1,5 @@
-//! The true time of a simulation, its timers, and sleeps by the clock of a host.
+//! The simulation's global virtual time (the *true time*), its timers, and sleeps that follow a host's
+//! possibly drifting clock.
 
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
@@ -8,7 +9,8 @@ use std::sync::{Arc, Mutex};
 
 use super::{Process, lock};
 
-/// A longer sleep never ends. So a run in which all tasks wait for ever is a deadlock, and no clock overflows.
+/// A sleep longer than this sets no timer, and so never ends. A run in which all tasks wait "for ever" is
+/// then reported as a deadlock, instead of jumping ahead and overflowing the clocks.
 const LONGEST_SLEEP: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +56,8 @@ impl Timers {
         state.waiting.first_entry().filter(|first| first.key().due <= now).map(|first| first.remove())
     }
 
-    /// Lets each sleep compute its end again.
+    /// Fires all timers early. Each `Sleep` then recomputes its deadline, which is needed after a host's
+    /// clock has changed its rate.
     pub(super) fn wake_all(&self) {
         let waiting = core::mem::take(&mut lock(&self.0).waiting);
         waiting.into_values().for_each(Waker::wake);
@@ -69,7 +72,7 @@ impl Timers {
     }
 }
 
-/// Ends once the clock of its process has advanced by a duration.
+/// A future that completes once the clock of the process's host reaches `until`.
 pub(in crate::driver) struct Sleep {
     process: Arc<Process>,
     until: Duration,

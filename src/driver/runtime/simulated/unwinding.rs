@@ -1,10 +1,12 @@
 //! Kills and panics on the threads of a simulation.
 //!
-//! A kill unwinds each blocked thread of its process, so that the thread can be used again. If the code on a thread resists that, the
-//! thread is abandoned: it never runs again, as after a real kill.
+//! We simulate a kill by unwinding each blocked thread of the process, so that the thread can be reused. If
+//! the code keeps catching the unwind, or waits in a destructor, we *abandon* the thread: it is parked for
+//! ever, so it does nothing more, as after a real kill.
 //!
-//! A panic hook reports each panic with its place. Any code of the process can replace that hook at any time, so the driver also
-//! reports each unwinding that it catches or interrupts.
+//! Our panic hook reports each panic with its source location. But any code in the test binary can replace
+//! the hook at any time. So as a fallback, we also check for a missed panic whenever the driver catches an
+//! unwind, or a thread waits while unwinding.
 
 use core::any::Any;
 use core::convert::Infallible;
@@ -18,7 +20,8 @@ use std::thread;
 use super::thread::{hand_over, with_worker};
 use super::{Cause, Process, Topic, World, current, lock};
 
-/// A task that has caught this many unwindings of a kill does so in a loop.
+/// If a task catches the unwind of a kill this many times, we assume that it always will, and abandon its
+/// thread.
 const CAUGHT_KILLS_MAX: u32 = 1000;
 /// The message with which Rust aborts after a panic during an unwinding.
 const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
@@ -26,19 +29,21 @@ const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
 /// The payload with which a thread of a killed process unwinds.
 struct Killed(Arc<()>);
 
-/// The payload of a panic that tests the hook. The hook sets the flag.
+/// The payload of a deliberate panic that tests whether our hook is still called. The hook sets the flag.
 struct Probe(AtomicBool);
 
 /// The kills and panics of the task on one thread.
 #[derive(Default)]
 pub(super) struct Unwinding {
-    /// Alive until the kill is caught.
+    /// Points into the `Killed` payload, so it is alive from the start of a kill's unwind until the payload
+    /// is caught and dropped.
     kill: Weak<()>,
     caught_kills: u32,
     last_panic: Option<Cause>,
 }
 
-/// Ends the work of a killed process. A destructor that runs during an unwinding cannot begin another one, and continues.
+/// Starts unwinding this thread if its process has been killed. If the thread is already unwinding, this
+/// returns normally, because a second unwind from a destructor would abort the program.
 pub(in crate::driver) fn unwind_if_killed() {
     let is_dead = with_worker(|worker| worker.processes.iter().any(|process| process.is_dead()));
     if is_dead != Some(true) || thread::panicking() {
@@ -56,7 +61,8 @@ pub(in crate::driver) fn unwind_if_killed() {
     resume_unwind(Box::new(killed));
 }
 
-/// Precedes a wait of the user's code. A destructor must not wait, and then act, after its process has died.
+/// Call this before user code blocks. If we are in a destructor that runs because of a kill, it parks the
+/// thread for ever. Otherwise the destructor could wait and then act, long after its process has died.
 pub(in crate::driver) fn abandon_if_killed() {
     if thread::panicking() && is_unwinding_kill() {
         abandon("waits in a destructor");
@@ -67,7 +73,9 @@ fn is_unwinding_kill() -> bool {
     with_worker(|worker| worker.unwinding.kill.strong_count() > 0) == Some(true)
 }
 
-/// Lets the run continue without this thread. That is impossible if the killed code was called by a task that lives on.
+/// Parks this thread for ever, and lets the simulation continue on the others. If the task belongs to a live
+/// process and had only called into the killed one, parking would hang that caller, so we fail the run.
+/// `conduct` describes the offending behaviour for that message.
 fn abandon(conduct: &str) {
     let Some((task, owner)) = with_worker(|worker| (worker.task, Arc::clone(&worker.processes[0]))) else {
         return;
@@ -92,7 +100,8 @@ pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Opti
     with_worker(|worker| worker.processes.pop());
     match result {
         Ok(result) => Some(result),
-        // After a real kill no code runs. So a panic in a dead process, such as that of a destructor, is no failure.
+        // After a real kill, no code would have run. So a panic in a dead process, for example in a
+        // destructor, is not a failure of the test.
         Err(payload) if payload.is::<Killed>() || process.is_dead() => {
             unwind_if_killed();
             with_worker(|worker| worker.unwinding = Unwinding::default());
@@ -102,10 +111,12 @@ pub(super) fn enter<R>(process: &Arc<Process>, work: impl FnOnce() -> R) -> Opti
     }
 }
 
-/// Lets each panic in a simulation fail its run. The driver catches the panics of steps and handlers, so an assertion in one of them
-/// would otherwise go unnoticed. Other threads retain the previous hook.
+/// Installs a panic hook that makes any panic inside a simulation fail the run. The driver catches panics in
+/// saga steps and handlers, so a failed assertion there would otherwise go unnoticed. Panics on other threads
+/// go to the previous hook.
 ///
-/// The result is alive until the hook is dropped. The next run then installs another one.
+/// The returned `Weak` is alive for as long as the hook exists. If other code replaces and drops the hook,
+/// the next run installs a new one.
 pub(super) fn observe_panics() -> Weak<()> {
     static INSTALLED: Mutex<Weak<()>> = Mutex::new(Weak::new());
     let mut installed = lock(&INSTALLED);
@@ -124,32 +135,38 @@ pub(super) fn observe_panics() -> Weak<()> {
     Weak::clone(&installed)
 }
 
-/// Whether panics still reach the hook with which this run began. Only a panic shows whether a later hook passes them on.
+/// Whether panics still reach the hook that was installed when this run began. Another hook may have wrapped
+/// ours, and the only way to find out whether it forwards to ours is to raise a test panic.
 fn is_hook_intact(world: &World) -> bool {
     let Err(payload) = catch_unwind(|| -> Infallible { panic_any(Probe(AtomicBool::new(false))) });
     let has_arrived = payload.downcast_ref().is_some_and(|Probe(flag)| flag.load(Ordering::Relaxed));
     has_arrived && world.panic_hook.strong_count() > 0
 }
 
-/// The driver has caught an unwinding.
+/// Call this when the driver has caught an unwind. Unless it was a simulated kill, it fails the run if our
+/// panic hook may have missed the panic.
 pub(in crate::driver) fn report_caught(payload: &(dyn Any + Send)) {
     if !payload.is::<Killed>() {
         report_missed_panic(&message(payload));
     }
 }
 
-/// Precedes a wait. If a destructor waits during an unwinding, the run or the process may end before the panic is caught.
+/// Call this before the thread waits. If it is waiting in a destructor during a panic, the run or the process
+/// may end before the panic is caught, so we check now whether our hook missed it.
 pub(super) fn report_unwinding() {
     if thread::panicking() && !is_unwinding_kill() {
         report_missed_panic("its message went to another panic hook");
     }
 }
 
-/// Fails the run for an unwinding that the hook may have missed. With an intact hook, it stems from `resume_unwind`, and is no panic.
+/// Fails the run for an unwind if our panic hook is no longer being called. If the hook is intact, there is
+/// nothing to do: it has either handled the panic, or the unwind came from `resume_unwind` and was not a
+/// panic.
 fn report_missed_panic(message: &str) {
     let Some(process) = current().filter(|process| !process.is_dead()) else { return };
     let world = &process.world;
-    // This comes first, because another hook may end the program at the panic of a probe.
+    // Check this before `is_hook_intact`. That raises a test panic, and another hook might exit the program
+    // in response.
     if world.tolerates_panics.load(Ordering::Relaxed) || world.journal.ended().is_some() {
         return;
     }
@@ -167,8 +184,9 @@ fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
     let text = format!("{} panicked at {place}:\n{}", process.host.id, message(info.payload()));
     let cause = Cause { kind: place.clone(), text: text.clone() };
     let earlier = with_worker(|worker| worker.unwinding.last_panic.replace(cause)).flatten();
-    // A panic during an unwinding aborts all tests, and their captured output is lost. The thread cannot be abandoned here: it holds
-    // the lock of the hook, which the test harness needs for its exit.
+    // A panic in a destructor during an unwind aborts the whole test binary, and its captured output is lost.
+    // So print an explanation directly to stderr. We cannot avoid the abort by parking this thread, because
+    // it holds the panic hook's lock, which the test harness needs in order to exit.
     let interrupted = match earlier {
         _ if is_unwinding_kill() => Some("a kill unwinds its thread".to_owned()),
         Some(earlier) if world.journal.ended().is_some() || text.ends_with(ABORT_MESSAGE) => {
@@ -190,7 +208,8 @@ fn on_panic(process: &Process, info: &PanicHookInfo<'_>) {
     }
 }
 
-/// A task of `owner` has ended by unwinding.
+/// Handles an unwind that has escaped from a task of `owner`. It fails the run, unless the process was
+/// killed.
 pub(super) fn report_uncaught(owner: &Process, payload: &(dyn Any + Send)) {
     if payload.is::<Killed>() || owner.is_dead() {
         return;
@@ -198,7 +217,7 @@ pub(super) fn report_uncaught(owner: &Process, payload: &(dyn Any + Send)) {
     let world = &owner.world;
     match with_worker(|worker| worker.unwinding.last_panic.take()).flatten() {
         Some(Cause { kind, text }) => world.fail(&kind, text),
-        // The test has replaced the hook.
+        // Our hook did not see this panic, for example because the test has replaced it.
         None => world.fail("panic", format!("{} panicked: {}", world.scheduler.running(), message(payload))),
     }
 }

@@ -18,11 +18,11 @@ use crate::driver::runtime::monitor::Monitor;
 #[derive(Clone, Debug)]
 pub(in crate::driver) struct Settings {
     pub(in crate::driver) seed: u64,
-    /// The numbers of the drawn faults to inject. `None` is all.
+    /// The sequence numbers of the planned random faults to inject, or `None` to inject all of them.
     pub(in crate::driver) faults: Option<BTreeSet<usize>>,
     pub(in crate::driver) draws_limits: bool,
     pub(in crate::driver) time_limit: Option<Duration>,
-    /// The longest real time of one turn.
+    /// How long a task may run in real time without a simulated wait, before we report it as stuck.
     pub(in crate::driver) patience: Duration,
 }
 
@@ -35,13 +35,14 @@ pub(super) struct ActiveFault {
 pub(in crate::driver) struct World {
     pub(in crate::driver) settings: Settings,
     pub(in crate::driver) journal: Journal,
-    /// The random numbers of the test.
+    /// The random numbers that the test itself asks for.
     pub(in crate::driver) dice: Dice,
-    /// Those for the delays of calls and restarts.
+    /// The random numbers for the delays of calls and restarts.
     pub(in crate::driver) delays: Dice,
     pub(in crate::driver) tolerates_panics: AtomicBool,
     pub(in crate::driver) tolerates_node_errors: AtomicBool,
-    /// Whether the databases of this run are those of a test, and use only simulated files.
+    /// Whether services may keep their state in a database on disk. Set only by tests whose database uses
+    /// nothing but simulated files.
     pub(in crate::driver) admits_databases: AtomicBool,
     pub(in crate::driver) is_drawing_faults: AtomicBool,
     pub(super) scheduler: Scheduler,
@@ -50,7 +51,7 @@ pub(in crate::driver) struct World {
     pub(super) slow_work: Option<Dice>,
     pub(super) active: Monitor<Vec<ActiveFault>>,
     pub(super) idle_threads: Mutex<Vec<Arc<Seat>>>,
-    /// Alive as long as the panic hook with which this run began.
+    /// Alive as long as the panic hook that was installed when this run began still exists.
     pub(super) panic_hook: Weak<()>,
     last_healing: Mutex<Duration>,
     hosts: Mutex<BTreeMap<HostId, Arc<Host>>>,
@@ -58,7 +59,8 @@ pub(in crate::driver) struct World {
 }
 
 impl World {
-    /// Runs `test` in a new world. This thread only watches, so it can report a task that blocks in real time.
+    /// Runs `test` in a new world, on other threads. The calling thread acts as a watchdog, and reports a
+    /// task that is stuck in real time.
     pub(in crate::driver) fn run(settings: Settings, test: Box<dyn FnOnce() + Send>) -> Record {
         let (finished, has_finished) = mpsc::channel();
         let world = Arc::new(Self::new(settings, finished));
@@ -114,7 +116,7 @@ impl World {
         }
     }
 
-    /// Ends the run at the next wait. Only the first failure counts.
+    /// Fails the run. The current task continues until it next waits. Only the first failure is recorded.
     pub(in crate::driver) fn fail(&self, kind: &str, text: String) {
         self.end(Some(Cause { kind: kind.to_owned(), text }));
     }
@@ -127,9 +129,9 @@ impl World {
         });
     }
 
-    /// No task is left that could run.
+    /// Tells the watchdog in `World::run` that no task is left to run.
     pub(super) fn finish(&self) {
-        // The watching thread may have given up.
+        // The send fails if the watchdog in `World::run` has already given up on a stuck task and returned.
         let _ = self.finished.send(());
     }
 
@@ -179,7 +181,8 @@ impl World {
         self.active.read(|active| active.iter().any(|active| matches(active.fault)))
     }
 
-    /// The latest time at which a fault was active. Resets, rot and replacements take only a moment.
+    /// The last time at which a fault was active: now, or else when a fault was last healed. `Reset`, `Rot`
+    /// and `ReplacedFiles` act only once, so they do not count as still active.
     pub(in crate::driver) fn last_fault(&self) -> Duration {
         if self.has_fault(|fault| !matches!(fault, Fault::Reset(_) | Fault::Rot(_) | Fault::ReplacedFiles(_)))
         {
@@ -193,7 +196,7 @@ impl World {
         wait_until(&self.active, |active| !active.iter().any(|active| matches(active.fault))).await;
     }
 
-    /// What is wrong with a fault that the test has written.
+    /// Validates a fault that the test wants to inject. Returns the reason if it is invalid.
     pub(in crate::driver) fn objection(&self, fault: Fault) -> Option<&'static str> {
         let is_unknown = fault.hosts().into_iter().any(|id| id == HostId::TEST || self.host(id).is_none());
         fault.objection().or(is_unknown.then_some("names a host without a node: use `SimNode::host`"))
@@ -232,7 +235,7 @@ impl World {
         }
     }
 
-    /// Returns whether the fault was active.
+    /// Ends `fault`. Returns false if it was not active.
     pub(in crate::driver) fn heal(&self, fault: Fault) -> bool {
         let Some(index) = self.faults().iter().position(|active| *active == fault) else { return false };
         self.network.retransmit(self);
@@ -250,7 +253,7 @@ impl World {
         true
     }
 
-    /// Sets the clock and the process of `host` as the active faults demand.
+    /// Updates the clock rate of `host`, and pauses or resumes its process, to match the active faults.
     fn update(&self, host: &Host) {
         let drift = self.faults().into_iter().rev().find_map(|fault| match fault {
             Fault::ClockDrift(id, ppm) if id == host.id => Some(ppm),

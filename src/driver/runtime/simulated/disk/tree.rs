@@ -1,4 +1,5 @@
-//! The calls of `runtime/tree.rs` on a simulated disk. A change of a directory's name is durable only after a sync of its parent.
+//! Implements `runtime/tree.rs` on a simulated disk. Creating, renaming or removing a directory is durable
+//! only after its parent is fsynced.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -8,7 +9,8 @@ use super::{Call, Directory, File, Process, begin, lock, resolved};
 use crate::driver::runtime::directory::Access;
 use crate::driver::runtime::tree::Listed;
 
-/// A kernel answers this from its cache, so it meets no fault of the disk.
+/// Whether `path` names a file or a directory. A real kernel answers this from its cache, so disk faults do
+/// not affect it.
 pub(in crate::driver) fn exists(process: &Process, path: &Path) -> bool {
     let path = resolved(path);
     let folders = &mut lock(&process.host.disk.state).folders;
@@ -18,7 +20,7 @@ pub(in crate::driver) fn exists(process: &Process, path: &Path) -> bool {
         || parent.is_some_and(|parent| folders.get(parent).files.files().contains_key(&*name))
 }
 
-/// It meets no fault either.
+/// The total size of all files below `path`. Like `exists`, it is not affected by disk faults.
 pub(in crate::driver) fn size(process: &Process, path: &Path) -> u64 {
     let folders = &mut lock(&process.host.disk.state).folders;
     let all = folders.find(&resolved(path)).map(|number| folders.below(number)).unwrap_or_default();
@@ -39,7 +41,7 @@ pub(in crate::driver) fn create_file(process: Arc<Process>, path: &Path) -> io::
     open_or_create(process, path)
 }
 
-/// It creates no directory.
+/// Opens the file at `path`, and creates it if it is missing. Its directory must already exist.
 pub(in crate::driver) fn open_or_create(process: Arc<Process>, path: &Path) -> io::Result<File> {
     let (parent, name) = Directory::of(process, path, Access::Write)?;
     parent.open_file(name, Access::Create)
@@ -55,7 +57,8 @@ pub(in crate::driver) fn list(process: Arc<Process>, path: &Path) -> io::Result<
     Ok(listed)
 }
 
-/// Each name takes a call of its own, so a crash may leave any part of the tree.
+/// Removes a directory recursively. Each file and directory is a separate disk call, so a crash can leave the
+/// tree partly deleted.
 pub(in crate::driver) fn remove(process: &Arc<Process>, path: &Path) -> io::Result<()> {
     let directory = Directory::open(Arc::clone(process), path, Access::Write)?;
     for Listed { name, is_directory } in list(Arc::clone(process), path)? {
@@ -72,7 +75,7 @@ pub(in crate::driver) fn remove(process: &Arc<Process>, path: &Path) -> io::Resu
     })
 }
 
-/// Renames a directory inside of its parent. It replaces only an empty one.
+/// Renames a directory within its parent. If `to` exists, it must be empty.
 pub(in crate::driver) fn rename(process: Arc<Process>, from: &Path, to: &Path) -> io::Result<()> {
     let new_name = to.file_name().filter(|_| from.parent() == to.parent()).ok_or(ErrorKind::Unsupported)?;
     if exists(&process, from) && list(Arc::clone(&process), to).is_ok_and(|listed| !listed.is_empty()) {
