@@ -44,14 +44,15 @@ pub(super) struct Network<M> {
     pub(super) peers: Arc<Peers<M>>,
     pub(super) counters: Arc<Counters>,
     pub(super) tasks: Arc<Tasks>,
-    /// Ends the task that accepts connections, and the thread that reloads certificates.
+    /// Setting this stops the task that accepts connections, and the thread that reloads certificates.
     is_closed: Arc<Monitor<bool>>,
-    /// Interrupts that task, if it blocks in a socket.
+    /// Wakes the accepting task if its thread is blocked on the listening socket.
     interrupt: Mutex<Option<Closer>>,
 }
 
 impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
-    /// Validates `options`. No task runs yet. `on_panic` receives the role of a task that panics.
+    /// Validates `options` and creates the network, without starting any task. If a task later panics,
+    /// `on_panic` is called with its role, such as "listener".
     pub(super) fn new(
         options: &mut Options,
         dialect: Dialect<M>,
@@ -80,7 +81,8 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         }))
     }
 
-    /// Starts the tasks. Messages go to `sink`.
+    /// Starts the tasks that connect to peers and accept connections. Received messages are delivered to
+    /// `sink`.
     pub(super) fn connect(&self, mut options: Options, sink: Arc<dyn Sink<M>>) -> io::Result<()> {
         options.peer_endpoints().iter().try_for_each(|(peer, endpoint)| self.peers.set(*peer, endpoint))?;
         #[cfg(feature = "driver-tls")]
@@ -125,8 +127,8 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Network<M> {
         state.start(link)
     }
 
-    /// Ends all tasks, once the event loop has stopped, and waits for them. The disk thread does this, because it outlives a runtime
-    /// that shuts down.
+    /// Stops all network tasks, and blocks until they have finished. The disk thread calls this after the
+    /// event loop has stopped, because that thread keeps running even if the tokio runtime shuts down.
     pub(super) fn close(&self) {
         self.peers.stop();
         self.is_closed.change(|is_closed| *is_closed = true);

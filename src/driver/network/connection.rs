@@ -1,14 +1,15 @@
 //! An open connection to a peer: writes to it, and detects that the peer has closed it or is silent.
 //!
 //! # Silent connections
-//! TCP repeats a lost packet at ever longer intervals. After a partition of one minute, a connection may stay stuck for
-//! another minute. So both sides send keep-alive frames ([`Limits::keep_alive`](crate::driver::Limits::keep_alive)), and close
-//! a connection on which no byte has arrived for [`SILENT_INTERVALS`]. The node that opened it then connects again.
+//! TCP retransmits a lost packet with exponential backoff. After a partition of one minute, a connection may
+//! stay stuck for another minute. So both sides send keep-alive frames
+//! ([`Limits::keep_alive`](crate::driver::Limits::keep_alive)), and close a connection on which no byte has
+//! arrived for [`SILENT_INTERVALS`]. The node that opened it then connects again.
 //!
-//! Any byte counts, and no side waits for an answer to a certain frame. On a slow link such an answer comes late,
-//! because the question waits behind megabytes of messages. A healthy connection would be replaced again and again,
-//! each time with the same messages. Messages travel in one direction only, so nothing delays the keep-alives in the
-//! other one.
+//! Any received byte counts as a sign of life; we do not use pings that must be answered. On a slow link, a
+//! ping would queue behind megabytes of messages and time out. We would then replace a healthy connection
+//! again and again, resending the same messages each time. Messages travel in only one direction of a
+//! connection, so nothing delays the keep-alives in the other.
 
 use core::future::poll_fn;
 use core::task::Poll;
@@ -24,10 +25,12 @@ use crate::wire::frame::{Address, Decoder, Expected};
 
 /// A connection is silent if no byte has arrived for this number of keep-alive intervals.
 pub(super) const SILENT_INTERVALS: u32 = 3;
-/// The minimum time between two looks at what has arrived: each takes several system calls. It is shorter than the restart of a
-/// process, whose first answers would otherwise go to the old connection.
+/// The minimum time between two polls of the socket in `check`, each of which costs several system calls. It
+/// must be shorter than a peer's restart. Otherwise we could miss the close, and send our first replies to
+/// the restarted peer on the dead connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
-/// The most reads of one look, so that a peer which sends without end cannot hold up the writer.
+/// The maximum number of reads in one `check` or one poll of `attend`, so that a peer that floods us cannot
+/// keep us from writing.
 const CHECK_READS_MAX: usize = 16;
 /// The longest body of a keep-alive, in bytes.
 const MAX_KEEP_ALIVE_BYTES: u32 = 4096;
@@ -44,7 +47,8 @@ pub(super) struct Connection<'a> {
 impl<'a> Connection<'a> {
     /// Wraps a stream that was just opened.
     pub(super) fn new(runtime: &'a Runtime, wire: Box<dyn Wire>, keep_alive: Duration) -> io::Result<Self> {
-        // A write to a full buffer returns in time to notice that the peer is silent.
+        // Use `keep_alive` as the I/O timeout, so that a write that blocks on a full buffer returns in time
+        // for us to notice a silent peer.
         let stream = Stream::new(runtime, wire, keep_alive)?;
         let now = runtime.now();
         Ok(Self { stream, runtime, keep_alive, checked: now, received: now })
@@ -62,8 +66,9 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Waits for the first keep-alive of the receiver at `address`, and returns its capabilities. They hold as long as the
-    /// connection: a peer changes its release only by a restart.
+    /// Waits for the peer's first keep-alive, and returns the capabilities that it announces. They stay valid
+    /// for the whole connection, because a peer can only be upgraded by restarting it, which closes the
+    /// connection.
     pub(super) async fn read_capabilities(&mut self, address: Address) -> io::Result<Capabilities> {
         let Address { cluster, sender: me, receiver: peer } = address;
         let mut decoder = Decoder::new(Expected { cluster, receiver: me, max_body: MAX_KEEP_ALIVE_BYTES });
@@ -91,7 +96,8 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         self.checked = now;
-        // The end of the stream waits behind the peer's last keep-alives.
+        // Drain what has arrived, because we only see that the peer has closed after reading the keep-alives
+        // that it sent before.
         for _ in 0..CHECK_READS_MAX {
             match self.stream.try_discard() {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -105,7 +111,8 @@ impl<'a> Connection<'a> {
         if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 
-    /// Lets a link finish its sends and deliver keep-alives, while there is nothing to write. Ends only if the connection breaks.
+    /// Polls the connection while we have nothing to write, because an application's `Link` only completes
+    /// sends and receives keep-alives when it is polled. Returns only if the connection breaks.
     pub(super) async fn attend(&mut self) -> io::Error {
         poll_fn(|cx| {
             for _ in 0..CHECK_READS_MAX {
@@ -172,7 +179,8 @@ mod tests {
     fn a_blocked_write_continues_while_the_peer_is_alive() {
         let (ours, mut theirs) = pair();
         let reader = thread::spawn(move || {
-            // The writer blocks for several of its timeouts before the first byte is read.
+            // Delay reading, so that the writer's timeout expires several times. Keep sending, so that we do
+            // not look dead.
             for _ in 0..20 {
                 theirs.write_all(b"alive").unwrap();
                 thread::sleep(Duration::from_millis(50));
@@ -181,7 +189,8 @@ mod tests {
             theirs.read_to_end(&mut bytes).unwrap();
             bytes
         });
-        // Silence begins only after 30 seconds, so a slow machine does not matter.
+        // With this keep-alive interval, the peer counts as silent only after 30 s, so a slow test machine
+        // cannot trigger that.
         let mut connection =
             Connection::new(&Runtime::Threads, wire(&ours), Duration::from_secs(10)).unwrap();
         ours.set_write_timeout(Some(Duration::from_millis(100))).unwrap();

@@ -1,7 +1,7 @@
 //! Opens connections to an [`Endpoint`] on the node's link, and resolves its host name again for each attempt.
 //!
-//! A lookup blocks and cannot be cancelled. So it has a thread of its own on either runtime, an endpoint has at most one at a time,
-//! and a node that stops does not wait for it.
+//! A DNS lookup blocks and cannot be cancelled. So it runs on its own thread on either runtime, each endpoint
+//! has at most one lookup in progress, and a stopping node does not wait for it.
 
 use core::fmt;
 use core::panic::AssertUnwindSafe;
@@ -33,7 +33,8 @@ impl Resolver {
         Self(Arc::new(AssertUnwindSafe(Box::new(resolve))))
     }
 
-    /// At least one address of `endpoint`.
+    /// Resolves `endpoint` to socket addresses. An empty result and a panic of the resolver both become
+    /// errors.
     pub(in crate::driver) fn resolve(&self, endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
         if let Some(socket) = endpoint.socket() {
             return Ok(vec![socket]);
@@ -99,16 +100,17 @@ impl fmt::Debug for Destination {
     }
 }
 
-/// What all outgoing connections of a node share.
+/// The settings and state that all outgoing connections of a node share.
 #[derive(Clone)]
 pub(super) struct Dialing {
     runtime: Runtime,
     timeout: Duration,
     resolver: Resolver,
     on_error: OnLinkError,
-    /// Whether the link is the application's.
+    /// Whether the application has supplied its own `Link` instead of TCP.
     has_link: bool,
-    /// The node's own name and the address on which it listens, if that is a loopback address. The first report takes them.
+    /// If this node has a host name but listens on a loopback address: that name and address.
+    /// `report_loopback` takes the value, so that it warns only once.
     loopback: Arc<Monitor<Option<(Endpoint, SocketAddr)>>>,
 }
 
@@ -137,7 +139,8 @@ impl Dialing {
     }
 }
 
-/// How many times the `connect_timeout` one attempt of the application's link may take. A relay or a hole punch needs seconds.
+/// With an application's own `Link`, one connection attempt at a time may take this multiple of
+/// `connect_timeout`, because connecting through a relay or NAT hole punching can take seconds.
 const LONG_ATTEMPT: u32 = 30;
 
 /// Connects to one endpoint of a peer.
@@ -152,7 +155,7 @@ pub(super) struct Dialer {
 #[derive(Default)]
 struct Lookups {
     is_running: bool,
-    /// The result of the last one that succeeded.
+    /// The addresses from the last successful lookup.
     found: Vec<SocketAddr>,
 }
 
@@ -169,10 +172,11 @@ impl Dialer {
             cancelled.await;
             Err(io::ErrorKind::Interrupted.into())
         };
-        // Only one attempt at a time is long, which bounds the tasks for a peer that is down.
+        // Allow only one attempt at a time to use the long timeout. Otherwise attempts to reach a peer that
+        // is down would pile up.
         let is_long = self.dialing.has_link && !self.has_long_attempt.swap(true, Ordering::Relaxed);
         let _ends_long = is_long.then(|| OnDrop(|| self.has_long_attempt.store(false, Ordering::Relaxed)));
-        // Otherwise, the lookup and the connection each have the timeout.
+        // A normal attempt gets twice the timeout: once for the DNS lookup, and once for connecting.
         let timeout = self.dialing.timeout.saturating_mul(if is_long { LONG_ATTEMPT } else { 2 });
         let opened = self.dialing.runtime.timeout(timeout, either(link.connect(&to), cancelled)).await;
         opened
@@ -180,7 +184,9 @@ impl Dialer {
             .inspect_err(|error| self.report_refusal(error))
     }
 
-    /// Debian maps a host's own name to 127.0.1.1. That is only reported, because a proxy may forward to this address.
+    /// Warns once if we listen on a loopback address while a peer is on another machine, so that it cannot
+    /// reach us. This typically happens because Debian maps a host's own name to 127.0.1.1. It is not an
+    /// error, because a proxy may be forwarding to that address.
     fn report_loopback(&self, of_peer: &[SocketAddr]) {
         let is_remote = !of_peer.is_empty() && of_peer.iter().all(|socket| !socket.ip().is_loopback());
         if is_remote && let Some((name, bound)) = self.dialing.loopback.change(Option::take) {
@@ -194,7 +200,8 @@ impl Dialer {
         }
     }
 
-    /// Reports an error of the application's link, such as a wrong key. A peer that is merely down is no mistake.
+    /// Reports a failure to connect through the application's `Link`, such as a wrong key. Errors that only
+    /// mean that the peer is down are not reported, because they are not configuration mistakes.
     fn report_refusal(&self, error: &io::Error) {
         use io::ErrorKind::{
             ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, Interrupted,
@@ -220,7 +227,8 @@ impl Dialer {
         }
     }
 
-    /// Starts a lookup unless one is running, waits for it for a limited time, and returns the latest addresses.
+    /// Starts a DNS lookup unless one is in progress, and waits for it for up to the connect timeout. Returns
+    /// the addresses from the last successful lookup, which may be an earlier one, or none.
     async fn look_up(self: &Arc<Self>) -> io::Result<Vec<SocketAddr>> {
         if !self.lookups.change(|lookups| core::mem::replace(&mut lookups.is_running, true)) {
             let this = Arc::clone(self);

@@ -5,7 +5,7 @@ use core::str::FromStr;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-/// The limits of DNS for a name, and for a part between two dots.
+/// DNS's length limits for a whole name, and for one label (a part between dots).
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
@@ -96,7 +96,8 @@ fn is_host_name(host: &str) -> bool {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    // The system's resolver would read `10.0.1` or `0` as an IP address that nobody meant.
+    // Reject a name whose last label is numeric. The system's resolver would interpret a typo such as
+    // `10.0.1` or `0` as an abbreviated IP address.
     let ends_in_number = name.rsplit('.').take(1).flat_map(str::bytes).all(|byte| byte.is_ascii_digit());
     name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label) && !ends_in_number
 }

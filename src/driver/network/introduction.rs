@@ -7,8 +7,9 @@ use super::options::Options;
 use crate::internal::wire::{announced_name, name_announcement};
 use crate::wire::frame::{self, Address, Frame};
 
-/// An [announcement](Options::announce) travels as a host name with this prefix. No host name contains a space, so a release without
-/// announcements ignores the frame.
+/// The application's [announcement](Options::announce) is sent in the same kind of frame as a host name,
+/// marked with this prefix. No valid host name contains a space, so older releases that do not know
+/// announcements ignore the frame.
 const ANNOUNCEMENT_PREFIX: char = ' ';
 pub(super) const MAX_ANNOUNCEMENT_BYTES: usize = 512;
 
@@ -16,7 +17,8 @@ pub(super) const MAX_ANNOUNCEMENT_BYTES: usize = 512;
 #[derive(Clone)]
 pub(super) struct Introduction {
     name: Option<Endpoint>,
-    /// It may be a wildcard. Beside a name, it serves peers of a release without host names.
+    /// Our IP address and port, possibly a wildcard such as `0.0.0.0`. We send it even if we have a `name`,
+    /// for peers on older releases that do not understand host names.
     socket: Option<SocketAddr>,
     pub(super) announcement: Option<String>,
 }
@@ -32,7 +34,8 @@ impl Introduction {
         })
     }
 
-    /// Appends the frames for a connection from the address `local`, which takes the place of a wildcard.
+    /// Appends the introduction frames to `out`. If our address is a wildcard, we send the IP address of
+    /// `local`, our end of this connection, instead.
     pub(super) fn encode(&self, address: Address, local: Option<SocketAddr>, out: &mut Vec<u8>) {
         if let Some(text) = &self.announcement {
             out.extend(name_announcement(address, &format!("{ANNOUNCEMENT_PREFIX}{text}")));
@@ -49,7 +52,7 @@ impl Introduction {
     }
 }
 
-/// The text of the application that `frame` announces.
+/// The application's announcement, if `frame` carries one.
 pub(super) fn announcement_in<'a>(frame: &Frame<'a>) -> Option<&'a str> {
     let text = announced_name(frame)?.strip_prefix(ANNOUNCEMENT_PREFIX)?;
     (text.len() <= MAX_ANNOUNCEMENT_BYTES).then_some(text)

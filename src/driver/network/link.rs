@@ -113,7 +113,8 @@ impl Duplex {
     }
 }
 
-/// A link of any type. A panic in it stops the node, so no broken state is observed.
+/// A type-erased `Link`. Asserting unwind safety is sound because a panic in the link stops the node, so
+/// nobody sees its broken state.
 #[derive(Clone)]
 pub(in crate::driver) struct AnyLink(Arc<AssertUnwindSafe<Box<dyn BoxedLink>>>);
 

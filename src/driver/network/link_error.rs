@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use crate::driver::runtime::{Throttle, lock, print_problem};
 use crate::id::NodeId;
 
-/// The shortest time between two lines on standard error about one problem. A node tries to connect several times a second.
+/// The minimum time between two lines on standard error for the same kind of error and peer. A node retries
+/// connecting several times a second, which would otherwise flood the log.
 const PRINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A problem with the connections between nodes. The node continues, and tries again. The text names the remedy.
@@ -59,7 +60,8 @@ impl LinkError {
         Self { kind, peer, text }
     }
 
-    /// Whether to print this. A problem of the own certificate is reported only once an hour, so a dropped line would hide it that long.
+    /// Whether to print this error now. Errors about our own certificate bypass the throttle. They are
+    /// repeated only once an hour anyway, so suppressing one would hide it for that long.
     fn is_due(&self, throttle: &mut Throttle<(LinkErrorKind, Option<NodeId>)>) -> bool {
         matches!(self.kind, LinkErrorKind::Reload | LinkErrorKind::Expiring)
             || throttle.admits((self.kind, self.peer))

@@ -43,7 +43,8 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 pub(in crate::driver) trait Sink<M>: Send + Sync {
     fn is_stopping(&self) -> bool;
 
-    /// Waits for room, and takes as many of `messages` as fit, in order. Returns false if the node is stopping.
+    /// Waits until the inbox has free space, then moves as many `messages` into it as fit, in order. Returns
+    /// false if the node is stopping.
     fn deliver<'a>(
         &'a self,
         from: Remote,
@@ -51,7 +52,8 @@ pub(in crate::driver) trait Sink<M>: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 }
 
-/// The sender of a message, and the origin that it has announced on that connection.
+/// The sender of a message, and the `Origin` (its cluster identity) that it has announced on this connection,
+/// if any.
 pub(in crate::driver) type Remote = (NodeId, Option<Origin>);
 
 /// The state that all incoming connections of a node share.
@@ -65,7 +67,7 @@ pub(super) struct Listener<M> {
     pub(super) tasks: Arc<Tasks>,
     pub(super) on_undeliverable: OnUndeliverable,
     pub(super) on_link_error: OnLinkError,
-    /// What an operator can do if the link cannot accept connections.
+    /// The advice to include in the error report if accepting a connection fails.
     pub(super) accept_remedy: &'static str,
     /// Whether the node has closed its network.
     pub(super) is_closed: Arc<Monitor<bool>>,
@@ -80,7 +82,7 @@ enum CloseReason {
     Silent,
     /// A frame was invalid.
     Rejected(FrameError),
-    /// A frame was valid, but its message was not.
+    /// A frame was valid, but the message in it could not be decoded.
     Malformed,
 }
 
@@ -93,7 +95,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
 
     /// Accepts connections until the node stops.
     async fn run(self: Arc<Self>, link: AnyLink) {
-        // Also after a panic of the link.
+        // Close all incoming connections when this task ends, even if the link has panicked.
         let _closes_all = OnDrop(|| self.slots.close_all());
         for id in 0..u64::MAX {
             let closed = async {
@@ -134,13 +136,15 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         self.tasks.runtime.timeout(REFUSED_PAUSE, self.closed()).await;
     }
 
-    /// Starts the task that reads from a connection. A panic while it decodes ends only that connection.
+    /// Starts the task that reads from a connection. The task has no role, so a panic while decoding closes
+    /// only this connection instead of stopping the node.
     fn spawn_reader(self: &Arc<Self>, id: u64, identity: PeerIdentity, duplex: Duplex) -> io::Result<()> {
         self.slots.insert(id, &duplex);
         let guard = ConnectionGuard { listener: Arc::clone(self), id };
         self.tasks.spawn(format!("{}-in", self.expected.receiver), None, async move {
             let other = duplex.remote;
-            // The connection is dropped before the guard, so a free slot means a free descriptor.
+            // `read` consumes and closes the connection before `guard` frees its slot. So the limit on slots
+            // also limits the open file descriptors.
             let reason = guard.listener.read(guard.id, identity, duplex).await;
             let counters = &guard.listener.counters;
             let counter = match reason {
@@ -159,8 +163,9 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         })
     }
 
-    /// The time between two keep-alives on an incoming connection. A read may take as long before the next one is sent,
-    /// so this is half of what the peer expects.
+    /// How often we send a keep-alive on an incoming connection. It is also the read timeout, so a due
+    /// keep-alive may be delayed by one more such interval. We therefore use half of the interval that the
+    /// peer expects.
     fn answer_interval(&self) -> Duration {
         self.limits.keep_alive / 2
     }
@@ -179,7 +184,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         }
         let mut chunk = vec![0; READ_BYTES];
         let mut last_read = runtime.now();
-        // Since when the rest of a frame is awaited.
+        // When we started waiting for the rest of a partly received frame, for `frame_timeout`.
         let mut incomplete_since = last_read;
         loop {
             match stream.read(&mut chunk).await {
@@ -276,8 +281,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         if is_timeout(error) { CloseReason::Silent } else { CloseReason::Closed }
     }
 
-    /// Decodes all complete frames. Returns a reason if the connection must be closed. The link or the certificate determines the
-    /// peer, or else the first frame: all frames must have that sender.
+    /// Decodes all complete frames into `incoming.messages`. Returns a reason if the connection must be
+    /// closed.
+    ///
+    /// All frames on a connection must have the same sender. That is the node that the link or the TLS
+    /// certificate has authenticated or, without either, the sender of the first frame.
     fn decode(&self, incoming: &mut Incoming<M>) -> Option<CloseReason> {
         loop {
             let authenticated = incoming.verified.or(incoming.certified);
@@ -331,9 +339,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
         }
     }
 
-    /// Passes all messages to the machine, and sends a keep-alive if it is time. While the inbox is full, this goes on:
-    /// otherwise the peer would replace the connection, and the next one would wait here too. Returns false if the
+    /// Passes all decoded messages to the machine, and sends a keep-alive if one is due. Returns false if the
     /// connection is closed or the node is stopping.
+    ///
+    /// We keep sending keep-alives while we wait for space in a full inbox. Otherwise the peer would think
+    /// that the connection is dead and open a new one, which would get stuck here too.
     async fn deliver(&self, stream: &mut Stream<'_>, incoming: &mut Incoming<M>) -> bool {
         let Some(peer) = incoming.provenance.sender() else { return true };
         let Expected { cluster, receiver: me, .. } = self.expected;
@@ -348,11 +358,12 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
             let is_due = incoming
                 .last_answer
                 .is_none_or(|last| self.tasks.runtime.since(last) >= self.answer_interval());
-            // A keep-alive that a slow link is still sending serves as the next one too.
+            // If a slow link is still sending the previous keep-alive, do not queue another one behind it.
             if is_due && stream.is_sending().ok() != Some(true) {
                 let address = Address { cluster, sender: me, receiver: peer };
                 let answer = frame::announcement(address, self.peers.dialect.capabilities);
-                // The buffer of the socket is full only if the peer has not read thousands of keep-alives.
+                // Treat a timeout here as fatal, like any other error. The send buffer can only be full if
+                // the peer has failed to read thousands of keep-alives.
                 let mut unsent = &answer[..];
                 loop {
                     match stream.write(&mut unsent).await {
@@ -370,19 +381,21 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> Listener<M> {
     }
 }
 
-/// What has arrived on a connection.
+/// The state of one incoming connection.
 struct Incoming<M> {
-    /// The number of its slot.
+    /// The connection's key in `Slots`.
     id: u64,
     decoder: Decoder,
-    /// When it was accepted, until it has delivered a valid frame of a peer.
+    /// When we accepted the connection, for `handshake_timeout`. Cleared once a known peer has sent a valid
+    /// frame on it.
     stranger_since: Option<Time>,
     /// Whether the peer has announced a host name, which overrides the IP address in its introduction.
     is_named: bool,
-    /// It precedes the introduction.
+    /// The application's announcement from the peer. It arrives before the peer's address, so we keep it here
+    /// until then.
     announcement: Option<String>,
     visit: Option<Visit>,
-    /// The node that the link vouches for.
+    /// The peer's id, if the application's `Link` has authenticated it.
     verified: Option<NodeId>,
     /// The node that the certificate names; `None` for plain text.
     certified: Option<NodeId>,

@@ -18,9 +18,11 @@ use crate::internal::require;
 
 /// The file descriptors that [`Options::max_clients`] reserves for the store, the runtime and the standard streams.
 const OWN_DESCRIPTORS: usize = 64;
-/// Those for one peer: four connections with two each on tokio, and attempts to connect.
+/// The file descriptors to reserve for each peer: four connections, which take two descriptors each on tokio,
+/// plus connection attempts in progress.
 const PEER_DESCRIPTORS: usize = 16;
-/// The fewest peers that it reserves descriptors for. A node that joins a cluster knows none of them.
+/// We reserve descriptors for at least this many peers, because a node that is joining a cluster does not
+/// know its peers yet.
 const PEERS_MIN: usize = 4;
 
 /// The identity of a node, its listener, its peers and its limits.
@@ -56,7 +58,8 @@ pub struct Options {
     pub tls: Option<super::tls::Tls>,
     /// The transport, if it is not TCP.
     pub(in crate::driver) link: Option<AnyLink>,
-    /// The socket that a setup has bound, because there was no `listener`.
+    /// The listening socket that an adapter's `Setup` has bound itself, because the user supplied no
+    /// `listener`.
     pub(in crate::driver) bound: Option<socket::Bound>,
     /// The peers with host names. An entry in `peers` overrides one here.
     peer_names: BTreeMap<NodeId, Endpoint>,
@@ -139,7 +142,8 @@ impl Options {
     pub fn max_clients(&self) -> Result<usize, ConfigError> {
         let limit = socket::open_files_limit();
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { return Ok(usize::MAX) };
-        // One more peer, for the time in which a member is replaced.
+        // Allow for one extra peer, because the old and the new node both exist while a member is being
+        // replaced.
         let peers = (self.peer_endpoints().len() + 1).max(PEERS_MIN);
         let strangers = self.limits.handshakes.min(self.limits.connections).saturating_mul(2);
         let reserved = strangers.saturating_add(OWN_DESCRIPTORS + peers * PEER_DESCRIPTORS);

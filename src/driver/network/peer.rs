@@ -4,8 +4,9 @@
 //! connects before there is a message to send, and again as soon as it detects that the connection is closed or
 //! [silent](super::connection).
 //!
-//! Attempts to connect overlap, and the first that succeeds is used. A single attempt would wait until TCP repeats a lost
-//! first packet, which takes a second. With a shorter timeout it would never succeed on a link with a longer round trip.
+//! Connection attempts overlap, and we use the first that succeeds. With one attempt at a time, a lost SYN
+//! would cost a second until TCP retransmits it. Shortening the timeout instead would make it impossible to
+//! connect over a link with a longer round trip.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -42,22 +43,25 @@ pub(super) struct Outbox<M> {
 struct Queue<M> {
     messages: VecDeque<M>,
     stop: bool,
-    /// This node's origin when the latest message was queued.
+    /// This node's `Origin` (its cluster identity) when the latest message was queued. The writer announces
+    /// it to the peer when it changes.
     origin: Option<Origin>,
-    /// Whether the peer has answered on the open connection.
+    /// Whether the peer has sent its first keep-alive on the current connection, which shows that the right
+    /// node is at this address.
     is_answered: bool,
-    /// The end of the last connection on which the peer has answered, or else the first attempt to connect. `None` before that
-    /// attempt, and while the peer answers.
+    /// Since when we have been unable to reach the peer: the end of the last working connection, or else our
+    /// first attempt to connect. `None` before that attempt, and while a connection works.
     unanswered_since: Option<Time>,
     /// Whether the peer has answered on any connection.
     has_answered: bool,
-    /// Whether the task has left out its latest attempt to connect.
+    /// Whether the writer has stopped dialling this peer for now, because `before_dialing` returned false.
     is_paused: bool,
-    /// What the peer has announced on its latest connection, which may have ended.
+    /// The capabilities that the peer announced most recently. They are kept after that connection has
+    /// closed.
     capabilities: Option<Capabilities>,
     /// Closes the open connection. [`Outbox::stop`] calls it, which interrupts a blocked write.
     closer: Option<Closer>,
-    /// That connection, until the task takes it.
+    /// A newly opened connection, until the writer task takes it.
     opened: Option<Duplex>,
 }
 
@@ -78,7 +82,8 @@ impl<M> Outbox<M> {
         Self { queue: Monitor::new(queue), messages_max: messages_max.max(1) }
     }
 
-    /// Queues messages. While the queue is full, each replaces the oldest one. Returns how many did.
+    /// Queues `messages`. If that exceeds the capacity, drops the oldest messages, and returns how many were
+    /// dropped.
     pub(super) fn push(&self, messages: impl IntoIterator<Item = M>, origin: Option<Origin>) -> usize {
         self.queue.change(|queue| {
             queue.messages.extend(messages);
@@ -88,7 +93,7 @@ impl<M> Outbox<M> {
         })
     }
 
-    /// Ends the task, also if it is blocked.
+    /// Tells the writer task to exit, and closes its connection in case it is blocked in a write.
     pub(super) fn stop(&self) {
         let closer = self.queue.change(|queue| {
             queue.stop = true;
@@ -106,7 +111,7 @@ impl<M> Outbox<M> {
         self.queue.read(|queue| queue.is_answered)
     }
 
-    /// For how long the task has tried in vain to get an answer.
+    /// How long we have been trying to reach the peer without an answer. Zero while a connection works.
     pub(super) fn unanswered_for(&self, now: Time) -> Duration {
         self.queue.read(|queue| queue.unanswered_since.map_or(Duration::ZERO, |since| now.since(since)))
     }
@@ -139,7 +144,8 @@ impl<M> Outbox<M> {
         self.queue.until(|queue| (queue.stop || queue.opened.is_some()).then(|| queue.opened.take())).await
     }
 
-    /// Provides an open connection. It is closed at once if there is already one, or if the task must end.
+    /// Hands a newly opened connection to the writer task. It is closed instead if another attempt has
+    /// already succeeded, or if the outbox is stopped.
     fn connected(&self, duplex: Duplex) {
         let _dropped_after_the_guard = self.queue.change(|queue| {
             if queue.stop || queue.closer.is_some() {
@@ -156,22 +162,24 @@ impl<M> Outbox<M> {
     }
 }
 
-/// The messages that a node can decode, and how it adapts its own to a peer.
+/// Supports mixed-version clusters: the optional messages that this node can decode, and a function that
+/// adapts our messages to what a peer can decode.
 pub(in crate::driver) struct Dialect<M> {
-    /// A node without capabilities need not wait for those of its peer.
+    /// This node's capabilities. If there are none, we send messages unchanged, and so need not learn the
+    /// peer's capabilities first.
     pub(in crate::driver) capabilities: Capabilities,
     /// As [`Machine::for_peer`](crate::machine::Machine::for_peer).
     pub(in crate::driver) for_peer: fn(M, Capabilities) -> Option<M>,
 }
 
-/// The task of one peer.
+/// The task that maintains one connection to a peer, and writes the messages of one `Outbox` to it.
 pub(super) struct Writer<M> {
     pub(super) outbox: Arc<Outbox<M>>,
     pub(super) tasks: Arc<Tasks>,
     pub(super) link: AnyLink,
     pub(super) dialer: Arc<Dialer>,
-    /// Runs before each attempt to connect, with the time and with [`Outbox::unanswered_for`]. It may stop the outbox. Returns
-    /// whether to make the attempt.
+    /// Called before each connection attempt, with the current time and [`Outbox::unanswered_for`]. Returns
+    /// whether to make the attempt. It may also stop the outbox, by removing the peer.
     pub(super) before_dialing: Box<dyn Fn(Time, Duration) -> bool + Send + Sync>,
     /// Whether to connect only once there is a message.
     pub(super) waits_for_message: bool,
@@ -229,7 +237,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         }
     }
 
-    /// Asks anew before each attempt, so a pause ends within one interval of its cause.
+    /// Asks `before_dialing` whether to make the next attempt, and records the answer in `is_paused`. We ask
+    /// before every attempt, so dialling resumes within one interval of the answer changing.
     fn may_dial(&self) -> bool {
         let now = self.tasks.runtime.now();
         let may_dial = (self.before_dialing)(now, self.outbox.unanswered_for(now));
@@ -253,7 +262,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
 
     fn on_attempt_failed(&self) {
         self.counters.connects_failed.increment();
-        // Queued messages would be outdated by the time that the peer is reachable again.
+        // Drop the queued messages, unless another attempt has succeeded. They would be stale by the time the
+        // peer is reachable again.
         self.counters.messages_dropped.add(self.outbox.clear_unless_connected());
     }
 
@@ -273,7 +283,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         self.outbox.queue.change(|queue| {
             queue.closer = None;
             queue.is_answered = false;
-            // Another program at the peer's address may accept each connection, and close it.
+            // Keep an earlier timestamp if there is one. Another program at the peer's address may be
+            // accepting and closing each connection, and that must not count as an answer.
             queue.unanswered_since.get_or_insert(self.tasks.runtime.now());
         });
     }
@@ -333,7 +344,8 @@ impl<M: Serialize + Send + 'static> Writer<M> {
         }
     }
 
-    /// Refuses a connection between a host and a plain node.
+    /// Fails if only one of the two sides is a host of many groups. A host and a single node cannot
+    /// understand each other's messages.
     fn check_kind(&self, peer: Capabilities) -> io::Result<()> {
         if peer.contains(HOST) == self.dialect.capabilities.contains(HOST) {
             return Ok(());
@@ -442,7 +454,7 @@ mod tests {
     fn an_attempt_without_an_answer_does_not_delay_the_next() {
         let identity = Identity { cluster: ClusterId(1), node: NodeId(1) };
         let mut options = Options::new(identity);
-        // Only the stop ends the first attempt.
+        // Disable the timeout, so that the first attempt hangs until the outbox is stopped.
         options.limits.connect_timeout = Duration::MAX;
         let link = SlowStart::default();
         let has_connected = Arc::clone(&link.has_connected);

@@ -1,13 +1,13 @@
 //! The peers of a node: their outgoing queues, and the senders from which frames are accepted.
 //!
-//! Urgent messages have a connection of their own. Overtaking in a queue would not suffice, because megabytes may
-//! already be in the buffers of a socket.
+//! Urgent messages have a connection of their own. Letting them jump the queue would not be enough, because
+//! megabytes of other messages may already be in the socket's buffers.
 //!
 //! A *guest* is a peer that is known only by its introduction, such as a client. Guests come and go, so a node forgets those that have
 //! no connection to it. A guest that returns introduces itself again.
 //!
-//! A node with a [`DialRule`] may stop dialling a peer that does not answer. It retains the addresses of that peer, and dials them
-//! whenever the peer has a connection to it.
+//! A node with a [`DialRule`] may stop dialling a peer that does not answer. It keeps that peer's addresses,
+//! and dials them again whenever the peer has a connection open to us.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -48,13 +48,16 @@ pub struct PeerHealth {
     pub is_connected: bool,
 }
 
-/// How long a node dials a guest that has no connection to it. That outlasts a reset, or a quick restart of the guest.
+/// How long we keep dialling a guest (a peer known only from its introduction) that has no connection open to
+/// us, before we forget it. This is long enough to survive a connection reset or a quick restart of the
+/// guest.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether to go on dialling a peer that has no connection to this node, and has not answered for this long.
+/// Decides whether to keep dialling a peer, given how long it has not answered. A peer that has a connection
+/// open to us is dialled regardless.
 pub(in crate::driver) type DialRule = Arc<dyn Fn(NodeId, Duration) -> bool + Send + Sync>;
 
-/// The addresses of a node's peers, whatever their messages are.
+/// Manages the addresses of a node's peers. This is a trait so that callers need not know the message type.
 pub(in crate::driver) trait Directory: Send + Sync {
     fn identity(&self) -> Identity;
 
@@ -71,7 +74,7 @@ pub(in crate::driver) trait Directory: Send + Sync {
     /// The peers that the node dials.
     fn health(&self) -> Vec<PeerHealth>;
 
-    /// Whether the node runs, and has no address of `peer`.
+    /// Whether we have no address for `peer`. Always false once the node has stopped.
     #[cfg(feature = "rpc")]
     fn lacks(&self, peer: NodeId) -> bool;
 
@@ -79,7 +82,8 @@ pub(in crate::driver) trait Directory: Send + Sync {
     #[cfg(feature = "raft")]
     fn announcement(&self, node: NodeId) -> Option<String>;
 
-    /// Sets the addresses of a member: the one in the setup, and the one in the log.
+    /// Sets the two addresses that a Raft member can have: the one in our configuration, and the one in the
+    /// replicated log.
     #[cfg(feature = "raft")]
     fn assign(
         &self,
@@ -88,15 +92,18 @@ pub(in crate::driver) trait Directory: Send + Sync {
         logged: Option<&Endpoint>,
     ) -> io::Result<()>;
 
-    /// The address at which `peer` answers.
+    /// The address to which we send messages for `peer`, provided that the peer has answered on the current
+    /// connection to it.
     #[cfg(feature = "raft")]
     fn answers_at(&self, peer: NodeId) -> Option<Endpoint>;
 
-    /// For how long `peer` has not answered on one of the two connections to it. `None` if it has never answered at its address.
+    /// How long `peer` has not answered, taking the worse of its normal and urgent connections. `None` if it
+    /// has never answered at its current address.
     #[cfg(feature = "raft")]
     fn unanswered_for(&self, peer: NodeId) -> Option<Duration>;
 
-    /// Without a rule, the node dials each peer for ever.
+    /// Sets the rule for when to stop dialling a peer that does not answer. Without a rule, we keep dialling
+    /// for ever.
     #[cfg(feature = "raft")]
     fn set_dial_rule(&self, rule: DialRule);
 }
@@ -147,7 +154,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         }
     }
 
-    /// Adds `peer` if necessary, and changes its routes.
+    /// Applies `change` to the routes of `peer`, adding the peer if it is new. Does nothing if `peer` is this
+    /// node, or if the node has stopped.
     fn change(
         &self,
         peer: NodeId,
@@ -182,7 +190,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             dialer,
             before_dialing: Box::new(self.before_dialing(peer)),
             tasks: Arc::clone(&self.tasks),
-            // Most machines have no urgent messages.
+            // Open the urgent connection only when it is first needed, because most machines never send
+            // urgent messages.
             waits_for_message: is_urgent,
             address: Address { cluster, sender: me, receiver: peer },
             introduction: self.introduction.clone(),
@@ -195,18 +204,21 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             tls: self.tls.clone(),
         };
         let name = if is_urgent { format!("{me}-urgent-{peer}") } else { format!("{me}-to-{peer}") };
-        // A panic stops the node. A node that silently no longer reaches a peer would be worse.
+        // Giving the task a role makes a panic in it stop the node. That is better than running on while
+        // silently unable to reach this peer.
         self.tasks.spawn(name, Some("peer"), Arc::new(writer).run())?;
         Ok(outbox)
     }
 
-    /// A function that removes `peer` if it is a guest that has left, and returns whether to dial it.
+    /// Builds the callback that a writer runs before each attempt to connect to `peer`. It forgets the peer
+    /// if it is a guest that has been gone for `GUEST_TIMEOUT`, and returns whether to dial.
     fn before_dialing(&self, peer: NodeId) -> impl Fn(Time, Duration) -> bool + Send + Sync + 'static {
         let peers = Arc::downgrade(&self.outboxes);
         let dial_rule = Arc::clone(&self.dial_rule);
         move |now, unanswered_for| {
             let Some(peers) = peers.upgrade() else { return true };
-            // The rule takes a lock of the adapter, so it runs outside of the locks of the network.
+            // The rule takes one of the adapter's locks. Call it without holding any of ours, to avoid a
+            // lock-order deadlock.
             let rule = lock(&dial_rule).clone();
             let is_wanted = rule.is_none_or(|dials| dials(peer, unanswered_for));
             let mut peers = peers.write().unwrap_or_else(PoisonError::into_inner);
@@ -230,7 +242,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
             return None;
         }
         let mut visit = None;
-        // If there is no thread for it now, it introduces itself again.
+        // This fails if we cannot spawn the writer tasks. Ignore that: the peer introduces itself again on
+        // its next connection.
         let _ = self.change(peer, |routes, open| {
             visit = Some(routes.visit());
             routes.announcement = announcement.map(str::to_owned);
@@ -239,7 +252,8 @@ impl<M: Serialize + Send + 'static> Peers<M> {
         visit
     }
 
-    /// At the limit of guests, removes the one that has been absent longest. Returns whether there is room.
+    /// Returns whether we can add another guest. If we are at the limit, we first evict the guest that has
+    /// been disconnected the longest. If all guests are connected, returns false.
     fn make_room_for_guest(&self) -> bool {
         let now = self.tasks.runtime.now();
         let mut peers = self.outboxes.write().unwrap_or_else(PoisonError::into_inner);
@@ -277,7 +291,8 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
 
     #[cfg(feature = "rpc")]
     fn lacks(&self, peer: NodeId) -> bool {
-        // A stop removes the link, and then all peers.
+        // `stop` clears `link` before it removes the peers. Checking in the opposite order ensures that a
+        // peer removed by a concurrent `stop` is not reported as unknown.
         !self.contains(peer) && lock(&self.link).is_some()
     }
 
@@ -310,7 +325,8 @@ impl<M: Serialize + Send + 'static> Directory for Peers<M> {
     fn unanswered_for(&self, peer: NodeId) -> Option<Duration> {
         let now = self.tasks.runtime.now();
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
-        // The urgent connection opens only with its first message, so it may have no answer yet.
+        // Ask only `others` whether the peer has ever answered. The urgent connection is opened on demand, so
+        // it may never have been used.
         let Route { urgent, others, .. } = outboxes.get(&peer)?.preferred()?;
         others.has_answered().then(|| others.unanswered_for(now).max(urgent.unanswered_for(now)))
     }
@@ -338,15 +354,16 @@ impl<M> Peers<M> {
         self.outboxes.read().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
     }
 
-    /// What `peer` announced on its latest connection, and whether that is still open.
+    /// The capabilities that `peer` announced on our latest connection to it, and whether that connection is
+    /// still open.
     #[cfg(feature = "sharding")]
     pub(in crate::driver) fn announced(&self, peer: NodeId) -> Option<(crate::machine::Capabilities, bool)> {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);
         outboxes.get(&peer)?.preferred()?.others.announced()
     }
 
-    /// Whether a connection to `peer` was open, and has closed. An idle connection notices that only with its next keep-alive, so
-    /// both count.
+    /// Whether a connection on which `peer` had answered has since closed. We check both the urgent and the
+    /// normal connection, because an idle one only notices a close at its next keep-alive.
     #[cfg(feature = "sharding")]
     pub(in crate::driver) fn has_closed(&self, peer: NodeId) -> bool {
         let outboxes = self.outboxes.read().unwrap_or_else(PoisonError::into_inner);

@@ -1,8 +1,12 @@
 //! The addresses of one peer, and the choice between them.
 //!
-//! Each source of an address can be wrong. The options and the log become outdated when nodes move, and an introduction may come
-//! from a node of another cluster with the same ids. So a node connects to all three, and sends to the first at which the peer
-//! answers: the log's, the configured one, the introduced one. If all nodes restart at new addresses, the configured ones answer.
+//! A peer can have up to three addresses: one from our configuration, one from the replicated log, and one
+//! with which it has introduced itself. Any of them can be wrong. The first two become outdated when nodes
+//! move, and an introduction may come from a node of another cluster with the same ids.
+//!
+//! So we connect to all three, and send to the first at which the peer answers, normally in the order: log,
+//! configuration, introduction. If all nodes restart at new addresses, they find each other through the
+//! configured ones.
 
 use core::time::Duration;
 use std::io;
@@ -12,12 +16,13 @@ use super::endpoint::Endpoint;
 use super::peer::Outbox;
 use crate::time::Time;
 
-/// An incoming connection holds this from the peer's introduction on. Meanwhile the peer is not forgotten.
+/// A token that an incoming connection holds once the peer has introduced itself on it. While any such token
+/// exists, the peer counts as connected to us, and we do not forget it.
 #[derive(Clone, Default)]
 pub(super) struct Visit(Arc<()>);
 
-/// The queues to one address, each with a connection of its own. So no urgent message waits behind others, neither here nor in the
-/// buffers of a socket.
+/// The two outgoing queues for one address of a peer. Each has its own connection, so that urgent messages
+/// never wait behind others, either in the queue or in the socket's buffers.
 pub(super) struct Route<M> {
     pub(super) endpoint: Endpoint,
     pub(super) urgent: Arc<Outbox<M>>,
@@ -31,16 +36,20 @@ impl<M> Drop for Route<M> {
     }
 }
 
-/// The routes to one peer. Their endpoints differ.
+/// The routes to one peer, one for each source of an address. No two have the same endpoint.
 pub(super) struct Routes<M> {
     configured: Option<Route<M>>,
     logged: Option<Route<M>>,
     introduced: Option<Route<M>>,
-    /// The peer has introduced itself with the configured address. Until then, that address may be a proxy's, which no introduction
-    /// may bypass. From then on it precedes the log's, which another cluster may have reused.
+    /// Whether the peer has introduced itself with the configured address.
+    ///
+    /// If it has not and the log has no other address, the configured one may be a proxy, so we ignore
+    /// introductions that would bypass it. If it has, we prefer the configured address to the log's, which
+    /// another cluster may have reused.
     is_confirmed: bool,
     visits: Visit,
-    /// When the peer was first found to be an [absent guest](Self::is_absent_guest), since its latest visit.
+    /// When we first noticed that the peer is an [absent guest](Self::is_absent_guest). Reset when it
+    /// connects again.
     absent_since: Option<Time>,
     /// The [announcement](crate::driver::Options::announce) on the peer's latest connection.
     pub(super) announcement: Option<String>,
@@ -72,12 +81,13 @@ impl<M> Routes<M> {
         Arc::strong_count(&self.visits.0) > 1
     }
 
-    /// Whether the peer is a guest without a connection to this node.
+    /// Whether the peer is known only from its introduction, and currently has no connection open to us.
     fn is_absent_guest(&self) -> bool {
         self.is_guest() && !self.is_visiting()
     }
 
-    /// For how long the peer has been an absent guest. The first call in an absence starts its clock.
+    /// How long the peer has been a guest without a connection to us, or `None` if it is not one. The time
+    /// counts from the first call that finds it absent.
     pub(super) fn absence(&mut self, now: Time) -> Option<Duration> {
         self.is_absent_guest().then(|| now.since(*self.absent_since.get_or_insert(now)))
     }
@@ -87,7 +97,8 @@ impl<M> Routes<M> {
         self.visits.clone()
     }
 
-    /// The route for the next message.
+    /// The route on which to send the next message: the most trusted one on which the peer has answered, or a
+    /// best guess if there is none.
     pub(super) fn preferred(&self) -> Option<&Route<M>> {
         let Self { configured, logged, introduced, is_confirmed, .. } = self;
         if logged.is_none() && introduced.is_none() {
@@ -99,14 +110,15 @@ impl<M> Routes<M> {
         answered.or(introduced.as_ref()).or(logged.as_ref())
     }
 
-    /// Replaces all addresses by one from the application.
+    /// Replaces all of the peer's addresses with `endpoint`, which the application has set explicitly.
     pub(super) fn pin(&mut self, endpoint: &Endpoint, open: Open<'_, M>) -> io::Result<()> {
         let configured = Some(self.take_or_open(endpoint, open)?);
         *self = Self { configured, announcement: self.announcement.take(), ..Self::new() };
         Ok(())
     }
 
-    /// Sets the addresses of a member: the one in the setup, and the one in the log.
+    /// Sets the two addresses that a Raft member can have: the one in our configuration, and the one in the
+    /// replicated log.
     #[cfg(feature = "raft")]
     pub(super) fn assign(
         &mut self,
@@ -126,7 +138,8 @@ impl<M> Routes<M> {
             }
             None => self.logged.take(),
         };
-        // The log may be outdated, so the earlier address remains in use until the new one works.
+        // Our copy of the log may be outdated, so the address that we just replaced may still be the right
+        // one. Keep it as a fallback in `introduced`, if that is free.
         self.introduced = self.introduced.take().or(replaced);
         Ok(())
     }
@@ -144,7 +157,8 @@ impl<M> Routes<M> {
         Ok(())
     }
 
-    /// Removes and returns the route to `endpoint`, so that its connections remain, or opens one.
+    /// Removes and returns the existing route to `endpoint`, so that the caller can reuse its open
+    /// connections. If there is none, opens a new route.
     fn take_or_open(&mut self, endpoint: &Endpoint, open: Open<'_, M>) -> io::Result<Route<M>> {
         let mut routes = [&mut self.configured, &mut self.logged, &mut self.introduced].into_iter();
         let existing = routes.find_map(|route| route.take_if(|route| route.endpoint == *endpoint));

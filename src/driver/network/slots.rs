@@ -1,8 +1,9 @@
 //! The limits of incoming connections.
 //!
-//! A connection is a *stranger* until it has delivered a valid frame of a peer. Strangers have a small limit of their own. If new
-//! connections were refused at that limit, a few idle sockets would lock all peers out. So a new connection evicts a stranger: the
-//! oldest one of the host that has the most. A peer's connection is never evicted.
+//! A connection is a *stranger* until a known peer has sent a valid frame on it. Strangers have a small limit
+//! of their own. If we rejected new connections at that limit, a few idle sockets could lock all peers out.
+//! So a new connection evicts a stranger instead: the oldest one from the IP address that has the most. A
+//! peer's connection is never evicted.
 
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -15,10 +16,10 @@ use crate::driver::runtime::duplex::{Closer, Duplex};
 use crate::driver::runtime::limits::Limits;
 use crate::driver::runtime::monitor::Monitor;
 
-/// How long to wait for the task of an evicted connection. It normally ends at once.
+/// How long to wait for the task of an evicted connection to exit. It normally does so immediately.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The open incoming connections of a node, by ascending number.
+/// The open incoming connections of a node. Their ids increase in the order in which they were accepted.
 pub(super) struct Slots {
     open: Monitor<BTreeMap<u64, Slot>>,
     connections_max: usize,
@@ -47,7 +48,8 @@ impl Slots {
         })
     }
 
-    /// Closes a stranger's connection, and waits until its task has released it. Returns false if there is no stranger.
+    /// Closes one connection that has not yet identified itself as a peer, and waits until its task has freed
+    /// the slot. Returns false if there is no such connection.
     pub(super) async fn evict(&self, runtime: &Runtime) -> bool {
         let evicted = self.open.read(|open| {
             let strangers = || open.iter().filter(|(_, slot)| slot.is_stranger);
@@ -69,7 +71,7 @@ impl Slots {
         self.open.change(|open| open.insert(id, Slot { close, host, is_stranger: true }));
     }
 
-    /// Records that the connection belongs to a peer.
+    /// Records that connection `id` belongs to a known peer, so that it can no longer be evicted.
     pub(super) fn recognise(&self, id: u64) {
         self.open.change(|open| open.get_mut(&id).map(|slot| slot.is_stranger = false));
     }
@@ -78,7 +80,7 @@ impl Slots {
         self.open.change(|open| open.remove(&id));
     }
 
-    /// Interrupts the reads of all connections.
+    /// Closes all connections, which interrupts the tasks that are reading from them.
     pub(super) fn close_all(&self) {
         self.open.read(|open| open.values().for_each(|slot| (slot.close)()));
     }

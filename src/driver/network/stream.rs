@@ -29,8 +29,9 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// Reads some bytes, or fails with a [timeout](is_timeout). Fails with [`io::ErrorKind::Interrupted`] if only a part of a TLS
-    /// record has arrived: on a slow link, that shows that the peer is alive.
+    /// Reads some bytes, or fails with a [timeout](is_timeout). Fails with [`io::ErrorKind::Interrupted`] if
+    /// only part of a TLS record has arrived. There is no plain text to return then, but the caller learns
+    /// that the peer is alive, which matters on a slow link.
     pub(super) async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         #[cfg(feature = "driver-tls")]
         {
@@ -45,7 +46,8 @@ impl<'a> Stream<'a> {
         self.wire.read(buffer).await
     }
 
-    /// Passes some bytes from the link to the session, by way of `buffer`. Returns their number.
+    /// Reads some cipher text from the connection into `buffer`, and feeds it to the TLS session. Returns the
+    /// number of bytes read.
     #[cfg(feature = "driver-tls")]
     pub(super) async fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.wire.read(buffer).await?;
@@ -87,8 +89,9 @@ impl<'a> Stream<'a> {
         Ok(read)
     }
 
-    /// Writes the start of `bytes` and removes it, or fails with a [timeout](is_timeout). Call it until it returns true: encrypted
-    /// bytes may be left when `bytes` is empty.
+    /// Writes a prefix of `bytes` and advances the slice, or fails with a [timeout](is_timeout). Returns true
+    /// once everything is written. Keep calling it until then, even if `bytes` is empty, because TLS may
+    /// still have cipher text buffered.
     pub(super) async fn write(&mut self, bytes: &mut &[u8]) -> io::Result<bool> {
         #[cfg(feature = "driver-tls")]
         if let Some(session) = &mut self.session {
@@ -111,7 +114,8 @@ impl TimedWire<'_> {
     /// Reads some bytes, or fails with a [timeout](is_timeout).
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.runtime.timeout(self.timeout, poll_fn(|cx| self.wire.poll_read(cx, buffer))).await;
-        // A busy runtime may see the timeout before the bytes. So ask the connection itself.
+        // On an overloaded runtime, the timeout can fire although data has arrived. Try one non-blocking read
+        // before we report a timeout.
         read.unwrap_or_else(|| self.wire.try_read(buffer))
     }
 

@@ -37,9 +37,9 @@ use credentials::{Credentials, Files};
 pub(super) use handshake::{Handshaker, Opening};
 pub(super) use session::Session;
 
-/// The time between two looks at the files.
+/// How often we reread the certificate files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two reports of a problem with the files that persists.
+/// How often we repeat the report of a persistent problem with the certificate files.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The certificates of a node, for [`Options::tls`](crate::driver::Options::tls). Clones share them.
@@ -69,7 +69,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
 #[derive(Clone)]
 pub struct Tls {
     files: Arc<Files>,
-    /// A panic cannot leave it half changed, since it is only replaced as a whole.
+    /// The credentials in use. Asserting unwind safety is sound because they are only ever replaced as a
+    /// whole.
     current: Arc<AssertUnwindSafe<Mutex<Arc<Credentials>>>>,
     /// The error of the latest reload.
     refusal: Arc<Mutex<Option<TlsError>>>,
@@ -130,7 +131,8 @@ impl Tls {
     }
 
     fn replace_credentials(&self) -> Result<(), TlsError> {
-        // Handshakes must not wait for the disk, so the lock is not held.
+        // Read the files without holding the lock on `current`, so that a slow disk does not stall
+        // handshakes.
         let (contents, old) = (self.files.read()?, self.credentials());
         if contents == old.contents {
             return Ok(());
@@ -149,7 +151,7 @@ impl Tls {
         Arc::clone(&lock(&self.current))
     }
 
-    /// The last second of the chain in use, in Unix time.
+    /// When the certificate chain in use expires, as the Unix time of its last valid second.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn expiry(&self) -> Option<u64> {
         self.credentials().validity.map(|validity| validity.chain_end)
@@ -161,7 +163,7 @@ impl Tls {
         self.expiry().is_some_and(|end| end < credentials::wall_time().as_secs())
     }
 
-    /// Why the files on the disk are not those in use.
+    /// The error message if the last reload failed, in which case we are still using older certificates.
     #[cfg(feature = "raft")]
     pub(in crate::driver) fn refusal(&self) -> Option<String> {
         lock(&self.refusal).as_ref().map(TlsError::to_string)
@@ -188,7 +190,8 @@ impl Tls {
                 let problems = self.reload_and_check(&counters);
                 reported
                     .retain(|(problem, at)| problems.contains(problem) && at.elapsed() < REMINDER_INTERVAL);
-                // A problem counts once it was seen twice: a renewal writes certificate and key one after the other.
+                // Report a problem only if the previous check saw it too. A renewal writes the certificate
+                // and the key one after the other, so we may briefly see a mismatched pair.
                 for problem in problems.iter().filter(|problem| previous.contains(*problem)) {
                     if reported.iter().all(|(known, _)| known != problem) {
                         reported.push((problem.clone(), Stopwatch::start()));

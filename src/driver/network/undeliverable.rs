@@ -9,7 +9,8 @@ use crate::driver::runtime::{Throttle, lock, print_problem};
 use crate::id::NodeId;
 use crate::wire::{DecodeError, EncodeError};
 
-/// The shortest time between two lines on standard error. A protocol repeats a lost message many times a second.
+/// The minimum time between two lines on standard error. Protocols retransmit a lost message many times a
+/// second, which would otherwise flood the log.
 const PRINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A message was dropped, and will be dropped again each time that it is repeated.

@@ -1,7 +1,9 @@
-//! Turns the two halves of a user's connection into a [`Wire`].
+//! Adapts an application's `SendFrames` and `ReceiveFrames`, the two halves of a connection, to a [`Wire`].
 //!
-//! The node interrupts its reads and writes for keep-alives. A user's future need not be safe to cancel, so it owns its half, and
-//! is stored here until it has ended. A send may wait for its peer, so it continues while the node reads, as a socket's buffer does.
+//! The node's reads and writes time out regularly so that it can send keep-alives, but the application's
+//! futures need not be cancel-safe. So each such future takes ownership of its half, and we store it until it
+//! completes. A send may have to wait for the peer, so we keep polling it while the node reads, much as a
+//! socket drains its buffer in the background.
 
 use core::task::{Context, Poll, Waker};
 use std::io::{self, Cursor, Read};
@@ -11,7 +13,9 @@ use super::{MAX_PIECE_BYTES, ReceiveFrames, SendFrames};
 use crate::driver::runtime::duplex::{Closer, Wire};
 use crate::driver::runtime::{Boxed, lock};
 
-/// A link may deliver whole pieces only, and the receiver takes 1.5 s without a byte for a dead peer. So short pieces suit slow links.
+/// The most bytes that we pass to one `send`. A link may deliver each piece only as a whole, and by default
+/// the receiver gives up on a connection after 1.5 s without data. So pieces must be short enough to cross a
+/// slow link in that time.
 const PIECE_BYTES: usize = MAX_PIECE_BYTES / 4;
 
 pub(super) fn join(sender: impl SendFrames, receiver: impl ReceiveFrames) -> (Box<dyn Wire>, Closer) {
@@ -31,29 +35,30 @@ pub(super) fn join(sender: impl SendFrames, receiver: impl ReceiveFrames) -> (Bo
 }
 
 struct Halves<S, R> {
-    /// `None` while it sends, and after an error.
+    /// `None` while the future in `sending` owns it, and after a send has failed.
     sender: Option<S>,
-    /// Returns the sender.
+    /// The send in progress. It gives the sender back when it completes.
     sending: Option<Boxed<io::Result<S>>>,
-    /// `None` after the end of the connection.
+    /// The receive in progress. `None` once the stream has ended or failed.
     receiving: Option<Receiving<R>>,
-    /// The rest of the last piece.
+    /// The last piece that we received. The cursor marks how much of it the node has read.
     received: Cursor<Vec<u8>>,
     closing: Arc<Mutex<Closing>>,
 }
 
-/// Returns the receiver and its next piece.
+/// A future that waits for the next piece, and gives the receiver back along with it.
 type Receiving<R> = Boxed<io::Result<Option<(R, Vec<u8>)>>>;
 
 #[derive(Default)]
 struct Closing {
     is_closed: bool,
-    /// The task of the connection.
+    /// Wakes the task that uses the connection when another task closes it.
     waker: Option<Waker>,
 }
 
 impl<S, R> Halves<S, R> {
-    /// Fails if another task has closed the connection. Otherwise that will wake this one.
+    /// Fails if another task has closed the connection. Otherwise registers our waker, so that a later close
+    /// wakes us.
     fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
         let mut closing = lock(&self.closing);
         if closing.is_closed {
@@ -65,7 +70,8 @@ impl<S, R> Halves<S, R> {
 }
 
 impl<S: SendFrames, R: ReceiveFrames> Halves<S, R> {
-    /// Continues both directions, whichever the node waits for.
+    /// Polls both the pending send and the pending receive, so that each makes progress even while the node
+    /// waits for the other.
     fn advance(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         self.check_open(cx)?;
         self.advance_sending(cx)?;
@@ -80,7 +86,7 @@ impl<S: SendFrames, R: ReceiveFrames> Halves<S, R> {
         Ok(())
     }
 
-    /// Takes the next piece, once the last one is read.
+    /// Polls for the next piece, unless the node has not finished reading the previous one.
     fn advance_receiving(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.has_unread() {
             return Ok(());
@@ -93,7 +99,8 @@ impl<S: SendFrames, R: ReceiveFrames> Halves<S, R> {
         if let Some((receiver, piece)) = outcome.map_err(broken)? {
             self.receiving = Some(receive(receiver));
             if piece.is_empty() {
-                // The next `receive` has not been polled, so it would wake nobody.
+                // An empty piece makes `poll_read` return `Pending`. But the new `receive` future has not
+                // been polled and so has no waker, so we must wake ourselves.
                 cx.waker().wake_by_ref();
             }
             self.received = Cursor::new(piece);
@@ -108,7 +115,8 @@ impl<S: SendFrames, R: ReceiveFrames> Halves<S, R> {
 
 impl<S: SendFrames, R: ReceiveFrames> Wire for Halves<S, R> {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        // What has arrived is delivered, even if the other direction has broken since.
+        // Return buffered bytes without calling `advance`, so that they are delivered even if the sending
+        // half has failed since.
         self.check_open(cx)?;
         if !self.has_unread() {
             self.advance(cx)?;
@@ -150,7 +158,8 @@ fn receive<R: ReceiveFrames>(mut receiver: R) -> Receiving<R> {
     Box::pin(async move { Ok(receiver.receive().await?.map(|piece| (receiver, piece))) })
 }
 
-/// Every error of a half ends the connection, also one of a kind after which a socket is tried again.
+/// Wraps an error from the application's link as `ConnectionAborted`. Any such error must end the connection,
+/// but callers would retry kinds such as `TimedOut` or `Interrupted`, as they do for a socket.
 fn broken(error: io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, error)
 }

@@ -36,14 +36,14 @@ pub struct MemoryNetwork(Arc<Mutex<State>>);
 struct State {
     backlogs: BTreeMap<NodeId, Weak<Backlog>>,
     cuts: BTreeSet<Pair>,
-    /// The pipes of the open connections.
+    /// Handles to the pipes of the open connections between each pair of nodes, so that `cut` can break them.
     valves: BTreeMap<Pair, Vec<Valve>>,
 }
 
 /// The connections that a node has not accepted yet, and who has opened them.
 type Backlog = Monitor<VecDeque<(NodeId, Duplex)>>;
 
-/// Two nodes, in either direction.
+/// An unordered pair of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Pair(NodeId, NodeId);
 
@@ -98,7 +98,8 @@ impl Link for MemoryLink {
         let (our_sender, their_receiver) = pipe();
         let (their_sender, our_receiver) = pipe();
 
-        // One lock covers the check and the valves, so a cut misses no connection.
+        // Check for a partition and register the pipes under the same lock. Otherwise a concurrent `cut`
+        // could miss this connection and leave it open.
         let mut state = lock(&self.network.0);
         if state.cuts.contains(&pair) {
             return Err(io::ErrorKind::HostUnreachable.into());

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use super::{ReceiveFrames, SendFrames};
 use crate::driver::runtime::monitor::Monitor;
 
-/// The most pieces that wait in a pipe.
+/// The capacity of a pipe, counted in calls to `send`.
 const PIECES_MAX: usize = 16;
 
 /// One direction of a connection, in memory, for any executor. It holds 16 pieces; then its sender waits.
@@ -34,7 +34,7 @@ struct Pipe {
 }
 
 impl Pipe {
-    /// Closes the pipe, and loses its content.
+    /// Closes the pipe, and discards the data in it.
     fn sever(&mut self) {
         self.pieces.clear();
         self.is_closed = true;
@@ -75,7 +75,7 @@ impl Drop for PipeReceiver {
     }
 }
 
-/// Lets a network break a pipe whose ends it has given away.
+/// A weak handle to a pipe, with which `MemoryNetwork` can break it to simulate a partition.
 #[derive(Debug)]
 pub(super) struct Valve(Weak<Monitor<Pipe>>);
 

@@ -23,7 +23,7 @@ impl Tcp {
 }
 
 impl Link for Tcp {
-    /// Tries each address once.
+    /// Tries each of the destination's addresses once, in order, within one shared `connect_timeout`.
     async fn connect(&self, to: &Destination) -> io::Result<Duplex> {
         let addresses = to.resolve().await?;
         let begun = self.runtime.now();

@@ -1,5 +1,6 @@
-//! Reads the PEM files of a node, and checks its certificate as its peers will. So a mistake shows at the node that has it, with the
-//! name of the file.
+//! Reads a node's PEM files, and verifies its certificate in the same way as its peers will. A mistake is
+//! then reported on the misconfigured node, with the name of the file, instead of as a failed handshake
+//! elsewhere.
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use crate::durable::Identity;
 
 const HOUR_SECONDS: u64 = 3600;
 const DAY_SECONDS: u64 = 24 * HOUR_SECONDS;
-/// The earliest warning before a certificate expires.
+/// We start warning about a certificate at most this long before it expires.
 const WARNING_SECONDS_MAX: u64 = 30 * DAY_SECONDS;
 
 #[derive(Debug)]
@@ -39,12 +40,14 @@ impl Files {
     }
 }
 
-/// Certificates expire in real time, also under a paused clock.
+/// The time for checking certificates. It ignores a paused tokio clock, because certificates expire in real
+/// time.
 pub(super) fn wall_time() -> UnixTime {
     UnixTime::since_unix_epoch(Runtime::Threads.wall_time())
 }
 
-/// The text of a file without a byte order mark and indentation, which editors and templates add.
+/// Reads a PEM file, and strips any byte order mark and indentation, which editors and templates sometimes
+/// add.
 fn read(path: &Path) -> Result<String, TlsError> {
     let bytes = read_file(path).map_err(|error| {
         TlsError::new(path, format!("cannot be read ({error}): check the path and its permissions"))
@@ -54,32 +57,36 @@ fn read(path: &Path) -> Result<String, TlsError> {
     Ok(lines.flat_map(split_joined_markers).flat_map(|line| [line, "\n"]).collect())
 }
 
-/// If a file lacks its last newline, an appended section begins in the line that ends the previous one. The parser would skip it.
+/// Splits a line in which an `-----END` marker is directly followed by a `-----BEGIN` marker. That happens
+/// when a file without a final newline is concatenated with another, and the PEM parser would skip the second
+/// section.
 fn split_joined_markers(line: &str) -> impl Iterator<Item = &str> {
     let joint = line.find("-----BEGIN ").filter(|_| line.starts_with("-----END "));
     let (first, rest) = line.split_at(joint.unwrap_or(line.len()));
     core::iter::once(first).chain(joint.map(|_| rest))
 }
 
-/// One valid version of the files.
+/// The TLS configuration built from one valid version of the PEM files.
 pub(super) struct Credentials {
     pub(super) contents: Contents,
     pub(super) identity: Identity,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
-    /// Cleared when one of `authorities` is removed, which ends the connections that they admitted.
+    /// Shared with every session that uses these credentials. It is cleared when a reload removes one of the
+    /// `authorities`, which makes those sessions fail, so that their peers are verified again.
     pub(super) is_trusted: Arc<AtomicBool>,
     authorities: Vec<CertificateDer<'static>>,
     pub(super) validity: Option<Validity>,
 }
 
-/// Seconds in Unix time.
+/// The validity period of our certificate chain, in seconds of Unix time.
 #[derive(Clone, Copy)]
 pub(super) struct Validity {
     /// The first and the last second of the node's own certificate.
     first: u64,
     last: u64,
-    /// The last second in which its intermediate authorities are valid too.
+    /// The last second in which the whole chain is valid. It is before `last` if an intermediate certificate
+    /// expires first.
     pub(super) chain_end: u64,
 }
 
@@ -117,7 +124,8 @@ impl Credentials {
         Ok(Self { contents, identity, client, server, is_trusted, authorities, validity })
     }
 
-    /// Takes the place of `old`. Its connections remain if all of its authorities do.
+    /// Prepares these credentials to replace `old`. If they still trust all of the old authorities, existing
+    /// connections stay open. Otherwise those connections are made to fail.
     pub(super) fn succeed(mut self, old: &Self) -> Self {
         if old.authorities.iter().all(|authority| self.authorities.contains(authority)) {
             self.is_trusted = Arc::clone(&old.is_trusted);
@@ -127,7 +135,8 @@ impl Credentials {
         self
     }
 
-    /// A sentence without its subject, if the certificate has expired or will soon.
+    /// A warning if the certificate has expired or will soon. The text is meant to follow the file name, as
+    /// in "expires in 3 d: renew it".
     pub(super) fn expiry_warning(&self) -> Option<String> {
         let Validity { first, last, chain_end } = self.validity?;
         let which = if chain_end < last { "has an intermediate authority that " } else { "" };
@@ -163,7 +172,8 @@ fn private_key(path: &Path, text: &str) -> Result<PrivateKeyDer<'static>, TlsErr
     })
 }
 
-/// The parser's own error is left out, because it may quote a line of a key.
+/// The error for a malformed PEM file. It omits the parser's own message, which could quote a line of the
+/// private key.
 fn damaged(path: &Path) -> TlsError {
     TlsError::new(path, "has a PEM section that is incomplete or damaged: copy the file again")
 }
@@ -186,7 +196,8 @@ impl Verifiers {
         })
     }
 
-    /// The node of a valid chain. The error is a sentence without its subject.
+    /// Verifies `chain` for use as both client and server, and returns the node that it names. The error text
+    /// is meant to follow the file name.
     fn check(&self, chain: &[CertificateDer<'_>]) -> Result<Identity, String> {
         let (own, intermediates) = chain.split_first().ok_or("is empty")?;
         let now = wall_time();
@@ -198,7 +209,8 @@ impl Verifiers {
         Ok(identity)
     }
 
-    /// The verifier reveals the dates of a certificate only in its errors, so it is asked about the first and the last time.
+    /// Finds the validity period of `chain`. The verifier exposes certificate dates only in its errors, so we
+    /// verify at the earliest and the latest possible time, and read the dates from the errors.
     fn validity(&self, chain: &[CertificateDer<'_>]) -> Option<Validity> {
         let (own, intermediates) = chain.split_first()?;
         let bound = |seconds| {
@@ -212,7 +224,8 @@ impl Verifiers {
             }
         };
         let last = bound(u64::MAX)?;
-        // At the end of one certificate, the error names another one that has ended before.
+        // An intermediate certificate may expire before ours. If so, verifying at our expiry time fails with
+        // that earlier date. Repeat until we have found the earliest one.
         let ends = core::iter::successors(Some(last), |end| bound(*end).filter(|earlier| earlier < end));
         Some(Validity { first: bound(0).unwrap_or(0), last, chain_end: ends.last()? })
     }
@@ -231,20 +244,23 @@ impl Verifiers {
             .with_protocol_versions(&versions)?
             .with_client_cert_verifier(self.of_clients)
             .with_single_cert(chain, key)?;
-        // A resumed session would skip the check of the certificate.
+        // Disable session resumption, because a resumed session would skip the verification of the peer's
+        // certificate.
         client.resumption = Resumption::disabled();
         (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
         Ok((client, server))
     }
 }
 
-/// Never the process's default: the application may have installed another one, or none.
+/// The crypto provider, which is always ring. We do not use rustls's process-wide default, because the
+/// application may have installed a different one, or none.
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, as SECURITY.md says")]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Why a certificate was refused, in a sentence without its subject.
+/// Explains why a certificate was rejected. The text is meant to follow a subject, such as the file name or
+/// "its certificate".
 pub(super) fn explain(error: &Error) -> String {
     use CertificateError as Reason;
     let between = |early: &UnixTime, late: &UnixTime| roughly(late.as_secs().saturating_sub(early.as_secs()));

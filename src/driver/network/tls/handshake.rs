@@ -20,7 +20,8 @@ use crate::id::NodeId;
 use crate::time::Time;
 use crate::wire::frame;
 
-/// The first byte of a TLS handshake. A frame begins with another one.
+/// The first byte of a TLS handshake. Our plain-text frames start with a different byte, so this
+/// distinguishes the two.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// Secures the connections of one node.
@@ -36,9 +37,9 @@ pub(in crate::driver::network) struct Handshaker {
 
 /// How an incoming connection has begun.
 pub(in crate::driver::network) enum Opening {
-    /// With the certificate of this node.
+    /// With a TLS handshake, in which the peer presented a valid certificate for this node id.
     Certified(NodeId),
-    /// With this byte of plain text.
+    /// In plain text. This is the first byte, which we have already consumed.
     Plain(u8),
 }
 
@@ -55,8 +56,11 @@ impl Handshaker {
         })
     }
 
-    /// Secures a connection to `peer`, if the mode says so. The peer checks this node's certificate after this side has finished, so
-    /// a refusal is the error of a later read: pass that to [`report_failure`](Self::report_failure), like the error of this call.
+    /// Runs the client side of the handshake with `peer`, unless our mode is to connect in plain text.
+    ///
+    /// In TLS 1.3, the peer verifies our certificate only after our side of the handshake has finished. So a
+    /// rejection shows up as the error of a later read. Pass that to
+    /// [`report_failure`](Self::report_failure), like an error from this call.
     pub(in crate::driver::network) async fn connect(
         &self,
         stream: &mut Stream<'_>,
@@ -122,14 +126,17 @@ impl Handshaker {
             }
             if let Err(error) = self.is_done(begun, stream.receive(&mut buffer).await.and_then(require_bytes))
             {
-                // The alert tells the other side why.
+                // Try to flush the TLS alert that rustls may have queued, so that the other side learns why
+                // the handshake failed.
                 let _ = stream.write(&mut &[][..]).await;
                 return Err(error);
             }
         }
     }
 
-    /// Whether a read or write has succeeded. Fails once the whole handshake has taken too long.
+    /// Interprets the `result` of a read or write during the handshake. A timeout or an interruption becomes
+    /// `Ok(false)`, meaning "try again". Fails on any other error, or once the whole handshake has taken too
+    /// long.
     fn is_done(&self, begun: Time, result: io::Result<bool>) -> io::Result<bool> {
         match result {
             Err(error) if !is_timeout(&error) && error.kind() != io::ErrorKind::Interrupted => Err(error),

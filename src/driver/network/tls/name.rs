@@ -12,9 +12,10 @@ pub(super) fn of(Identity { cluster, node }: Identity) -> String {
     format!("node-{}.cluster-{}{SUFFIX}", node.0, cluster.0)
 }
 
-/// The one node that a certificate names. The usual matching of names is not enough: a wildcard would stand for every node.
+/// Extracts the node identity from a certificate, which must name exactly one node. Standard host name
+/// matching is not enough, because a wildcard certificate would match every node.
 ///
-/// The error is a sentence without its subject, the certificate.
+/// The error text is meant to follow a subject, such as the file name or "its certificate".
 pub(super) fn identity_in(certificate: &CertificateDer<'_>) -> Result<Identity, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate)
         .map_err(|error| format!("cannot be parsed ({error}): issue an X.509 version 3 certificate"))?;
@@ -39,7 +40,8 @@ fn parse(name: &str) -> Option<Identity> {
     (of(identity) == name).then_some(identity)
 }
 
-/// Describes a certificate of the wrong node, in a sentence without its subject.
+/// Describes a certificate that names the wrong node. The text is meant to follow a subject, such as the file
+/// name.
 pub(super) fn mismatch(found: Identity, expected: Identity) -> String {
     format!("names {}, not {}: give each node its own certificate", of(found), of(expected))
 }

@@ -45,7 +45,8 @@ impl Session {
         if self.has_received() { self.received.read(buffer) } else { Err(io::ErrorKind::Interrupted.into()) }
     }
 
-    /// Encrypts the start of `bytes` and removes it, unless cipher text is waiting. Returns the next bytes for the socket.
+    /// Encrypts a prefix of `bytes` and advances the slice, unless earlier cipher text is still unsent.
+    /// Returns the cipher text to write to the socket next.
     pub(in crate::driver) fn encrypt(&mut self, bytes: &mut &[u8]) -> io::Result<&[u8]> {
         if self.unsent.is_empty() {
             let taken = self.tls.writer().write(bytes)?;
@@ -57,7 +58,8 @@ impl Session {
         Ok(self.unsent.make_contiguous())
     }
 
-    /// Records that the socket has accepted `count` bytes. Returns whether these were the last.
+    /// Records that the socket has accepted `count` bytes of cipher text. Returns whether nothing is left to
+    /// send.
     pub(in crate::driver) fn sent(&mut self, count: usize) -> bool {
         self.unsent.drain(..count.min(self.unsent.len()));
         self.unsent.is_empty()
