@@ -1,4 +1,5 @@
-//! The interface of a simulation, which `testing::simulation` exports. `runtime/simulated.rs` is the operating system under it.
+//! The public API for simulation tests, exported as `testing::simulation`. It is built on the simulated
+//! operating system in `runtime/simulated.rs`.
 
 mod adapters;
 mod boot;

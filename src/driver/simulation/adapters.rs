@@ -1,4 +1,4 @@
-//! The adapters in a simulation: how each stops, and its cluster in one call.
+//! Simulation support for each adapter: how to stop it, and shortcuts that start a whole cluster in one call.
 
 use super::Daemon;
 #[allow(unused_imports, reason = "each adapter is a feature")]
@@ -7,7 +7,7 @@ use crate::driver::event_loop::Driven;
 use crate::driver::event_loop::error::NodeError;
 use crate::driver::event_loop::node::Handle;
 
-/// Implements [`Daemon`] for a handle with these type parameters and this method for a graceful stop.
+/// Implements [`Daemon`] for the type `$handle`, whose method `$stop` begins a graceful shutdown.
 macro_rules! daemon {
     ([$($parameters:tt)*] $handle:ty, $stop:ident) => {
         impl<$($parameters)*> Daemon for $handle {
@@ -101,7 +101,7 @@ impl super::Sim {
     }
 }
 
-/// The setup of a replica whose store exists.
+/// Returns the service setup for this node, after creating its store if this is the first start.
 #[cfg(feature = "raft")]
 fn created(boot: &super::Boot) -> Result<driver::service::Setup, driver::event_loop::error::StartError> {
     let setup = boot.service_setup();

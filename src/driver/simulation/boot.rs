@@ -1,4 +1,5 @@
-//! What the program of a simulated node knows at its start, and the limits that a seed draws for it.
+//! The arguments that the program of a simulated node gets when it starts, and the randomisation of its
+//! limits by the seed.
 
 use core::time::Duration;
 use std::io::{self, Write};
@@ -10,11 +11,13 @@ use crate::driver::runtime::limits::Limits;
 use crate::id::{ClusterId, NodeId};
 
 const PORT: u16 = 7100;
-/// A seed draws no `request_timeout` that is shorter than this many round trips.
+/// A randomised `request_timeout` is raised to at least this many network round trips, or to its default if
+/// that is shorter. Otherwise requests over high-latency links might always time out.
 #[cfg(feature = "raft")]
 const ROUND_TRIPS_OF_A_REQUEST: u32 = 12;
-/// A seed draws no window that carries fewer entries in a second. Three nodes append up to 18 beside their writes: for log time, digests,
-/// acknowledgements and probes. No limit of the writes would help a narrower window.
+/// The minimum number of entries per second that a randomised Raft replication window must carry. Even
+/// without client writes, three nodes append up to 18 a second, for log time, digests, acknowledgements and
+/// probes. With a smaller window, followers would fall behind however much we throttled the writes.
 #[cfg(feature = "raft")]
 const ENTRIES_A_SECOND_MIN: u128 = 20;
 
@@ -46,7 +49,9 @@ impl Boot {
         Self { sim, host, cluster: ClusterId(1), known, is_joining, is_first: true }
     }
 
-    /// The same start in a restored cluster. The latest of several restores has the greatest id, and prevails.
+    /// A copy of these arguments for a node of the restored cluster `cluster`. Each restore wraps the
+    /// previous program and calls this again, so we keep the greatest id, which belongs to the latest
+    /// restore.
     #[cfg(feature = "raft")]
     pub(super) fn restored_as(&self, cluster: ClusterId) -> Self {
         Self { cluster: self.cluster.max(cluster), known: self.known.clone(), ..*self }
@@ -141,7 +146,8 @@ impl Boot {
             raft.max_append_entries.max(self.least_window().div_ceil(raft.max_inflight_messages.max(1)));
     }
 
-    /// The fewest entries that have to reach a follower in each round trip.
+    /// The minimum number of entries that Raft must be able to have in flight to a follower, to reach
+    /// `ENTRIES_A_SECOND_MIN` at the current round-trip time.
     #[cfg(feature = "raft")]
     fn least_window(&self) -> usize {
         let round_trip = self.sim.world().links().round_trip;
@@ -165,7 +171,8 @@ impl Boot {
         crate::driver::service::transport::fit_window(raft, setup.options.limits.messages_out);
         self.vary_raft(raft);
         if raft.max_inflight_messages < self.least_window() {
-            // Each append needs several entries, and one from the disk has only those of one load.
+            // With so few messages in flight, each must carry several entries. A message built from disk
+            // holds only the entries of one load, so a tiny `load_bytes` would prevent that.
             setup.options.limits.load_bytes = Limits::default().load_bytes;
         }
         vary!(

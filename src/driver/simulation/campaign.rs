@@ -14,7 +14,8 @@ use crate::driver::runtime::Stopwatch;
 use crate::driver::runtime::monitor::block_on;
 use crate::driver::runtime::simulated::{Record, Settings};
 
-/// At least one in this many runs must meet a fault, if the test asks for them.
+/// If a test asks for random faults, at least one in this many runs must actually inject one. Otherwise the
+/// test fails, because it exercises too little.
 const FAULTY_RUNS_RARITY: u64 = 4;
 pub(super) const SEEDS: &str = "QUORATE_SEEDS";
 pub(super) const FAULTS: &str = "QUORATE_FAULTS";
@@ -195,7 +196,8 @@ fn parse_seeds(text: &str) -> Option<Range<u64>> {
     }
 }
 
-/// The inner `None` is all faults.
+/// Parses `QUORATE_FAULTS`. Returns `None` if `text` is invalid, `Some(None)` for "all", and otherwise the
+/// numbers of the faults to inject.
 fn parse_faults(text: &str) -> Option<Option<BTreeSet<usize>>> {
     match text {
         "all" => Some(None),
@@ -218,9 +220,9 @@ pub struct Summary {
     pub real_time: Duration,
     /// A hash of the schedules, and of all bytes that were sent and written. One build gives the same for the same seeds.
     pub digest: u64,
-    /// The runs that have asked for random faults, and met none.
+    /// The number of runs that asked for random faults, but in which none was injected.
     calm_runs: u64,
-    /// For each call of `faults_continue` in the source, the number of runs in which it was only false.
+    /// For each call site of `faults_continue`, the number of runs in which it never returned true.
     vain_questions: BTreeMap<&'static Location<'static>, u64>,
     counters: BTreeMap<&'static str, u64>,
 }

@@ -1,4 +1,5 @@
-//! The way of this crate's own tests to a state on disk in a simulation. It is no part of the interface.
+//! Lets this crate's own tests simulate a service that keeps its state in a database on disk. This is not
+//! part of the public API.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "no part of the interface")]
 
 use std::io::{self, Read, Write};
@@ -10,13 +11,15 @@ use crate::driver::runtime::directory::Access;
 use crate::driver::runtime::simulated::{self, Directory, File};
 use crate::driver::runtime::tree;
 
-/// The files of a test's database, on the simulated disk of the calling process. No call syncs by itself.
+/// File access for a test's database, on the simulated disk of the calling process. Nothing is durable until
+/// the test calls `sync` or `sync_directory`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseFiles(Sim);
 
 impl DatabaseFiles {
-    /// From now on, this run accepts a state on disk. Its database must use no other files than these.
+    /// Allows services in this run to keep their state on disk. Their database must do all of its I/O through
+    /// the returned value.
     #[must_use]
     pub fn admit(sim: Sim) -> Self {
         sim.world().admits_databases.store(true, Ordering::Relaxed);

@@ -9,11 +9,13 @@ use super::campaign::{FAULTS, SEEDS, TIMELINE};
 use crate::driver::runtime::Stopwatch;
 use crate::driver::runtime::simulated::{Entry, Record, Settings, Topic, TurnMark, World};
 
-/// No further attempt to remove faults begins after this real time.
+/// The real-time budget for shrinking a failed run to fewer faults. No new attempt starts after it.
 const SHRINKING_TIME: Duration = Duration::from_secs(20);
-/// A report has the last lines of faults, some activity before each, the last notes, and the activity at the end.
+/// A failure report shows only an excerpt of the timeline: the latest faults with a little activity before
+/// each, the latest notes, and the final activity. These constants limit the lines of each kind.
 const FAULT_LINES: usize = 60;
-/// The starts and stops of nodes count apart, so that a crash loop displaces no fault.
+/// Starts and stops of nodes have their own limit, so that a crash loop cannot push the injected faults out
+/// of the report.
 const RESTART_LINES: usize = 30;
 const LINES_BEFORE_FAULT: usize = 2;
 const NOTE_LINES: usize = 20;
@@ -48,7 +50,8 @@ pub(super) fn compare(seed: u64, first: &Record, second: &Record) -> Result<(), 
     ))
 }
 
-/// What a run does after the turns and the lines that both runs share.
+/// Describes what a run did next, after the scheduler turns and timeline lines that it has in common with the
+/// other run.
 fn continuation(record: &Record, equal_turns: usize, equal_lines: usize) -> String {
     let mut text = match (record.turns.get(equal_turns), record.ended) {
         (Some(turn), _) => format!("{turn}."),
@@ -71,7 +74,8 @@ fn kind(record: &Record) -> Option<&str> {
 /// The message for a run that has failed.
 pub(super) fn explain(test: &Test, mut settings: Settings, mut record: Record, may_shrink: bool) -> String {
     let mut lines = Vec::new();
-    // A stuck thread may hold locks, and each further run would leave another one.
+    // Do not rerun a test that got stuck. Its thread may still hold locks, and each rerun would leak another
+    // thread.
     if may_shrink && !record.is_stuck {
         let injected = record.injected.len();
         match compare(settings.seed, &record, &test.run(&settings)) {
@@ -104,13 +108,16 @@ pub(super) fn explain(test: &Test, mut settings: Settings, mut record: Record, m
     )
 }
 
-/// Removes ever smaller runs of faults while the test fails for the same reason (delta debugging). Returns false if time ran out.
+/// Minimises the faults of a failed run by delta debugging: tries leaving out ever smaller ranges of faults,
+/// and keeps each removal after which the test still fails for the same reason. Returns false if time ran
+/// out.
 fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
     let stopwatch = Stopwatch::start();
     let mut length = record.injected.len();
     while length > 0 {
         let before = record.injected.len();
-        // From the end, because removing a late fault leaves the run before it as it was.
+        // Work backwards from the last fault. Removing a late fault does not change the run before it, so the
+        // failure is more likely to be preserved.
         let mut end = before;
         while end > 0 {
             if stopwatch.elapsed() >= SHRINKING_TIME {
@@ -127,7 +134,8 @@ fn shrink(test: &Test, settings: &mut Settings, record: &mut Record) -> bool {
             }
             end = start.min(record.injected.len());
         }
-        // One removal can make another one possible.
+        // When we are down to single faults, repeat the pass until it removes nothing, because removing one
+        // fault can make another unnecessary.
         if length > 1 || record.injected.len() == before {
             length /= 2;
         }
@@ -173,7 +181,8 @@ fn command(settings: &Settings) -> String {
     if let Ok(package) = std::env::var("CARGO_PKG_NAME") {
         command += &format!(" -p {package}");
     }
-    // The test harness names each thread after its test. A long simulation is often marked `#[ignore]`.
+    // The test harness names each thread after its test, which gives us the name to filter on. Add
+    // `--include-ignored`, because long simulations are often marked `#[ignore]`.
     if let Some(test) = std::thread::current().name().filter(|name| *name != "main") {
         command += &format!(" -- --include-ignored --exact {test}");
     }

@@ -1,7 +1,8 @@
-//! Random faults: which kinds a seed draws, when, and for which hosts.
+//! Random faults: which kinds a seed injects, when, and on which hosts.
 //!
-//! Each seed omits some kinds (swarm testing): with all kinds at once, one would always hide another. The times of all faults are planned
-//! in advance, and each fault has a number. So a run can be repeated with some of them left out.
+//! Each seed leaves out some kinds of fault (swarm testing), because with all kinds enabled, one kind can
+//! mask the bugs that another would expose. The times of all faults are planned in advance, and each fault
+//! has a number. So a run can be repeated with some of them left out.
 
 use core::ops::RangeInclusive;
 use core::panic::Location;
@@ -15,7 +16,8 @@ use crate::driver::runtime::monitor::Channel;
 use crate::driver::runtime::simulated::{Dice, Host, Topic, World};
 use crate::driver::runtime::{OnDrop, either};
 
-/// Bounds the plan. A longer test has several periods.
+/// The longest period of random faults. All faults of a period are planned in advance, so this bounds the
+/// size of the plan. A longer test must use several periods.
 const LONGEST_PERIOD: Duration = Duration::from_secs(3600);
 const MAX_OVERLAPPING: u64 = 3;
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(5);
@@ -124,13 +126,14 @@ impl FaultMix {
         Self { duration, ..self }
     }
 
-    /// The faults of one period, by their start.
+    /// Plans the faults of one period, sorted by start time.
     fn plan(&self, dice: &Dice) -> Vec<Planned> {
         let mut kinds: Vec<_> = self.kinds.iter().copied().filter(|_| !dice.one_in(3)).collect();
         if kinds.is_empty() {
             kinds.extend(&self.kinds);
         }
-        // These have the most variants.
+        // Give these kinds extra weight if they are enabled, because each stands for several different
+        // faults.
         let common = [FaultKind::Kill, FaultKind::PowerCut, FaultKind::Partition, FaultKind::Partition];
         kinds.extend(common.into_iter().filter(|kind| kinds.contains(kind)).collect::<Vec<_>>());
 
@@ -147,7 +150,8 @@ impl FaultMix {
         plan
     }
 
-    /// A fault for the hosts that are in service now. `None` if it needs a host that does not exist.
+    /// Turns a planned kind of fault into a concrete fault on one of `hosts`. Returns `None` if a host that
+    /// it needs does not exist, such as a second host for a partition.
     fn draw(&self, planned: &Planned, hosts: &[HostId]) -> Option<Fault> {
         let dice = Dice::new(planned.seed, "fault");
         let host = *hosts.get(dice.index(hosts.len()))?;
@@ -224,7 +228,8 @@ impl Sim {
         let world = self.world();
         world.journal.edit(|record| _ = record.planned.get_or_insert(0));
         world.extend_time_limit(duration);
-        // A call that was cancelled heals its faults in its next turn.
+        // If an earlier `with_faults` was cancelled, its injector task only cleans up when it next runs. Give
+        // it time to do so before we check for overlapping calls.
         if world.is_drawing_faults.load(Ordering::Relaxed) {
             self.sleep(RECOVERY_CHECK).await;
         }
@@ -276,8 +281,9 @@ impl Sim {
         self.timeout(mix.duration, either(ended.pop(), injected)).await;
     }
 
-    /// Injects one fault, and heals it at its end or when this future is dropped. A fault that is left out waits just the same, so the
-    /// schedule changes as little as possible.
+    /// Waits for the planned time, injects the fault, and heals it when its time is up or this future is
+    /// dropped. If the fault is left out of this run, we still do the same sleeps, so that the schedule
+    /// changes as little as possible.
     async fn carry_out(self, mix: &FaultMix, number: usize, planned: Planned) {
         let world = self.world();
         self.sleep(planned.start).await;
@@ -293,7 +299,8 @@ impl Sim {
         self.sleep(planned.length).await;
     }
 
-    /// Waits for each node that has no reason to be down.
+    /// Waits until every node is running again, except for those with a corrupted disk or an active fault
+    /// that may keep them down.
     async fn wait_for_nodes(self) {
         let world = self.world();
         let is_missing = |host: &Arc<Host>| {

@@ -16,14 +16,15 @@ use crate::driver::runtime::simulated::{Crash, Directory, File, Host, Process, T
 use crate::driver::runtime::{OnDrop, either};
 use crate::id::NodeId;
 
-/// The longest way of a client's request to its node.
+/// The maximum random delay before a client's call reaches its node.
 const CALL_DELAY: Duration = Duration::from_millis(1);
-/// The time in which a client finds that a node is down.
+/// How long a call to a node that is down takes to fail.
 const REFUSAL_DELAY: Duration = Duration::from_millis(10);
 const RESTART_DELAY: Duration = Duration::from_millis(200);
-/// A process outlives its node by this time, so its callers read their replies.
+/// How long a process stays alive after its node has stopped, so that calls in progress can still read their
+/// replies.
 const EXIT_DELAY: Duration = Duration::from_millis(100);
-/// The most bytes of a result in the timeline.
+/// How many bytes of a call's result the timeline shows, at most.
 const RESULT_BYTES_MAX: usize = 120;
 
 /// The handle of a running program, as its supervisor uses it. The handle of each adapter implements it. For a type of your own, forward
@@ -242,7 +243,8 @@ impl<H: Daemon> SimNode<H> {
         let state = State { running: None, starts: 0, last_error: None, is_destroyed: false };
         let node =
             Self(Arc::new(Shared { sim, host: world.add_host(boot.host()), state: Monitor::new(state) }));
-        // The supervisor belongs to the test, also if a call at another node has added this one.
+        // Spawn the supervisor in the test's process, not the caller's. The caller may be running inside
+        // another node, and killing that node must not kill this supervisor.
         if let Some(test) = world.host(HostId::TEST).and_then(|host| host.process()) {
             test.spawn(format!("start of {}", node.host()), Box::pin(node.clone().supervise(boot, program)));
         }
@@ -263,7 +265,8 @@ impl<H: Daemon> SimNode<H> {
             if let Some(outcome) = process.run(self.serve(&process, &boot, &program)).await {
                 if let Err(error) = outcome {
                     process.log(Topic::Fault, error.clone());
-                    // A program may refuse a full disk before any write has failed.
+                    // A program may check the free space and refuse to run, without any write having failed.
+                    // That is a legitimate reaction to a `FullDisk` fault too.
                     let lacks_room = host.disk.reports_of_no_room() > reports_before
                         && error.contains(&io::ErrorKind::StorageFull.to_string());
                     let has_excuse =
@@ -282,7 +285,8 @@ impl<H: Daemon> SimNode<H> {
         }
     }
 
-    /// The life of one process.
+    /// Runs the node once in `process`: starts `program`, passes on a request to stop, and waits until the
+    /// node has ended.
     async fn serve(&self, process: &Arc<Process>, boot: &Boot, program: &Program<H>) -> Result<(), String> {
         let Shared { host, state, .. } = &*self.0;
         let handle = Arc::new(program(boot).map_err(|error| format!("does not start: {error}"))?);
@@ -304,7 +308,8 @@ impl<H: Daemon> SimNode<H> {
         };
         match either(handle.ended(), obeys).await {
             Ok(()) => process.log(Topic::Fault, "has stopped".to_owned()),
-            // This reports on the requests of a clean stop, and is no failure of the node.
+            // `Unfinished` only says that a clean stop left some requests unfinished, so it does not count as
+            // a failure of the node.
             Err(error @ NodeError::Unfinished { .. }) => {
                 process.log(Topic::Fault, format!("has stopped: {error}"));
                 state.change(|state| state.last_error = Some(error.to_string()));
@@ -334,7 +339,8 @@ fn log_result(process: &Process, began: Duration, result: &dyn Debug) {
     process.world.log(Topic::Activity, process.host.id, text);
 }
 
-/// Takes the start of a text, and then fails, so a large result costs no time.
+/// A `fmt::Write` sink that fails after `RESULT_BYTES_MAX` bytes. That aborts the formatting, so logging a
+/// huge result stays cheap.
 struct Excerpt(String);
 
 impl Write for Excerpt {

@@ -11,9 +11,10 @@ use crate::driver::runtime::{either, lock};
 use crate::id::NodeId;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// A retry leaves a node that has a fault, and has not answered for this long. Random faults are shorter, so their calls continue.
+/// `retry` abandons an attempt that has gone unanswered for this long, if its node has an active fault. By
+/// default random faults are shorter, so this does not cancel the calls that they delay.
 const ATTEMPT_PATIENCE: Duration = Duration::from_secs(60);
-/// A retry gives up once its attempts have failed for this long without a fault.
+/// `retry` panics once its attempts have kept failing for this long with no fault active.
 const RETRY_PATIENCE: Duration = Duration::from_secs(120);
 
 /// Nodes that run the same program. Clones refer to the same nodes. They run until the test ends, even if this is dropped.
@@ -169,7 +170,8 @@ impl<H: Daemon> SimNodes<H> {
 }
 
 impl Sim {
-    /// Returns `None` once an attempt at `host` has waited too long.
+    /// The timeout of one attempt in `retry`. It checks every `ATTEMPT_PATIENCE`, and returns `None` as soon
+    /// as `host` has a fault that may be blocking the call.
     async fn lasting_fault<T>(self, host: HostId) -> Option<T> {
         let world = self.world();
         let host = world.host(host)?;

@@ -1,4 +1,4 @@
-//! The acts of an operator on a replicated service: replacement of a node, backup and restore.
+//! Simulates what an operator does to a replicated service: replacing a node, backing up and restoring.
 
 use core::error::Error;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use crate::id::{ClusterId, NodeId};
 use crate::raft::{MemberChange, Status};
 use crate::replicated::StateMachine;
 
-/// Where the founder of a restored cluster stores the backup.
+/// The path at which the first node of a restored cluster stores the backup file.
 const BACKUP_FILE: &str = "/restore/backup";
 const FOUNDING: Duration = Duration::from_secs(10);
 const FOUNDING_CHECK: Duration = Duration::from_millis(500);
@@ -57,7 +57,8 @@ impl<H: ServiceDaemon> SimNodes<H> {
     pub async fn back_up(&self) -> Vec<u8> {
         self.retry(async |node| -> Result<_, Box<dyn Error>> {
             let service = node.service().clone();
-            // A backup blocks. In the caller's task, it would hold up the clients of the test.
+            // `backup_to` blocks, so run it in a task of its own. Otherwise it would stall the test's clients
+            // that share the caller's task.
             let written = Sim(()).spawn(async move {
                 let mut bytes = Vec::new();
                 service.backup_to(&mut bytes, |_, _| {}).map(|_| bytes)
@@ -131,7 +132,8 @@ impl<H: ServiceDaemon> SimNodes<H> {
         };
         let store = self.retry(store_of_joiner).await;
 
-        // An attempt with an unknown outcome may have added the node. So the members decide the next step.
+        // An earlier attempt may have added the node even though it returned an error. So each attempt looks
+        // at the current membership to decide what is left to do.
         self.retry(async |handle| -> Result<(), Box<dyn Error>> {
             let service = handle.service();
             let address = address.clone();
@@ -141,7 +143,8 @@ impl<H: ServiceDaemon> SimNodes<H> {
                     service.change_members([add, MemberChange::Promote { node, replaces }]).await?;
                     Err(format!("{node} is added, and has no vote yet").into())
                 }
-                // This changes nothing, but succeeds only after the promotion is committed.
+                // The node is listed as a voter, but that may not be committed yet. Moving it to the address
+                // that it already has changes nothing, and succeeds only once the promotion is committed.
                 Some(Status::Voter) => {
                     Ok(service.change_members([MemberChange::Move { node, address }]).await?)
                 }

@@ -1,4 +1,4 @@
-//! What a test can do in a run: wait, start tasks, draw numbers, and inject faults.
+//! What a test can do in a run: wait, start tasks, generate random numbers, and inject faults.
 
 use core::fmt::{self, Debug, Display};
 use core::future::poll_fn;
