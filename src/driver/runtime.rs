@@ -204,8 +204,8 @@ pub(super) fn reached(_path: &'static str) {
     if_simulated!(|process| process.world.journal.count(_path));
 }
 
-/// Reports an application bug that a real node reports and survives. In a simulation this fails the
-/// run, unless the test tolerates node errors. Otherwise it does nothing.
+/// Fails the running simulation because of an application bug that a real node would only report, and
+/// survive. Does nothing outside a simulation, or if the test tolerates node errors.
 pub(super) fn report_defect(_text: &'static str) {
     if_simulated!(|process| if !process
         .world

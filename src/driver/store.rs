@@ -64,7 +64,7 @@ pub trait Store<V, E>: DurableState<V, E> + Send {
     }
 
     /// Looks for files that another program has deleted, replaced or truncated, without reading their
-    /// content. Returns one step for each finding, and by default none. A call checks `limit` files, in
+    /// content. Returns one step for each finding, and by default none. A call checks up to `limit` files, in
     /// round-robin order, and may check more once it has found a loss.
     ///
     /// The driver calls it about once a second, also if scrubs are off, and for all files at a stop.

@@ -52,8 +52,8 @@ pub(in crate::driver) trait Sink<M>: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 }
 
-/// The sender of a message, and the `Origin` (its cluster identity) that it has announced on this connection,
-/// if any.
+/// The sender of a message, and the `Origin` (the random ids of its store and cluster) that it has announced
+/// on this connection, if any.
 pub(in crate::driver) type Remote = (NodeId, Option<Origin>);
 
 /// The state that all incoming connections of a node share.
@@ -431,7 +431,7 @@ impl<M> Incoming<M> {
     }
 }
 
-/// Removes a connection from the list when its task ends, also after a panic.
+/// Frees a connection's entry in `Slots` when its task ends, even if the task has panicked.
 struct ConnectionGuard<M> {
     listener: Arc<Listener<M>>,
     id: u64,

@@ -43,11 +43,12 @@ pub(super) struct Outbox<M> {
 struct Queue<M> {
     messages: VecDeque<M>,
     stop: bool,
-    /// This node's `Origin` (its cluster identity) when the latest message was queued. The writer announces
-    /// it to the peer when it changes.
+    /// This node's `Origin` (the random ids of its store and cluster) when the latest message was queued. The
+    /// writer announces it on each new connection, and whenever it changes.
     origin: Option<Origin>,
-    /// Whether the peer has sent its first keep-alive on the current connection, which shows that the right
-    /// node is at this address.
+    /// Whether the peer has sent its first keep-alive on the current connection, which shows that the
+    /// expected node is at this address. A node that has neither capabilities nor an introduction does not
+    /// wait for that keep-alive, and so never sets this.
     is_answered: bool,
     /// Since when we have been unable to reach the peer: the end of the last working connection, or else our
     /// first attempt to connect. `None` before that attempt, and while a connection works.

@@ -41,11 +41,12 @@ pub(super) struct Routes<M> {
     configured: Option<Route<M>>,
     logged: Option<Route<M>>,
     introduced: Option<Route<M>>,
-    /// Whether the peer has introduced itself with the configured address.
+    /// Whether the peer has introduced itself with the configured address. It is cleared when the configured
+    /// address changes, the log gets a new address, or the peer introduces itself with the log's.
     ///
-    /// If it has not and the log has no other address, the configured one may be a proxy, so we ignore
-    /// introductions that would bypass it. If it has, we prefer the configured address to the log's, which
-    /// another cluster may have reused.
+    /// While this is false and the log has no other address, the configured one may be a proxy, so we ignore
+    /// introductions that would bypass it. While it is true, we prefer the configured address to the log's,
+    /// which another cluster may have reused.
     is_confirmed: bool,
     visits: Visit,
     /// When we first noticed that the peer is an [absent guest](Self::is_absent_guest). Reset when it

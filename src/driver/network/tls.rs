@@ -90,7 +90,8 @@ impl Tls {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, TlsError> {
-        // Renewals must go on after the process has changed its directory.
+        // Make the paths absolute, so that reloads still find the files if the process changes its working
+        // directory.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let [authorities, certificate, key] =
             [authorities.as_ref(), certificate.as_ref(), key.as_ref()].map(absolute);

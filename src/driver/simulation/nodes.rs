@@ -80,7 +80,7 @@ impl<H: Daemon> SimNodes<H> {
         Arc::clone(&self.0.program)
     }
 
-    /// The host of the first node, also if that is destroyed.
+    /// The host of the first node, even if that node has been destroyed.
     #[cfg(feature = "raft")]
     pub(super) fn first_host(&self) -> HostId {
         HostId { realm: self.0.realm, node: self.0.founders[0] }
@@ -170,8 +170,8 @@ impl<H: Daemon> SimNodes<H> {
 }
 
 impl Sim {
-    /// The timeout of one attempt in `retry`. It checks every `ATTEMPT_PATIENCE`, and returns `None` as soon
-    /// as `host` has a fault that may be blocking the call.
+    /// The timeout of one attempt in `retry`. It checks every `ATTEMPT_PATIENCE` whether `host` has a fault
+    /// that may be blocking the call, and if so returns `None`.
     async fn lasting_fault<T>(self, host: HostId) -> Option<T> {
         let world = self.world();
         let host = world.host(host)?;

@@ -102,8 +102,8 @@ impl Descriptor {
         fs::remove_file(self.0.join(name))
     }
 
-    /// Does nothing, because we cannot fsync a directory on these systems. Whether a new or renamed file
-    /// survives a power cut is up to the file system.
+    /// Does nothing: we do not fsync directories on these systems. Whether a new or renamed file survives a
+    /// power cut is up to the file system.
     pub(super) const fn sync(&self) -> io::Result<()> {
         Ok(())
     }

@@ -83,8 +83,8 @@ impl Network {
         self.connections().iter().filter(|it| it.hosts.contains(&host)).for_each(|it| it.reset());
     }
 
-    /// Call this before healing a fault. It reschedules the packets that a partition is holding up, as TCP
-    /// would retransmit them.
+    /// Reschedules the packets that a partition is holding up, as TCP would retransmit them. Call this just
+    /// before healing a fault, while we can still tell which packets it holds up.
     pub(super) fn retransmit(&self, world: &World) {
         self.connections().iter().for_each(|connection| connection.retransmit(world));
     }

@@ -86,8 +86,9 @@ impl Connection {
         self.wake();
     }
 
-    /// Treats the packets that a partition is holding up as retransmitted now, by moving their arrival time
-    /// forward. If another partition has begun meanwhile, it then holds them up too.
+    /// Treats the packets that a partition is holding up as retransmitted now, by postponing their arrival
+    /// time. A partition only holds up packets that are due after it began. So without this, healing one
+    /// partition would let its packets through a later one that is still active.
     pub(super) fn retransmit(&self, world: &World) {
         let now = world.now();
         for (side, end) in lock(&self.ends).iter_mut().enumerate() {

@@ -19,8 +19,8 @@ pub(super) fn confined_body(segment: &[u8], offset: usize, salt: Salt, file: Fil
     let Frame { unchecked_body, checksum, .. } = frame::parse(segment, offset, salt, file)?;
     let body = unchecked_body?;
     let body_start = offset + HEADER_BYTES;
-    // Only a later frame proves that this one was completely written. Without one, this may be a torn write,
-    // which must be dropped as a whole.
+    // A frame that follows proves that this one was completely written. Without one, this may be a torn
+    // write, which must be dropped as a whole.
     frame::parse(segment, body_start + body.len(), salt, file)?;
 
     // We use the changes to locate the entries before we know that the changes are intact. That is safe: if

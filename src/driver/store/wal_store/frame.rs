@@ -11,8 +11,9 @@
 //! A frame is a [`Kind::Header`] and a body: any number of values, and one [`Kind::Changes`].
 //!
 //! Each checksum covers a *place* in addition to the data. The place consists of the store's random salt and
-//! the position at which the data belongs, such as the file, log and index of an entry. It is not written
-//! with the data. So bytes that are valid elsewhere, or in another store, fail the check.
+//! what identifies the data: for a cell its id, for an entry its file, log and index, and for a frame its
+//! file and offset. It is not written with the data. So bytes that belong to another place, or to another
+//! store, fail the check.
 
 use core::ops::RangeInclusive;
 use std::collections::BTreeMap;
@@ -45,8 +46,8 @@ pub(super) enum Kind {
     Offsets,
 }
 
-/// A random number chosen when the store is created. Checksums cover it together with the position of the
-/// data (the *place*), so that data from another store or position is never accepted.
+/// A random number chosen when the store is created. It is part of the *place* that a checksum covers (see
+/// the module header), so that data from another store fails the check.
 #[derive(Clone, Copy)]
 pub(super) struct Salt(pub(super) u64);
 

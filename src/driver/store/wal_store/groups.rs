@@ -253,9 +253,9 @@ impl GroupStore {
         let frees =
             |record: &Record<_, _>| matches!(record, Record::Truncate { .. } | Record::Discard { .. });
         self.may_have_garbage |= batches.iter().flat_map(|batch| &batch.records).any(frees);
-        // If the host is low on disk space, free dead files now instead of at the next periodic search. The
-        // host measures its disk usage after this write, and a snapshot that was just replaced could make it
-        // look full.
+        // If the host is low on disk space, free dead files now, and bring the next search for garbage
+        // forward. The host measures its disk usage after this write, and the dead files of a snapshot that
+        // was just replaced could make it look full.
         let is_urgent = self.may_have_garbage && self.wal.is_short_of_room;
         if is_urgent {
             self.next_search = self.next_search.min(self.next_attempt);
@@ -348,9 +348,10 @@ impl GroupStore {
     /// group's next snapshot is as large as its last snapshot plus its log.
     pub(in crate::driver) fn unsaved_bytes(&self) -> u64 {
         let of_group = |index: &Index| {
-            // Snapshots alternate between the two `CHUNKS` logs. While a new snapshot is being saved, one log
-            // holds the old snapshot and the other the chunks written so far, so the difference remains to be
-            // written.
+            // Snapshots alternate between the two `CHUNKS` logs. One holds the last snapshot, if there is
+            // one, and the other the chunks saved so far of the next. We subtract those chunks, because they
+            // are already on disk. `abs_diff` takes the longer log for the last snapshot, which overestimates
+            // once the next one has outgrown it.
             let [one, other] = CHUNKS.map(|log| index.log_bytes(log));
             if index.cells.contains_key(&SNAPSHOT) {
                 index.log_bytes(LOG) + one.abs_diff(other)

@@ -52,8 +52,8 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Merges `next` into this extent if it continues the same entries in the same file, and the result spans
-    /// at most `max_bytes`. Returns whether it did.
+    /// Merges `next` into this extent if this one is not closed, `next` starts at the following index in the
+    /// same file, and the result spans at most `max_bytes`. Returns whether it did.
     pub(super) fn absorb(&mut self, next: &Self, max_bytes: u64) -> bool {
         let absorbs = !self.is_closed
             && self.last.checked_add(1) == Some(next.first)

@@ -70,8 +70,8 @@ impl Wal {
         is_outdated || self.is_lost(self.segment.id, Some(&*self.segment.file))
     }
 
-    /// If another program has deleted or replaced the newest segment, rewrites it from our copy in memory.
-    /// After an error, the store rejects every call.
+    /// If another program has deleted, replaced or truncated the newest segment, rewrites it from our copy in
+    /// memory. After an error, the store rejects every call.
     pub(super) fn secure_segment(&mut self) -> Result<(), StoreError> {
         if !self.is_segment_lost() {
             return Ok(());

@@ -106,8 +106,8 @@ impl Wal {
             let bytes = log.live_bytes(extent);
             *is_chosen = pack.emptied.contains(&extent.span.file) || self.is_fragment(log, extent);
             // Also copy a small extent that precedes the chosen run, so that they merge, but only if the run
-            // is at least as large. Each such copy doubles the size of an entry's extent, so an entry is
-            // copied only a few times.
+            // is at least as large. Each such merge at least doubles the size of the small extent, so an
+            // entry is copied only a few times for this reason.
             if !*is_chosen && self.is_small(log, extent) && bytes <= run_bytes.min(pack.merge_bytes) {
                 (*is_chosen, pack.merge_bytes) = (true, pack.merge_bytes - bytes);
             }

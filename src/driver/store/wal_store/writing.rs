@@ -303,9 +303,10 @@ impl Wal {
         self.mirror(&frame);
         self.secure_segment()?;
         self.names.last_frame = start;
-        // Record the batch in the head only after `secure_segment`. If another program replaced the segment
-        // with a copy that lacks just this batch and we crash, that copy still has everything that we
-        // acknowledged. A head that already named the batch would make recovery reject it.
+        // Record the batch in the head only after `secure_segment`. Suppose that another program has replaced
+        // the segment with a copy that lacks just this batch, and we crash before we have rewritten it. That
+        // copy still has everything that we acknowledged, but a head that already named the batch would make
+        // recovery reject it.
         self.head.record(self.batch).map_err(failed("writing a batch"))?;
         frame.clear();
         frame.shrink_to(BUFFER_BYTES);

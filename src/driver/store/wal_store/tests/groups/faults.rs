@@ -74,8 +74,9 @@ fn damage_to_a_host_is_refused_or_harmless() {
         for at in (0..bytes.len()).step_by(3) {
             let mut damaged = files.clone();
             damaged.get_mut(name).unwrap()[at] ^= 1 << (at % 8);
-            // A flipped entry may already be discarded, so the store need not reject it. A flip anywhere else
-            // in the frames of the newest segment must be rejected.
+            // A flipped entry may already be discarded, so the store need not reject it. If it opens in spite
+            // of a flip in a live entry, `is_refused` panics, because the content differs. A flip anywhere
+            // else in the frames of the newest segment must be rejected.
             let is_entry = entries.iter().any(|span| span.contains(&(at as u64)));
             let is_needed = *name == segment.id.name() && (at as u64) < segment.end && !is_entry;
             assert!(is_refused(damaged) || !is_needed, "byte {at} of {name}");
