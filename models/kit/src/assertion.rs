@@ -19,7 +19,8 @@ use crate::spec::Waiver;
 
 const NO_STEP: &str = "VACUOUS: no step leads out of the initial state. Offer a request or set a timer, and raise the limits that are 0";
 
-/// A longer line of a trace or a state has a large value. A failure shows only both of its ends.
+/// In a failure message, we omit the middle of any line longer than this. Such a line usually contains a huge
+/// value.
 const LINE_CHARACTERS_MAX: usize = 20_000;
 const END_CHARACTERS: usize = 1000;
 
@@ -31,7 +32,8 @@ impl Report {
     #[track_caller]
     pub fn assert_holds(&self) {
         assert_holds(self, None);
-        // A report does not know its spec, so it can name only the kind.
+        // Warn about what this kind of search does not check. The report has no access to the spec, so we
+        // cannot name the skipped properties, or tell whether there are any.
         match self.explorer {
             "dfs" | "stateright" => eprintln!("NOT JUDGED in a safety world: any `LeadsTo`"),
             "lasso" => eprintln!("NOT JUDGED in a liveness world: any `sometimes`"),
@@ -90,7 +92,7 @@ pub(crate) fn assert_holds(report: &Report, rules: Option<&dyn Replayer>) {
     }
 }
 
-/// The message with which a test fails, if it must.
+/// The panic message for a test, or `None` if the report holds.
 fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     if report.holds() {
         return None;
@@ -113,7 +115,9 @@ fn failure(report: &Report, rules: Option<&dyn Replayer>) -> Option<String> {
     Some(verdict + &cause + &trace_text(violation, drawing))
 }
 
-/// Why `property` is violated, or what usually violates it. Its trace was replayed on this thread, so any panic has occurred here last.
+/// A hint for the failure message: the panic message if the check of `property` panicked, or else the usual
+/// cause of this violation, if we know one. The caller has just replayed the trace on this thread, so such a
+/// panic is the last one recorded here.
 #[cfg_attr(
     not(feature = "state-machine"),
     allow(unused_variables, reason = "only its properties have remedies")
@@ -134,7 +138,8 @@ fn replayed(violation: &Violation, rules: &dyn Replayer) -> Result<Drawing, Stri
     rules.drawing(trace).map_err(|error| error.to_string())
 }
 
-/// The lines after a verdict: the trace, the state at its end, and the file into which this function writes the `drawing`.
+/// The part of a failure message that follows the verdict: the trace and its final state. Also saves the
+/// `drawing` to a file, and includes its path.
 pub(crate) fn trace_text(violation: &Violation, drawing: Option<Result<Drawing, String>>) -> String {
     let mut text = format!("\n{}:", if violation.shortest { "a shortest trace" } else { "a trace" });
     // Writing to a string cannot fail.
@@ -170,7 +175,7 @@ fn save(drawing: &Drawing) -> std::io::Result<PathBuf> {
         let number = DRAWINGS.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("quorate-check-{}-{number}.svg", std::process::id()));
         match File::create_new(&path) {
-            // An earlier process had the same id.
+            // The file is left over from an earlier process with the same pid. Try the next number.
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
             created => {
                 created?.write_all(svg.as_bytes())?;

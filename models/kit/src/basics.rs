@@ -1,4 +1,4 @@
-//! Levels, bounds, kinds of properties and reductions: the plain types that both worlds and reports name.
+//! Levels, bounds, kinds of properties and reductions: the plain types that both worlds and reports use.
 
 use std::collections::BTreeMap;
 
@@ -52,11 +52,12 @@ pub struct Reductions {
     /// Messages without effect are removed from the network
     /// ([`ReductionClaims::is_without_effect`](crate::spec::ReductionClaims::is_without_effect)).
     pub messages_without_effect: bool,
-    /// Messages are lost only when their place is needed. If places are unlimited, delivered messages stay in
-    /// flight ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
+    /// A message is dropped only when an action would otherwise exceed the limit on messages in flight. If
+    /// neither that nor duplicates are limited, delivered messages stay in flight
+    /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
     pub late_losses: bool,
-    /// A node whose last step sent nothing writes the records of that step at once
-    /// ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
+    /// After a step that sent nothing, the node's records become durable (or it crashes) before any other
+    /// node acts ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
     pub atomic_flushes: bool,
     /// Worlds are visited in the order of faults spent, and skipped if they were visited with less spent
     /// ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).

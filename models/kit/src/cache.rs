@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
-/// A cached value of any type. With it, the hash tables of a cache are compiled once for all protocols.
+/// A type-erased cached value. Erasing the type means that the cache's hash tables are compiled once for all
+/// protocols.
 pub(crate) type Shared = Arc<dyn Any + Send + Sync>;
 
-/// A value under the type with which it was cached.
+/// Downcasts a cached value back to its original type.
 pub(crate) fn typed<T: Any + Send + Sync>(value: Shared) -> Arc<T> {
     value.downcast().unwrap_or_else(|_| wrong_type())
 }
@@ -20,8 +21,8 @@ pub(crate) fn wrong_type() -> ! {
     unreachable!("a value was passed to the rules of another spec")
 }
 
-/// Two generations of entries. Used entries move to the young generation; when that is full, the old one is
-/// dropped.
+/// An approximate LRU cache with two generations of entries. An entry moves to `young` when it is used. When
+/// `young` is full, it replaces `old`, whose entries are dropped.
 #[derive(Debug)]
 pub(crate) struct Cache<K, V> {
     young: HashMap<K, V, FixedState>,
@@ -44,7 +45,7 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
         self.insert(key, most, value)
     }
 
-    /// The cached value for `key`, which does not count as used.
+    /// Returns the cached value for `key` without marking it as recently used.
     pub(crate) fn peek(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))
     }

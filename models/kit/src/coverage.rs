@@ -243,7 +243,8 @@ impl Coverage {
             } else if let Some(why) = words.impossibility_reason(phase, input) {
                 all.insert(format!("{input} at {phase}: argued to be impossible ({why})"));
             }
-            // A crash reverts the machine to its durable state, which can be in any phase.
+            // A crash may lead to any phase, because the machine reverts to its durable state. So the
+            // vocabulary need not list transitions by a crash.
             if phase != to && *input != CRASHED && !words.transitions.contains(&(*phase, *to)) {
                 all.insert(format!("from {phase} to {to} by {input}: not in the vocabulary"));
             }
@@ -296,23 +297,25 @@ impl Serialize for Coverage {
 /// The counters that one event of a node increments, by their numbers in a [`CoverageCounter`].
 pub(crate) type CounterIds = SmallVec<[u32; 2]>;
 
-/// Anything that can be counted.
+/// What a coverage counter counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Countable {
     Transition(PhaseTransition),
     Outcome(&'static str),
 }
 
-/// What any of some steps did.
+/// Flags that record whether any step so far did certain things. `gaps.rs` uses them to detect a world that
+/// leaves out behaviour of its machines.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StepFacts {
-    /// It changed its machine, or had an effect other than on timers. The first start does not count.
+    /// A step changed its machine, or had an effect other than setting or cancelling a timer. The initial
+    /// `Start` step does not count.
     pub(crate) has_progress: bool,
     pub(crate) has_read_clock: bool,
-    /// The clock of its node had moved before.
+    /// A step ran while its node's clock was past zero.
     pub(crate) has_moved_clock: bool,
     pub(crate) has_unknown_receiver: bool,
-    /// It was withheld, and would not fit even into an empty network.
+    /// A step was withheld because it alone sends more messages than `Limits::in_flight` allows.
     pub(crate) is_oversized: bool,
 }
 
@@ -326,7 +329,7 @@ impl StepFacts {
     }
 }
 
-/// The counts of one worker.
+/// The coverage counters of one worker thread.
 #[derive(Debug, Default)]
 pub(crate) struct CoverageCounter {
     ids: HashMap<Countable, u32, FixedState>,
@@ -363,7 +366,7 @@ impl CoverageCounter {
         met
     }
 
-    /// Adds the outcome of a refused start to `met`, if the vocabulary contains it.
+    /// Adds the counter for `START_REFUSED` to `met`, if the vocabulary lists that outcome.
     pub(crate) fn add_refused_start(&mut self, vocabulary: &Vocabulary, met: &mut CounterIds) {
         if vocabulary.outcomes.iter().any(|group| group.contains(&START_REFUSED)) {
             met.push(self.counter_id(Countable::Outcome(START_REFUSED)));

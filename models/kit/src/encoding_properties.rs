@@ -1,11 +1,13 @@
-//! The properties of a state machine that an incomplete encoding violates, with their remedies.
+//! The properties that a replicated state machine violates if its snapshots or its serde encoding lose data,
+//! and advice on how to fix each.
 
 /// Property: a state that is restored from its snapshot gives the same responses, answers, pages, deadlines and digests.
 pub const SNAPSHOTS_PRESERVE_BEHAVIOUR: &str = "a restored snapshot behaves like the original";
 /// Property of [`check_commands`](crate::state_machine::check_commands): each command and response can be encoded,
 /// and decodes to an equal value.
 pub const VALUES_READ_BACK: &str = "commands and responses read back as written";
-/// A property. Its trace ends with the entry around which the answers differ.
+/// Property: a state that is restored from its snapshot answers queries like the original. The trace of a
+/// violation ends with the log entry at which the answers differ.
 pub(crate) const ANSWERS_AGREE: &str = "a restored snapshot answers like the original";
 
 /// What a user should look at first, if `property` is violated.

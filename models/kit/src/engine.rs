@@ -1,4 +1,5 @@
-//! What every exhaustive engine implements, receives and updates: a check, its options and its progress.
+//! The interface of the exhaustive search engines: the `Check` trait, the options of a run, and its progress
+//! counters.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,9 +14,11 @@ use crate::spec::Waiver;
 use crate::usage::{is_memory_nearly_full, resident_bytes};
 use crate::world::Limits;
 
-/// A search on the caller's thread reads its time and its memory after this many successors.
+/// A search that runs on the caller's thread checks its time and memory limits each time it has generated
+/// this many states.
 pub(crate) const POLL_STATES: u64 = 1024;
-/// A search that ends within this time prints nothing. The pause doubles after each line.
+/// The delay before the first progress line, so that a short search prints nothing. It doubles after each
+/// line, up to `LONGEST_PAUSE`.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_secs(2);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
 
@@ -157,11 +160,12 @@ impl Progress {
     /// the test, and would be lost if the memory ran out.
     pub fn printed<T>(search: impl FnOnce(&Self) -> T) -> T {
         let progress = &Self::default();
-        // The test harness names each thread after its test.
+        // Label the lines with the thread's name, which under the test harness is the name of the test.
         let caller = thread::current();
         let name = caller.name().unwrap_or("a check");
         thread::scope(|scope| {
-            // The sender is dropped when the search returns or panics.
+            // The printing thread exits when `_running` is dropped, which happens when `search` returns or
+            // panics.
             let (_running, end) = mpsc::channel();
             scope.spawn(move || progress.print_until(&end, name));
             search(progress)
@@ -172,13 +176,14 @@ impl Progress {
         let began = Instant::now();
         let mut pause = FIRST_PAUSE;
         while end.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            // A closed stream must not fail the check.
+            // Unlike `eprintln!`, this does not panic if stderr is closed, and the test harness does not
+            // capture it.
             let _ = writeln!(io::stderr(), "{name}: {}", self.log_text(began.elapsed()));
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 
-    /// What a log says about a search that has run for this time.
+    /// The progress line for a search that has been running for `spent`.
     pub(crate) fn log_text(&self, spent: Duration) -> String {
         let states = self.unique.load(Ordering::Relaxed);
         let memory = resident_bytes().map(|bytes| format!(", {} MiB in this process", bytes >> 20));

@@ -1,9 +1,10 @@
 //! Type erasure: the rules, worlds and actions of any protocol behind one set of types.
 //!
-//! Generic code is compiled again for each spec, in the user's package. So only what steps a machine or calls the spec is
-//! generic: [`AnyRules`] and the traits beside it list that. Search, liveness, simulation, replay, minimising and drawing use these
-//! traits, and are compiled once, in this package. Public generic methods such as
-//! [`Rules::minimise`](crate::world::Rules::minimise) convert their arguments and call that code.
+//! Generic code is compiled again for each spec, in the user's package, which makes builds slow. So only the
+//! code that steps a machine or calls the spec is generic, and it sits behind [`AnyRules`] and the related
+//! traits. Search, liveness, simulation, replay, minimising and drawing use these trait objects, and are
+//! compiled once, in this package. Public generic methods such as
+//! [`Rules::minimise`](crate::world::Rules::minimise) erase the types of their arguments and call that code.
 //!
 //! A world or an action is only ever passed to rules of the spec that made it, so no downcast can fail.
 

@@ -1,19 +1,21 @@
 //! Exhaustive state-space search: explores every reachable state of a world within its bounds.
 //!
 //! # Two engines
-//! The built-in search and [`stateright`] explore the same [`Rules`]. Each has its own traversal, visited set and
-//! counters, so a comparison of the two ([`Protocol::cross_checked`](crate::check::Protocol::cross_checked)) tests the
-//! search. It does not test the rules, the fingerprints or the reductions of successors, which both share: mutants and
-//! the command `reductions` test those. Only the built-in search has layers of faults, which need control over the
-//! order of visits. In both engines, a run is exhaustive only if every state found was expanded.
+//! The built-in search and [`stateright`] explore the same [`Rules`]. Each has its own traversal, visited set
+//! and counters, so comparing the two ([`Protocol::cross_checked`](crate::check::Protocol::cross_checked))
+//! tests the search itself. It does not test what they share: the rules, the fingerprints and the reductions.
+//! Mutants and the command `reductions` test those. Only the built-in search visits states in *layers*, in
+//! order of the number of faults spent, because that needs control over the order of visits. In both engines,
+//! a run is exhaustive only if every state found was expanded.
 //!
-//! The built-in search skips a state that it has already visited with fewer faults. Stateright cannot, so it explores more states
-//! (3 times as many in `tcc`), at a similar cost for each. It usually needs less memory, because the built-in search stores the states
-//! that wait for further faults. But each state that waits in stateright has a copy of its path, so paths of thousands of steps take
-//! gigabytes.
+//! The built-in search skips a state that it has already visited with fewer faults. Stateright cannot, so it
+//! explores more states (3 times as many in `tcc`), at a similar cost per state. Stateright usually needs
+//! less memory, because the built-in search has to queue the states of later layers. But stateright stores a
+//! copy of the path with each queued state, so paths of thousands of steps take gigabytes.
 //!
-//! Both engines search depth first, so a counter without a bound can lead them away from a violation for ever. A check therefore
-//! begins with 1,024 states in breadth-first order, and reports a violation among them at once. [`Waiver::Repetition`] skips this.
+//! Both engines search depth first, so an unbounded counter can lead them away from a violation forever. A
+//! check therefore explores its first 1,024 states breadth first, and immediately reports a violation among
+//! them. [`Waiver::Repetition`] skips this.
 //!
 //! # Why the explored actions are sufficient
 //! - **The network is a set** ([`network`](crate::network)), and a lost message equals one that never arrives.
@@ -99,13 +101,15 @@ impl Explorer {
 struct Explored {
     counts: Count,
     stopped: bool,
-    /// Read before a path is reconstructed, which would count its actions again.
+    /// The coverage at the end of the search. It must be read before we reconstruct a path, because that
+    /// applies actions again and would count them twice.
     coverage: Coverage,
     /// For each property, in order: whether it was reached, if it is a `sometimes` property.
     reached: Vec<bool>,
-    /// The index of the initial world, and of each successor.
+    /// The path to a violation: the index of the initial world, then the index of the successor taken at each
+    /// step.
     violating_path: Option<Vec<u32>>,
-    /// Read while the search still held its memory.
+    /// CPU time and memory use, measured before the search freed its states.
     usage: Usage,
 }
 
@@ -211,7 +215,7 @@ impl<S: Spec> Check for WorldCheck<S> {
     }
 }
 
-/// Serves stateright's web explorer on a loopback port until the process ends. It offers every message loss.
+/// Serves stateright's web explorer on a loopback port until the process exits.
 pub(crate) fn serve(explored: StaterightModel, port: u16) {
     let _ = explored.with_named_properties().checker().serve(("127.0.0.1", port));
 }
@@ -255,7 +259,8 @@ pub fn assert_holds_with_stateright<S: Spec>(spec: S, limits: Limits) {
     numbering::announce(&spec, limits);
 }
 
-/// `unjudged` has the kinds of claims that the caller does not judge either.
+/// Runs a search and panics unless it succeeds. `unjudged` lists the kinds of properties that neither this
+/// search nor the caller checks. We print a warning for each such property of the spec.
 #[track_caller]
 pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer, unjudged: &[Kind]) {
     let header = Header::new("", WorldRef::check("", Level::default(), Limits::default()));
@@ -270,8 +275,8 @@ pub(crate) fn assert_search<S: Spec>(spec: S, limits: Limits, explorer: Explorer
     crate::assertion::assert_holds(&report, Some(&*rules));
 }
 
-/// Repeats the first steps unless the spec waives that, and then explores everything within the rules. `header` becomes the header
-/// of a trace.
+/// Checks that steps are deterministic by running the first ones repeatedly (see `purity.rs`), unless the
+/// spec waives that, and then runs the full search. `header` is used for the trace of a violation.
 fn run_search(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,
@@ -296,7 +301,8 @@ fn repeat_and_search(
     let start = (Instant::now(), Usage::now());
     match repeat_first_steps(&*rules, header, options, progress) {
         Repeated::Pure => search_report(rules, explorer, header, options, progress),
-        // A search would mean nothing.
+        // A step is nondeterministic. The search relies on caching and replaying steps, so its result would
+        // be meaningless.
         Repeated::Impure(violation) => {
             Report::of_violation(violation, explorer.name(), rules.bounds(), start.0.elapsed())
         }
@@ -306,8 +312,9 @@ fn repeat_and_search(
     }
 }
 
-/// The report of a step that is not deterministic, if there is one and the spec wants its steps repeated. The caller's own search
-/// must be breadth first, and must end at once if `progress` is stopped.
+/// Runs only the determinism check of `purity.rs`, unless the spec waives it, and returns a report if a step
+/// is nondeterministic. Any other outcome is discarded. So the caller's own search must be breadth first, to
+/// find the same early violations, and must exit immediately if `progress` is stopped.
 pub(crate) fn impurity_unless_waived(
     rules: &dyn AnyRules,
     explorer: &'static str,
@@ -341,7 +348,8 @@ fn search_report(
     report_of(rules, explorer, explored, start, header, options, progress)
 }
 
-/// The report of what was `explored` under these rules, with a shortest trace to its violation. `began` and `usage` date from before.
+/// Turns the result of a search into a `Report`, and shortens the trace of its violation, if any. `began` and
+/// `usage` were measured before the search started.
 fn report_of(
     rules: Arc<dyn AnyRules>,
     explorer: Explorer,

@@ -47,8 +47,9 @@ pub struct LeadsTo<S: Spec> {
     pub allowed_forever: fn(&ActionOf<S>) -> bool,
 }
 
-/// The fingerprint of an action's class. Fairness ignores the choices of a step, whether a message is a
-/// duplicate, and the distance by which a clock moves.
+/// Identifies the *fairness class* of an action. Actions of one class count as the same action for fairness.
+/// They may differ in the choices of the step, in whether a delivery leaves a duplicate in flight, in the
+/// crash point, and in how far a clock moves.
 pub(crate) fn fairness_class<M: Hash, T: Hash, R: Hash>(action: &Action<M, T, R>) -> u64 {
     let any = Script::new();
     let representative = match action {

@@ -1,6 +1,8 @@
-//! Finds the behaviour that a world lacks although its machines have it. Such a world could hold in vain.
+//! Detects *gaps*: behaviour of the machines that their world never exercises. For example, steps read the
+//! clock, but it never moves. The properties of such a world may hold only because of the gap.
 //!
-//! A gap has no trace. It appears in a report as a further property that does not hold, so that each output shows it.
+//! A gap has no trace. We add it to the report as an extra property that does not hold, so that every output
+//! format shows it.
 
 use crate::basics::Kind;
 use crate::erased::AnyRules;
@@ -16,20 +18,23 @@ const CLOCK_MOVES: &str = "the clock that the steps read moves";
 const RECEIVERS_EXIST: &str = "each message goes to a node of the world";
 const STEPS_FIT: &str = "the messages of each step fit in flight";
 const KINDS_ARE_CHECKED: &str = "each `Property` is an `always` or a `sometimes`";
-/// A property of liveness worlds.
+/// The gap that is reported when a liveness check runs on a spec without liveness claims.
 pub(crate) const HAS_CLAIMS: &str = "the spec has a `LeadsTo`";
 
-/// Adds the gaps of a finished search to its report. A violation needs no further reason to fail.
+/// Adds the gaps of a finished search to its report. Does nothing if the search found a violation, because
+/// that already decides the verdict.
 pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
     if report.violation.is_some() {
         return;
     }
-    // Hidden states can cause any other failure, so this gap comes first.
+    // A hash collision makes the search skip states, which could be the cause of any other failure here. The
+    // verdict names the first failing property, so put this one first.
     if let Some(name) = rules.hash_collision() {
         report.properties.insert(0, failed(name, Kind::Always));
     }
     let facts = rules.step_facts();
-    // A world that never leaves its initial state has a verdict of its own.
+    // If no action leaves the initial state at all, the verdict is already `Vacuous`. `is_idle` is for worlds
+    // in which actions happen, but no machine reacts.
     let is_idle = !facts.has_progress && !report.is_motionless();
     let is_frozen = facts.has_read_clock && !facts.has_moved_clock;
     let has_eventually = rules.properties().any(|(_, kind)| kind == Kind::Eventually);
@@ -48,22 +53,26 @@ pub(crate) fn add_gaps(rules: &dyn AnyRules, report: &mut Report) {
     report.properties.extend(found.map(|(name, kind, _)| failed(name, kind)));
 }
 
-/// Fails each `always` property of a spec whose premise none of these reports has met. They must be all of its worlds.
+/// Marks an `always` property as failed if its premise was not met in any of the `reports`, because it then
+/// holds only vacuously. `reports` must cover all worlds of the spec.
 pub(crate) fn fail_unmet_premises(reports: &mut [&mut Report]) {
-    // A counterexample shows a protocol outside of its assumptions, and its search stops early.
+    // Ignore reports with a violation. Their search stopped early, and a world that is meant to fail runs the
+    // protocol outside its assumptions, so a premise met there proves nothing.
     let all =
         reports.iter().filter(|report| report.violation.is_none()).flat_map(|report| &report.properties);
     let met: Vec<_> = all.filter(|it| it.premise_met == Some(true)).map(|it| it.name).collect();
     for report in reports.iter_mut().filter(|report| report.violation.is_none()) {
         for property in report.properties.iter_mut().filter(|it| it.kind == Kind::Always) {
-            // A machine without a disk meets the premises of only some common properties.
+            // The built-in properties are exempt. A machine that never writes to disk cannot meet the
+            // premises of those about records and recovery.
             let is_excused = met.contains(&property.name) || COMMON_PROPERTIES.contains(&property.name);
             property.holds &= property.premise_met != Some(false) || is_excused;
         }
     }
 }
 
-/// Fails the unmet premises of a world that is the only one of its spec.
+/// Applies `fail_unmet_premises` to a world that is checked on its own, so that no other world can meet its
+/// premises.
 pub(crate) fn judged_alone(mut report: Report, waives_premises: bool) -> Report {
     if report.complete && !waives_premises {
         fail_unmet_premises(&mut [&mut report]);
@@ -71,7 +80,7 @@ pub(crate) fn judged_alone(mut report: Report, waives_premises: bool) -> Report 
     report
 }
 
-/// What a user should do about a failure, if it has no trace that tells.
+/// Advice for the user about a failure that no trace explains, if we have any.
 pub(crate) fn remedy(verdict: Verdict) -> Option<&'static str> {
     if let Verdict::UnmetPremise(_) = verdict {
         return Some(

@@ -23,7 +23,7 @@ pub(crate) fn mix(a: u64, b: u64) -> u64 {
     hasher.finish()
 }
 
-/// A hash set for look-ups only: its order of iteration must not matter.
+/// A hash set with a fixed seed. Use it for lookups only, and never depend on its iteration order.
 pub(crate) type Set<T> = std::collections::HashSet<T, foldhash::fast::FixedState>;
-/// A hash map for look-ups only: its order of iteration must not matter.
+/// A hash map with a fixed seed. Use it for lookups only, and never depend on its iteration order.
 pub(crate) type Map<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;

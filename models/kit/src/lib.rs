@@ -41,7 +41,7 @@ mod cache;
 pub mod check;
 #[cfg(feature = "cli")]
 pub mod cli;
-/// What remains of the command line without the feature `cli`.
+/// Without the feature `cli`, this module still exports the types that register protocols.
 #[cfg(not(feature = "cli"))]
 pub mod cli {
     pub use crate::registry::{MutantConfig, Registry};

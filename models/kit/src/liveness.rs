@@ -181,7 +181,7 @@ fn without_reductions<S: Spec>(rules: Rules<S>) -> Rules<S> {
     rules.without_symmetry().with_early_losses()
 }
 
-/// Checks every claim. `header` becomes the header of the trace to an unsafe state.
+/// Checks every liveness claim, `CLAIMS_MAX` at a time. `header` is used for the trace of a violation.
 fn check_claims(rules: &dyn AnyRules, header: &Header, options: &RunOptions, progress: &Progress) -> Report {
     if let Some(report) = impurity_unless_waived(rules, EXPLORER, header, options, progress) {
         return report;
@@ -240,7 +240,8 @@ fn check_group(
     };
     report.properties.extend(claims.is_empty().then(|| failed(HAS_CLAIMS, Kind::Always)));
     for (bound, actions) in &graph.withheld_fair {
-        // A few bytes leak for each search: the keys of a report are `&'static str`.
+        // The keys of `withheld` are `&'static str`, so we have to leak this one. That costs only a few bytes
+        // per search.
         report.withheld.insert(format!("{bound}{FAIR_SUFFIX}").leak(), *actions);
     }
     add_gaps(rules, &mut report);

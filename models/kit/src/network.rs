@@ -1,9 +1,11 @@
 //! The simulated network: a set of messages in flight, which may be lost, duplicated and reordered.
 //!
-//! A *set* is sufficient. Any message may be delivered next, so order does not matter. A second copy of a
-//! message in flight equals delivering the first copy and retaining it, which the budget "duplicates" pays for.
-//! One case is not covered without that budget: a sender repeats a message while the first copy is in flight,
-//! and *both* arrive. If the sender's [`Origin`] has changed in between, the message has the later one from then on.
+//! A *set* is sufficient. Any message may be delivered next, so order does not matter. Duplication is
+//! modelled by delivering a message while leaving it in flight, which uses up the budget `duplicates`.
+//!
+//! One case is explored only if that budget allows it: the sender retransmits a message while the first copy
+//! is still in flight, and *both* copies arrive. The set merges the two. If the sender's [`Origin`] changed
+//! in between, the merged message has the later one.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -40,7 +42,7 @@ pub struct InFlight<M> {
     fingerprint: u64,
     fingerprint_with_origin: u64,
     signature: u64,
-    /// The origin of the sender when the message left it.
+    /// The sender's `Machine::origin` (its cluster identity) at the time of sending.
     origin: Option<Origin>,
     envelope: Envelope<M>,
 }
@@ -71,7 +73,7 @@ impl<M> InFlight<M> {
         self.fingerprint
     }
 
-    /// The fingerprint of everything that the receiver learns.
+    /// The fingerprint of the envelope together with the sender's origin.
     pub(crate) const fn fingerprint_with_origin(&self) -> u64 {
         self.fingerprint_with_origin
     }
@@ -134,7 +136,8 @@ impl<M: Ord> Network<M> {
     }
 
     fn position(&self, wanted: &InFlight<M>) -> Result<usize, usize> {
-        // Messages with the same fingerprint are ordered by their envelopes.
+        // Break ties by comparing the envelopes, so that a hash collision cannot merge two different
+        // messages.
         self.messages.binary_search_by(|flying| {
             flying.fingerprint.cmp(&wanted.fingerprint).then_with(|| flying.envelope.cmp(&wanted.envelope))
         })
@@ -142,7 +145,8 @@ impl<M: Ord> Network<M> {
 
     /// The network with `each` applied to every message.
     pub(crate) fn map(&self, each: impl FnMut(&Arc<InFlight<M>>) -> Arc<InFlight<M>>) -> Self {
-        // Few messages are in flight, and a sort would be compiled again for each protocol.
+        // Insert one by one instead of sorting. Few messages are in flight, so it is fast enough, and it
+        // avoids compiling a generic sort for each protocol's message type.
         let mut mapped = Self::default();
         for flying in self.messages.iter().map(each) {
             mapped.insert(flying);

@@ -1,5 +1,6 @@
-//! One node of a world: its machine behind quorate's ledger, its disk, and the inputs that its driver still has
-//! to deliver.
+//! One node of a world: its machine, its ledger, its disk, and the inputs that its driver has yet to deliver.
+//! The ledger is the one used in production. It holds back a step's outputs until the records before them are
+//! durable (fsynced).
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -42,7 +43,8 @@ pub enum PendingInput<M, E, R> {
 /// An input that a node of `S` still has to receive from its own driver.
 pub type PendingInputOf<S> = PendingInput<MessageOf<S>, EntryOf<S>, RequestOf<S>>;
 
-/// A disk with its fingerprint, which is computed on demand: a disk changes far less often than its machine.
+/// A disk image with a lazily computed fingerprint (64-bit hash). A disk changes far less often than its
+/// machine, so successive states share it and hash it only once.
 #[derive(Clone, Debug)]
 pub struct Disk<V, E> {
     fingerprint: OnceLock<u64>,
@@ -86,8 +88,9 @@ pub struct Node<S: Spec> {
     /// The [true time](Self::true_time) of the latest start.
     pub started_at: Time,
     disk: Arc<Disk<CellOf<S>, EntryOf<S>>>,
-    /// Whether the network loses nothing, so that the order of held sends decides which of them a crash loses. Each step copies this
-    /// from the spec, and comparisons ignore it.
+    /// Set if the network never loses messages. The order of the sends held in the ledger then matters,
+    /// because it decides which of them a crash loses, so `sort_held_sends` must leave it alone. Each step
+    /// copies this flag from the spec, and comparisons ignore it.
     pub(crate) keeps_send_order: bool,
 }
 
@@ -109,7 +112,8 @@ impl<S: Spec> Node<S> {
         }
     }
 
-    /// The node that follows this one after a restart. Its clock begins at zero.
+    /// This node after a restart with the recovered `machine`. The disk is kept, and the clock restarts at
+    /// zero.
     pub(crate) fn restarted(&self, id: NodeId, machine: S::Machine) -> Self {
         let node = Self::new(id, machine, self.disk().clone(), self.applied, Time::ZERO);
         Self { started_at: self.true_time(), ..node }
@@ -144,7 +148,8 @@ impl<S: Spec> Node<S> {
         self.persist_each(&mut records.into_iter())
     }
 
-    /// Compiled once for all kinds of iterators.
+    /// The body of `persist`. It takes a `dyn Iterator` so that it is not compiled again for each iterator
+    /// type.
     fn persist_each(
         &mut self,
         records: &mut dyn Iterator<Item = RecordOf<S::Machine>>,
@@ -190,11 +195,13 @@ impl<S: Spec> Node<S> {
             .count()
     }
 
-    /// The numbers of pending changes after which a crash makes a difference.
+    /// The points at which a crash is worth exploring, each given as the number of pending changes that take
+    /// effect before the crash.
     ///
-    /// A crash among sends equals a crash after them with those messages lost, and loss costs no budget.
-    /// Loopbacks and loaded entries are lost in a crash anyway. So a crash point matters only before a record,
-    /// between the entries of a record, before a notice, and at the end. On a network without losses, it also matters before each send.
+    /// A crash between two sends is equivalent to a crash after both in which the network loses the second,
+    /// and message loss is not limited by a budget. Loopbacks and loaded entries are lost in any crash. So we
+    /// only need to crash before a record, between the entries of a record, before a notice, and at the end.
+    /// If the network never loses messages, we also need to crash before each send.
     pub fn crash_points(&self) -> impl Iterator<Item = usize> {
         let mut end = 0;
         let before = self.ledger.pending().flat_map(move |held| {
@@ -209,22 +216,24 @@ impl<S: Spec> Node<S> {
         before.chain([self.ledger.pending_changes()])
     }
 
-    /// Sorts the held sends, unless a crash can show their order.
+    /// Sorts the sends held in the ledger, so that states that differ only in their order compare equal. Does
+    /// nothing if the order matters (see `keeps_send_order`).
     pub(crate) fn sort_held_sends(&mut self) {
         if !self.keeps_send_order {
             self.ledger.canonicalize();
         }
     }
 
-    /// Clears the due times of timers. Explorers expire timers at any time, so without a clock, due times would
-    /// only split states that behave alike.
+    /// Resets the deadline of every timer to zero. The search fires a timer at any moment, regardless of its
+    /// deadline, so in a world without a clock, deadlines would only make equivalent states look different.
     pub(crate) fn clear_due_times(&mut self) {
         let set: SmallVec<[TimerOf<S>; 4]> = self.ledger.timers().iter().map(|(timer, _)| timer).collect();
         set.into_iter().for_each(|timer| self.ledger.timers_mut().set(timer, Time::ZERO));
     }
 
-    /// Steps the machine with `input`. Its effects go to the ledger, its choices come from `script`. `choice_ranges` receives
-    /// the range (`upto`) of each choice, also if the step then panics.
+    /// Runs one step of the machine with `input`, and puts its effects into the ledger. `script` supplies the
+    /// results of the step's calls to `cx.choose`. The `upto` argument of each call is appended to
+    /// `choice_ranges`, even if the step panics afterwards.
     pub(crate) fn step(
         &mut self,
         spec: &S,
@@ -257,7 +266,7 @@ pub const RECORDS_APPLY: &str = "every record applies to the disk";
 /// The timers that a step set, with the range of each delay, in order.
 pub(crate) type TimersSet<T> = SmallVec<[(T, Delay); 1]>;
 
-/// The results of a step beside its effects.
+/// What the checker needs to know about a step, apart from the effects in the ledger.
 pub(crate) struct StepOutcome<T> {
     /// The timers it set.
     pub(crate) timers_set: TimersSet<T>,
@@ -266,7 +275,8 @@ pub(crate) struct StepOutcome<T> {
     pub(crate) has_effect: bool,
 }
 
-/// The context of a step in a world: choices from a script, no jitter.
+/// The `Context` that a machine is stepped with in a world. It is deterministic: `choose` returns the values
+/// in `script`, and timers get no jitter.
 struct ScriptedContext<'a, S: Spec> {
     spec: &'a S,
     ledger: &'a mut LedgerOf<S::Machine>,
@@ -276,16 +286,17 @@ struct ScriptedContext<'a, S: Spec> {
     outcome: StepOutcome<TimerOf<S>>,
 }
 
-/// The result of a step's choice at a `position` beyond its script.
+/// The result of a step's call to `choose` number `position`, when the script has run out.
 ///
-/// It is 0, except in a very long step: one that draws until a result suits it would otherwise never end.
+/// Normally 0. After `ZEROS` calls we switch to pseudo-random values, because a step that keeps choosing
+/// until it likes the result would otherwise loop forever.
 fn unscripted_choice(position: usize) -> u32 {
     const ZEROS: usize = 4096;
     if position < ZEROS { 0 } else { oorandom::Rand32::new(position as u64).rand_u32() }
 }
 
 impl<S: Spec> ScriptedContext<'_, S> {
-    /// Whether this message is held, with only sends behind it.
+    /// Whether the ledger already holds an identical send, with nothing but other sends queued after it.
     fn is_among_last_sends(&self, to: NodeId, message: &MessageOf<S>) -> bool {
         let mut sends = self.ledger.pending().rev().map_while(|held| match held {
             PendingEffect::Output(Output::Send { to, message }) => Some((*to, message)),
@@ -326,14 +337,16 @@ impl<S: Spec> Context<S::Machine> for ScriptedContext<'_, S> {
             Effect::CancelTimer { .. } => {}
             _ => self.outcome.has_effect = true,
         }
-        // Equal messages in flight merge. Without this, a timer that repeats a broadcast would fill the ledger for ever.
+        // Drop a send that duplicates one still waiting for the same fsync. The network is a set, so it would
+        // merge the two anyway. Otherwise a retransmission timer that keeps firing would grow the ledger
+        // without bound.
         if let Effect::Send { to, message, release: Release::AfterPersist } = &effect
             && self.is_among_last_sends(*to, message)
         {
             return;
         }
-        // A timer may safely expire at any time, so explorers expire it whenever they like. Jitter would only
-        // split states that behave alike.
+        // Use zero jitter. The search fires a timer at any moment, regardless of its deadline, so jitter
+        // would only make equivalent states look different.
         let mut port = self.ledger.context(self.now, || 0);
         Context::<S::Machine>::emit(&mut port, effect);
     }
@@ -376,7 +389,8 @@ impl<S: Spec> Hash for Node<S> {
         self.applied.hash(state);
         self.now.hash(state);
         state.write_u64(self.disk.fingerprint());
-        // Hashed only if a start has reset the clock, so that the fingerprints of all other nodes stay stable.
+        // `started_at` is nonzero only after a restart of a node whose clock had moved. Skipping it when it
+        // is zero keeps the fingerprints of all other nodes independent of this field.
         if self.started_at != Time::ZERO {
             self.started_at.hash(state);
         }

@@ -1,16 +1,19 @@
-//! Finds specs that number their requests by a count which a search does not keep.
+//! Detects a mistake in specs: numbering requests by `World::spent().requests` without setting
+//! `Limits::requests`. A search counts requests only if they have a limit, so the number would stay 0 and
+//! later requests would never be explored.
 
 use crate::reservation;
 use crate::spec::Spec;
 use crate::walk::walk_from;
 use crate::world::{Limits, Rules, Spent, World, draws_from};
 
-/// The length of the walk that looks for numbered requests.
+/// The length of the random walk with which `lacks_count` probes the spec.
 const PROBE_ACTIONS: usize = 256;
 
 pub(crate) const UNCOUNTED: &str = "`Spec::requests` reads `spent().requests`, which stays 0 in a search without a limit: set `Limits::requests`";
 
-/// Whether a walk, which counts requests without a limit, is offered other ones than a search.
+/// Whether requests have no limit although `Spec::requests` depends on their count. We take a short random
+/// walk, which does count them, and check whether resetting the count to 0 changes the offered requests.
 pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
     if limits.requests.is_some() {
         return false;
@@ -34,7 +37,7 @@ pub(crate) fn lacks_count<S: Spec>(spec: &S, limits: Limits) -> bool {
     differs
 }
 
-/// Prints a missing count as a reservation, for the calls whose verdict does not depend on it.
+/// Prints a warning if `lacks_count`. For assertions that don't fail because of it.
 pub(crate) fn announce<S: Spec>(spec: &S, limits: Limits) {
     if lacks_count(spec, limits) {
         reservation::announce(&format!("NOT JUDGED: later requests. {UNCOUNTED}"));

@@ -1,5 +1,5 @@
-//! Catches the panics of machines and of properties. The messages of machines are suppressed, since a run can meet the same panic
-//! thousands of times.
+//! Catches panics in machines and in properties. We suppress the panic messages of machines, because a search
+//! can hit the same panic thousands of times.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -17,7 +17,8 @@ pub(crate) fn take_property_panic() -> Option<String> {
     OF_PROPERTY.take()
 }
 
-/// Returns the verdict of a property or an observer, or `None` if it panics. That ends a search, so the message is not suppressed.
+/// Runs a property's predicate or an observer, and returns `None` if it panics. Such a panic ends the search,
+/// so it is not repeated often and we let its message be printed.
 pub(crate) fn catch_property_panic<T>(verdict: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(verdict)).map_err(|payload| note_property_panic(&*payload)).ok()
 }
@@ -29,7 +30,7 @@ fn note_property_panic(payload: &dyn Any) {
     OF_PROPERTY.set(Some(message.unwrap_or("no message").to_owned()));
 }
 
-/// The place and the message of this thread's last suppressed panic, in one line.
+/// The source location and the message of this thread's last suppressed panic, in one line.
 pub(crate) fn last_suppressed() -> Option<String> {
     SUPPRESSED.with_borrow(|panic| panic.as_ref().map(|text| text.replace('\n', " ")))
 }

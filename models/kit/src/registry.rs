@@ -1,4 +1,5 @@
-//! The protocols of a command line. They can be named and simulated without the feature `cli`.
+//! The list of protocols that a command line offers. It lives outside `cli`, so that protocols can be
+//! registered and simulated without that feature.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use crate::skipped;
 use crate::spec::Spec;
 use crate::world;
 
-/// The safety world and the liveness world of [`Registry::of_world`].
+/// The names of the safety world and the liveness world that [`Registry::of_world`] creates.
 pub(crate) const WORLDS_OF_ONE_SPEC: [&str; 2] = ["world", "liveness"];
 
 /// The protocols of a command line, and how it is called.
@@ -83,7 +84,9 @@ impl Registry {
     }
 }
 
-/// The code with which a generated test builds the protocol of [`Registry::of_world`]. It is complete if the spec is a unit struct.
+/// The Rust expression with which a generated regression test rebuilds the protocol of
+/// [`Registry::of_world`]. We only know the spec's type name, so the user has to fill in its fields unless it
+/// is a unit struct.
 fn expression_of_world(protocol: &str, spec_type: &str, limits: &world::Limits) -> String {
     let path = spec_type.split('<').next().unwrap_or_default();
     let spec = path.rsplit("::").next().unwrap_or_default();

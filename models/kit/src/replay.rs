@@ -1,4 +1,5 @@
-//! Traces under the rules of one world. [`trace`](crate::trace) exports them, and finds the world that a file names.
+//! Replays, minimises and renders traces under the `Rules` of one world. The public module
+//! [`trace`](crate::trace) re-exports these types, and looks up the world that a trace file names.
 
 // | file | concern |
 // |---|---|
@@ -98,7 +99,9 @@ impl dyn AnyRules {
     /// See [`Rules::path_to_trace`].
     pub(crate) fn path_to_trace(&self, origin: usize, path: &[Move]) -> Result<AnyTrace, Refused> {
         let mut world = self.initial_world(origin).ok_or(Refused::Impossible)?;
-        // `names[i]` is the name in `world` of the node that is called `i` in the first world.
+        // Symmetry reduction may rename the nodes after each move, so we track the accumulated renaming in
+        // order to undo it. `names[i]` is the current id in `world` of the node that was `i` in the first
+        // world.
         let mut names: Renaming = (0..=u8::MAX).take(world.node_count()).collect();
         let mut actions = Vec::with_capacity(path.len());
         for Move { lost, action, times } in path {

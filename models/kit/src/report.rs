@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::basics::{Bounds, Kind};
 use crate::coverage::Coverage;
 
-/// Ends the keys of [`Report::withheld`] that count only fair actions.
+/// The suffix of those keys of [`Report::withheld`] that count only the actions that are subject to fairness.
 pub(crate) const FAIR_SUFFIX: &str = " (fair actions)";
 
 /// The result for one property.
@@ -34,8 +34,9 @@ pub struct Violation {
     pub property: &'static str,
     /// The trace, one readable line for each action.
     pub steps: Vec<String>,
-    /// Whether no trace has fewer actions. Losses are not counted, because they only happen when room is
-    /// needed. A trace without crashes is compared only with others of that kind.
+    /// Whether no trace has fewer actions. Message losses are not counted, because the search adds them only
+    /// to stay within the limit on messages in flight. A trace without crashes is compared only with other
+    /// such traces.
     #[serde(skip)]
     pub shortest: bool,
     /// The state that violates the property, readable.
@@ -143,7 +144,7 @@ impl Report {
         self.withheld.keys().filter_map(|key| key.strip_suffix(FAIR_SUFFIX)).collect()
     }
 
-    /// Names those bounds, if there are any.
+    /// A caveat for a liveness verdict, which names the `bounds_on_fairness`. `None` if there are none.
     pub(crate) fn reservation(&self) -> Option<String> {
         let bounds = self.bounds_on_fairness();
         (!bounds.is_empty())
@@ -157,7 +158,8 @@ impl Report {
         }
     }
 
-    /// Whether no step leads from one state to another. A search of histories counts no states by depth.
+    /// Whether the search never got beyond its initial states. A search of CRDT histories leaves `by_depth`
+    /// empty, so it counts as motionless only if it has no states at all.
     pub(crate) fn is_motionless(&self) -> bool {
         self.unique == 0 || self.by_depth.len() == 1 && (self.unique == 1 || self.states <= self.unique)
     }
@@ -190,9 +192,10 @@ pub(crate) enum Verdict {
     Vacuous,
     /// No state meets the premise of this property.
     UnmetPremise(&'static str),
-    /// A counterexample violated this property after this many steps, as it must.
+    /// A world that is meant to fail violated the expected property, after this many steps. This is a
+    /// success.
     ExpectedViolation(&'static str, usize),
-    /// A counterexample did not violate this property, but must.
+    /// A world that is meant to violate this property did not.
     NotViolated(&'static str),
 }
 

@@ -1,4 +1,4 @@
-//! Prints what a passing check has not shown.
+//! Prints *reservations*: warnings about what a check did not verify, even though it passed.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,14 +10,15 @@ thread_local! {
     static ANNOUNCED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Prints a reservation of an assertion. It bypasses the test harness, which hides the output of a test that passes.
+/// Prints a warning directly to stderr. `eprintln!` would be captured by the test harness, which hides the
+/// output of a passing test.
 pub(crate) fn announce(line: &str) {
     let caller = thread::current();
-    // A closed stream must not fail the check.
+    // Ignore write errors, so that a closed stderr does not fail the check.
     let _ = writeln!(io::stderr(), "{}: {line}", caller.name().unwrap_or("a check"));
 }
 
-/// As [`announce`], for code that runs again and again.
+/// Like [`announce`], but prints each distinct line only once per thread.
 pub(crate) fn announce_once(line: &str) {
     if ANNOUNCED.with_borrow_mut(|announced| announced.insert(line.to_owned())) {
         announce(line);

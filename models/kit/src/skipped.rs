@@ -1,4 +1,5 @@
-//! Names the claims of a spec that a call does not judge, so that no false claim passes in silence.
+//! Each kind of check can verify only some kinds of properties. This module warns about the ones that a call
+//! skips, so that the user does not assume that they were verified.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -6,13 +7,14 @@ use std::collections::BTreeSet;
 use crate::basics::Kind;
 use crate::erased::AnyRules;
 
-/// What a search for violations of safety skips.
+/// The kinds of properties that a safety search does not check.
 pub(crate) const BY_SEARCH: &[Kind] = &[Kind::Eventually];
-/// What a search for fair cycles skips.
+/// The kinds of properties that a liveness search does not check.
 pub(crate) const BY_LIVENESS: &[Kind] = &[Kind::Sometimes];
-/// What a single run cannot refute.
+/// The kinds of properties that a single random walk cannot refute.
 pub(crate) const BY_WALK: &[Kind] = &[Kind::Sometimes, Kind::Eventually];
-/// What a simulation skips. Its spec differs from seed to seed, so this names no claim.
+/// The warning for simulations. It names no particular property, because each seed generates a different
+/// spec.
 pub(crate) const BY_SIMULATION: &str =
     "NOT JUDGED in a simulation: `sometimes`, `LeadsTo` and `check_transition`";
 
@@ -27,7 +29,7 @@ pub(crate) fn claims(rules: &dyn AnyRules, kinds: &[Kind]) -> Vec<(&'static str,
     rules.properties().chain(leads_to).filter(|(_, kind)| kinds.contains(kind)).collect()
 }
 
-/// A line that names a skipped claim, and what would judge it.
+/// The warning for one skipped property, which says how to get it checked.
 pub(crate) fn text((name, kind): (&str, Kind)) -> String {
     match kind {
         Kind::Eventually => {
@@ -39,7 +41,8 @@ pub(crate) fn text((name, kind): (&str, Kind)) -> String {
     }
 }
 
-/// Prints the claims of these kinds once on each thread, for calls that are made in a loop.
+/// Warns about the spec's properties of these `kinds`. Each is printed only once per thread, because callers
+/// may run in a loop.
 pub(crate) fn mention(rules: &dyn AnyRules, kinds: &[Kind]) {
     for (name, kind) in claims(rules, kinds) {
         if MENTIONED.with_borrow_mut(|mentioned| mentioned.insert(name)) {

@@ -44,16 +44,16 @@ pub use reductions::ReductionClaims;
 pub use rendering::{PhaseLabel, Rendering, Shown};
 pub use waiver::Waiver;
 
-/// The bounds of every part of a state: messages, records, machines, histories.
+/// The trait bounds that every part of a state must meet: messages, records, machines and histories.
 pub trait Value: Clone + Eq + Hash + Debug + Permute + Send + Sync + 'static {}
 impl<T: Clone + Eq + Hash + Debug + Permute + Send + Sync + 'static> Value for T {}
 
-/// The bounds of timers. Timers are plain names: symmetry reduction does not rename nodes inside them, so a
-/// protocol whose timers contain nodes must do without it.
+/// The trait bounds for timers. Symmetry reduction does not rename node ids inside a timer, so a protocol
+/// whose timers contain node ids must not claim symmetry.
 pub trait TimerName: Copy + Ord + Hash + Debug + Send + Sync + 'static {}
 impl<T: Copy + Ord + Hash + Debug + Send + Sync + 'static> TimerName for T {}
 
-/// The bounds of what trace files store: serialised to JSON and restored without loss.
+/// The trait bounds for values stored in trace files. They must survive a round trip through JSON.
 pub trait Data: Serialize + DeserializeOwned {}
 impl<T: Serialize + DeserializeOwned> Data for T {}
 
@@ -82,7 +82,7 @@ pub trait Spec: Clone + Send + Sync + 'static {
             Notice: Value,
         > + Value;
 
-    /// Ghost state: the past that properties need and that no node stores.
+    /// Ghost state: facts about the past that the properties need but that no node stores.
     type History: Value + Default;
 
     /// The number of nodes. Their names are `NodeId(0)`, `NodeId(1)` and so on.
@@ -116,8 +116,8 @@ pub trait Spec: Clone + Send + Sync + 'static {
         None
     }
 
-    /// The request that the application always makes once it has received `notice`; none by default. It counts for no
-    /// bound, and is lost if the node crashes first.
+    /// The request that the application always makes in response to `notice`; none by default. It does not
+    /// count towards any limit, and is lost if the node crashes before receiving it.
     fn response(&self, notice: &NoticeOf<Self>) -> Option<RequestOf<Self>> {
         let _ = notice;
         None
@@ -148,7 +148,8 @@ pub trait Spec: Clone + Send + Sync + 'static {
     /// The properties that every world is checked for.
     fn properties(&self) -> Vec<Property<Self>>;
 
-    /// What the worlds of this spec leave out on purpose; nothing by default. A check that fails for such a gap names its waiver.
+    /// The waivers for behaviour that this spec's worlds leave out on purpose; none by default. When a
+    /// check fails because its world lacks some behaviour, the message names the waiver that would allow it.
     fn waivers(&self) -> &[Waiver] {
         &[]
     }

@@ -1,10 +1,10 @@
 //! Symmetry reduction: worlds that differ only by the names of interchangeable nodes count as one.
 //!
-//! For each set of such worlds, one representative is explored. To find it, the nodes of each kind are sorted
-//! by summaries that do not contain names. Among nodes with equal summaries, every order is tried, and the one
-//! whose world has the smallest fingerprint is taken. The result is exact whatever the summaries are; coarse
-//! summaries only cost time. (The exception are two worlds of one set with the same 64-bit fingerprint, which
-//! the set of visited states cannot distinguish either.)
+//! For each set of such worlds, one representative is explored. To find it, we sort the nodes of each kind by
+//! a *summary*, a hash of the node that does not depend on any node ids. Among nodes with equal summaries, we
+//! try every order and take the one whose world has the smallest fingerprint. The result is exact whatever
+//! the summaries are; coarse summaries only cost time. (The exception is two worlds of one set with the same
+//! 64-bit fingerprint, which the set of visited states cannot distinguish either.)
 
 use std::sync::Arc;
 
@@ -23,10 +23,11 @@ pub type Renaming = SmallVec<[u8; 8]>;
 /// The sort keys of the nodes: their kinds, and summaries that do not contain names.
 type Summaries = SmallVec<[(u8, u64); 8]>;
 
-/// The number of entries in each generation of a worker's caches.
+/// The number of entries in each of the two generations of a worker's caches (see `cache.rs`).
 const CACHE_CAPACITY: usize = 1 << 14;
 
-/// Cached results of renaming, by fingerprint and renaming. There are far fewer nodes and messages than worlds.
+/// Caches renamed nodes, messages and histories, keyed by fingerprint and renaming. The hit rate is high,
+/// because many worlds share the same nodes and messages.
 #[derive(Default)]
 pub(crate) struct RenameCache {
     nodes: Cache<(u64, u64), Shared>,
@@ -34,7 +35,8 @@ pub(crate) struct RenameCache {
     ghost_states: Cache<(u64, u64), Shared>,
 }
 
-/// The nodes in the order of their summaries. Outside of generic code, the sort is compiled once for all protocols.
+/// The node indices, sorted by their summaries. This is a separate, non-generic function so that the sort is
+/// compiled only once for all protocols.
 fn sorted_nodes(summaries: &Summaries) -> SmallVec<[u8; 8]> {
     let mut order: SmallVec<[u8; 8]> = (0..=u8::MAX).take(summaries.len()).collect();
     order.sort_by_key(|at| summaries[usize::from(*at)]);
@@ -70,8 +72,8 @@ impl<S: Spec> Rules<S> {
                 return;
             }
             let renamed = self.renamed(&world, &renaming);
-            // Spent budgets do not depend on names, so the fingerprint can leave them out. Then worlds that
-            // differ only in budgets get the same renaming.
+            // Break ties by the fingerprint without the fault counters. Worlds that differ only in those
+            // counters then get the same renaming, so that the search can recognise them as the same state.
             let fingerprint = if ties { renamed.fingerprint_without_faults() } else { 0 };
             if best.as_ref().is_none_or(|(least, ..)| fingerprint < *least) {
                 best = Some((fingerprint, renamed, renaming));
@@ -93,14 +95,16 @@ impl<S: Spec> Rules<S> {
         world.ids().map(|id| self.spec().extensions().reductions.kind(id)).collect()
     }
 
-    /// A summary of each node and of its messages in flight.
+    /// A hash of each node and of the messages in flight to and from it. It does not depend on node ids, so
+    /// we can sort by it.
     fn summaries(&self, world: &World<S>) -> SmallVec<[u64; 8]> {
         let own: SmallVec<[u64; 8]> = world.nodes().iter().map(|node| node.signature(self.spec())).collect();
         let mut summaries = own.clone();
         for flying in world.network().messages() {
             let (from, to) = (node_index(flying.envelope().from), node_index(flying.envelope().to));
             let message = flying.signature();
-            // Add the parts up, because the order of messages depends on names.
+            // Combine the messages by addition, which is commutative, because their order in the network
+            // depends on node ids.
             if let (Some(&sender), Some(&receiver)) = (own.get(from), own.get(to)) {
                 summaries[from] = summaries[from].wrapping_add(mix(mix(1, message), receiver));
                 summaries[to] = summaries[to].wrapping_add(mix(mix(2, message), sender));
@@ -109,7 +113,8 @@ impl<S: Spec> Rules<S> {
         summaries
     }
 
-    /// Refines the summaries by what the other nodes store about each node, and each node about the others.
+    /// Breaks ties between summaries by mixing in `ReductionClaims::relation`: what each node knows about the
+    /// others, and what they know about it.
     fn refine(&self, world: &World<S>, summaries: &mut SmallVec<[u64; 8]>) {
         let own = summaries.clone();
         for (from, holder) in world.nodes().iter().enumerate() {

@@ -1,8 +1,9 @@
 //! Traces: sequences of actions that can be replayed, minimised, printed and saved as files.
 //!
-//! A replay applies each action under the rules and bounds of the world, and refuses an impossible one. So after a fix,
-//! it stops where the machine behaves differently, and [`check_regression`] passes. A request in a trace need not be
-//! one that the world offers, because machines accept every request.
+//! A replay applies each action under the rules and bounds of the world, and stops at the first one that is
+//! impossible. Once a bug is fixed, its trace typically stops where the machine now behaves differently, and
+//! [`check_regression`] passes. A trace may contain requests that `Spec::requests` does not offer, because a
+//! machine must handle any request.
 
 use crate::check::Protocol;
 

@@ -66,15 +66,16 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     memory_stats::memory_stats().map(|memory| memory.physical_mem as u64)
 }
 
-/// Whether this process uses four fifths of the memory of its machine or container. The rest is room for a table that doubles, and
-/// for the report. False where either size is unknown.
+/// Whether this process uses four fifths of the memory of its machine or container. The remaining fifth is
+/// headroom for a hash table that doubles, and for building the report. False if either size is unknown.
 pub(crate) fn is_memory_nearly_full() -> bool {
     static CAPACITY: LazyLock<Option<u64>> =
         LazyLock::new(|| capacity_bytes(&|path| fs::read_to_string(path).ok()));
     CAPACITY.is_some_and(|capacity| resident_bytes().is_some_and(|used| used >= capacity / 5 * 4))
 }
 
-/// The memory of a Linux machine, or the lowest limit of this process's control groups. `read` returns the text of a file.
+/// The memory available to this process on Linux: the machine's total or the lowest cgroup limit, whichever
+/// is less. `read` returns the text of a file, and is replaced in tests.
 fn capacity_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let number = |text: &str| text.split_whitespace().next()?.parse::<u64>().ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| number(text.split_once("MemTotal:")?.1));
@@ -85,7 +86,8 @@ fn capacity_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
             [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
             _ => continue,
         };
-        // The limit of each parent applies too, and a container sees its own group as the root.
+        // Check every ancestor of our cgroup, because their limits apply too. That includes the root, which
+        // inside a container is the container's own cgroup.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         limits.extend(groups.filter_map(|group| number(&read(&Path::new(root).join(group).join(file))?)));
     }

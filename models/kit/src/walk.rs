@@ -27,7 +27,8 @@ const WEIGHTS: [(Kind, u16); 9] = [
 /// The sum of all weights.
 const WEIGHTS_TOTAL: u16 = 128;
 
-/// The number of actions of one kind that a choice can tell apart.
+/// How many different actions of one kind a 16-bit choice can select, once its low bits have selected the
+/// kind.
 const PICKABLE: usize = (1 << u16::BITS) / WEIGHTS_TOTAL as usize;
 
 /// The largest number of actions that shrinking may execute in total.
@@ -111,8 +112,8 @@ impl<S: Spec> Walk<S> {
         Some(violation_text(property, self.steps(), &lines))
     }
 
-    /// A short trace from the same initial world that violates `property` too. The rules must be
-    /// [those for such traces](Rules::for_traces_of_walks).
+    /// Shrinks this walk to a short trace from the same initial world that also violates `property`. `rules`
+    /// must come from [`Rules::for_traces_of_walks`].
     pub(crate) fn short_trace(&self, rules: &Rules<S>, property: &str) -> TraceOf<S> {
         let origin = self.trace.origin;
         let Some(start) = rules.initial_world(origin) else { return self.trace.clone() };
@@ -123,7 +124,8 @@ impl<S: Spec> Walk<S> {
     }
 }
 
-/// The violation of `property` by a walk of this many `steps`, with the `lines` of a short trace.
+/// The failure message for a walk that violated `property` after `steps` actions. `lines` is the shrunk
+/// trace.
 pub(crate) fn violation_text(property: &str, steps: usize, lines: &[String]) -> String {
     format!(
         "\"{property}\" is violated after {steps} actions, and also after these {}:\n  {}",
@@ -174,7 +176,8 @@ pub(crate) fn walk_from<S: Spec>(
     walk_with_late_faults(rules, origin, world, choices, calm_choices, visit)
 }
 
-/// As [`walk_from`], but skips each crash and each duplicate that one of the first `calm_choices` picks.
+/// Like [`walk_from`], but ignores any crash or duplicate that one of the first `calm_choices` choices picks.
+/// That saves those fault budgets for later in the walk.
 pub(crate) fn walk_with_late_faults<S: Spec>(
     rules: &Rules<S>,
     origin: usize,
@@ -194,7 +197,8 @@ pub(crate) fn walk_with_late_faults<S: Spec>(
         }
         actions.clear();
         rules.actions_of_walk(&walk.world, &mut actions);
-        // Otherwise no choice would pick the requests of the last nodes.
+        // A choice can select only among the first `PICKABLE` actions of a kind. If there may be more, rotate
+        // the list by a pseudo-random amount. Otherwise the actions of the last nodes could never be picked.
         if actions.len() > PICKABLE {
             let first = fingerprint(&(choice, walk.steps())) % actions.len() as u64;
             actions.rotate_left(usize::try_from(first).unwrap_or(0));

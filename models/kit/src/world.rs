@@ -1,4 +1,12 @@
-//! The world that is explored: nodes behind their ledgers, a network, disks, and injected faults.
+//! The world that the checker explores: nodes with their ledgers and disks, a network, and injected faults.
+//!
+//! A `World` is one state of the whole system, and an `Action` leads from one world to the next. `Rules`
+//! decides which actions are possible and applies them. The rest of the checker uses these terms:
+//! - A *budget* is the number of faults or requests of one kind that `Limits` allows on a path.
+//! - An action is *withheld* if it is possible but is not explored, because it would exceed a bound.
+//! - A *script* lists the results of the calls to `cx.choose` that one step makes.
+//! - A *fingerprint* is a 64-bit hash that stands in for a value, for example in the set of visited states.
+//! - A *walk* is a single random path through the states, as opposed to an exhaustive *search*.
 
 mod apply;
 mod breach;
@@ -48,7 +56,7 @@ const INLINE_NODES: usize = 5;
 
 /// The property that no step panics.
 pub const STEPS_NEVER_PANIC: &str = "no step panics";
-/// The property that [`Spec::observe`] does not panic. Only a report of its violation lists it.
+/// The property that [`Spec::observe`] does not panic. Reports list it only when it is violated.
 const OBSERVERS_NEVER_PANIC: &str = "no observer or invariant panics";
 /// The property that only machines that declare it make choices.
 pub const CHOICES_DECLARED: &str = "steps make no undeclared choices";
@@ -56,7 +64,8 @@ pub const CHOICES_DECLARED: &str = "steps make no undeclared choices";
 pub const COMMON_PROPERTIES: [&str; 4] =
     [STEPS_NEVER_PANIC, CHOICES_DECLARED, RECOVERY_RESTORES_STATE, RECORDS_APPLY];
 
-/// [`COMMON_PROPERTIES`] with their premises.
+/// [`COMMON_PROPERTIES`] as `Property` values. Each gets a premise, which matches the events that really
+/// exercise it, so that a report can tell whether it held vacuously.
 fn common_properties<S: Spec>() -> Vec<Property<S>> {
     let premises: [Premise<S>; 4] = [
         |_, _| true,
@@ -120,7 +129,8 @@ impl<M, T, R> Action<M, T, R> {
         }
     }
 
-    /// The choices that the step of this action makes.
+    /// The script of this action: the results of the calls to `cx.choose` in its step. Empty if it runs no
+    /// step.
     pub(crate) fn choices(&self) -> &[u32] {
         match self {
             Self::Deliver(_, script)
@@ -134,7 +144,7 @@ impl<M, T, R> Action<M, T, R> {
         }
     }
 
-    /// The choices of the step that this action causes.
+    /// Mutable access to the script of this action. `None` if the action does not step a machine.
     pub(crate) const fn script_mut(&mut self) -> Option<&mut Script> {
         match self {
             Self::Deliver(_, script)
@@ -156,15 +166,16 @@ pub struct World<S: Spec> {
     pub(crate) nodes: SmallVec<[Arc<Frozen<S>>; INLINE_NODES]>,
     pub(crate) network: Network<MessageOf<S>>,
     pub(crate) spent: Spent,
-    /// In a walk, what was spent with or without a limit. Comparisons and hashes ignore it. Behind a thin pointer, because each world
-    /// has room for one.
+    /// Set only in random walks. Unlike `spent`, it also counts the requests and faults that have no limit.
+    /// Comparisons and hashes ignore it. It is boxed to keep `World` small in searches, where it is `None`.
     pub(crate) counted: Option<Box<Spent>>,
     pub(crate) ghost_state: Arc<GhostState<S::History>>,
     pub(crate) violated_property: Option<&'static str>,
-    /// Why a common property is violated. Comparisons and hashes ignore it.
+    /// The explanation of `violated_property`, if that is one of `COMMON_PROPERTIES`. Comparisons and hashes
+    /// ignore it.
     pub(crate) reason: Option<Arc<Reason>>,
-    /// The node whose last step sent nothing, while its records wait for the disk (see "Atomic flushes" in
-    /// `successors.rs`).
+    /// The node, if any, whose last step sent nothing and is still waiting for an fsync. The search lets no
+    /// other node act meanwhile (see "Atomic flushes" in `successors.rs`).
     pub(crate) silent_node: Option<NodeId>,
 }
 
@@ -202,7 +213,8 @@ impl<S: Spec> World<S> {
         }
     }
 
-    /// The same world, which also counts the requests and faults without a limit from now on.
+    /// Makes this world count all further requests and faults, including those without a limit (see
+    /// `counted`).
     pub(crate) fn counting(self) -> Self {
         Self { counted: Some(Box::new(*self.spent())), ..self }
     }
@@ -219,7 +231,7 @@ impl<S: Spec> World<S> {
         self.violated_property
     }
 
-    /// What the machine or its spec reported about the violated property.
+    /// The details of the violation, such as a panic message or a recovery error, if there are any.
     pub(crate) fn violation_reason(&self) -> Option<&str> {
         self.reason.as_ref().map(|reason| reason.0.as_str())
     }
@@ -295,14 +307,15 @@ impl<S: Spec> Hash for World<S> {
         WithoutFaults(self).hash(state);
         let Spent { duplicates, crashes, ticks, wrong_starts, requests: _ } = self.spent;
         (duplicates, crashes, ticks).hash(state);
-        // Hashed only if there are any, so that the fingerprints of all other worlds stay stable.
+        // Most worlds have no wrong starts. Skipping a zero keeps their fingerprints independent of this
+        // field.
         if wrong_starts > 0 {
             wrong_starts.hash(state);
         }
     }
 }
 
-/// A world without the numbers of faults spent.
+/// Hashes a world without its fault counters. The number of requests is still included.
 struct WithoutFaults<'a, S: Spec>(&'a World<S>);
 
 impl<S: Spec> Hash for WithoutFaults<'_, S> {
@@ -361,11 +374,14 @@ pub struct Rules<S: Spec> {
     atomic_flushes: bool,
     layers: bool,
     is_simulation: bool,
-    /// Whether messages carry an origin, and receivers are asked to admit them.
+    /// Whether messages carry the sender's `origin` and go through the receiver's `admit_message`. False if
+    /// the spec has `Waiver::Admission`.
     has_admission: bool,
-    /// Whether traces count as walks do: see [`Spent`].
+    /// Set to replay the trace of a random walk. Initial worlds then count all requests and faults, as the
+    /// walk did, and not only those with a limit (see [`Spent`]).
     replays_walks: bool,
-    /// Whether successors include crashes. Unlike a limit, this leaves the initial worlds as they are.
+    /// Whether successors include crashes and wrong starts. Clearing this differs from a crash limit of 0,
+    /// which would also apply to the prologue and so could change the initial worlds.
     explores_crashes: bool,
     pub(crate) rename_cache: PerThread<RenameCache>,
     step_cache: PerThread<StepCache>,
@@ -378,11 +394,14 @@ impl<S: Spec> Rules<S> {
         let mut properties = common_properties();
         properties.extend(spec.properties());
         let claims = spec.extensions().reductions;
-        // The canonical form sorts the nodes by their kinds. If those descend, it would give a node the name of another kind.
+        // Symmetry reduction renames the nodes after sorting them by kind. If the kinds are not already in
+        // ascending order, a node could get the id of a node of another kind, so we turn it off.
         let kinds = (0..spec.nodes()).map(|at| claims.kind(NodeId(at as u64)));
         let symmetric = claims.is_symmetric() && kinds.is_sorted();
         let late_losses = claims.faults_are_invisible();
-        // Two reductions rely on disks that keep their content (see "Wrong starts" in `successors.rs`).
+        // A wrong start can roll back or erase a disk. Removing messages without effect and atomic flushes
+        // both assume that durable state is never lost, so they are off if wrong starts are allowed (see
+        // "Wrong starts" in `successors.rs`).
         let disks_last = limits.wrong_starts_max() == 0;
         let has_admission = !spec.waivers().contains(&Waiver::Admission);
         Self {
@@ -437,7 +456,8 @@ impl<S: Spec> Rules<S> {
         Self { layers: false, ..self }
     }
 
-    /// Whether a world is skipped if an otherwise equal one was visited with less spent of the fault budgets.
+    /// Whether the search may skip a world if it has already visited one that differs only in having spent
+    /// fewer faults. See `explore/search.rs` for the layers that make this work.
     pub(crate) const fn uses_layers(&self) -> bool {
         self.layers
     }
@@ -496,31 +516,34 @@ impl<S: Spec> Rules<S> {
         self.spec.waivers().contains(&waiver)
     }
 
-    /// The same rules, before they were applied to anything.
+    /// A copy of these rules with empty caches and coverage counters.
     pub(crate) fn with_empty_caches(&self) -> Self {
         let Self { spec, limits, properties, rename_cache, step_cache, .. } =
             Self::new(self.spec.clone(), self.limits);
         Self { spec, limits, properties, rename_cache, step_cache, ..*self }
     }
 
-    /// The rules under which the trace of a walk has the same [`Spent`] as the walk.
+    /// A copy of these rules for replaying the trace of a random walk. It counts [`Spent`] as the walk did,
+    /// including the requests and faults that have no limit.
     pub(crate) fn for_traces_of_walks(&self) -> Self {
         Self { replays_walks: true, ..self.with_empty_caches() }
     }
 
-    /// The same rules, under which a search tries no crash.
+    /// A copy of these rules under which a search explores neither crashes nor wrong starts.
     pub(crate) fn without_crashes(&self) -> Self {
         Self { explores_crashes: false, ..self.with_empty_caches() }
     }
 
-    /// What the steps did to which these rules were applied so far.
+    /// What the steps computed so far have done (read the clock, made progress and so on), merged over all
+    /// worker threads. `gaps.rs` uses it to find behaviour that the world leaves out.
     pub(crate) fn step_facts(&self) -> StepFacts {
         let mut facts = StepFacts::default();
         self.step_cache.all().for_each(|memory| facts.add(memory.tally.step_facts));
         facts
     }
 
-    /// The property that is violated if the steps so far have met unequal values with one hash.
+    /// If two unequal values with the same fingerprint have been seen so far, returns the name of the
+    /// property to report as violated (see `interner.rs`).
     pub(crate) fn hash_collision(&self) -> Option<&'static str> {
         let caches: Vec<_> = self.step_cache.all().collect();
         let workers: Vec<_> = caches.iter().map(|cache| &cache.interner).collect();

@@ -1,4 +1,4 @@
-//! The rules of any protocol.
+//! `Rules` and liveness claims with the protocol's types erased (see `erased.rs`).
 
 use quorate::id::{NodeId, Permutation, Permute as _};
 
@@ -13,7 +13,8 @@ use crate::world::{
     Action, ActionOf, Limits, Refused, Rules, Script, Successor, Withheld, bounds, count_withheld,
 };
 
-/// The rules of any protocol. A method without a comment is that of [`Rules`]. Properties are named by their index.
+/// A type-erased [`Rules`]. Undocumented methods forward to the `Rules` method of the same name. Properties
+/// are identified by their index.
 pub(crate) trait AnyRules: Send + Sync + 'static {
     fn limits(&self) -> &Limits;
     /// The limits, with the protocol's own bounds.
@@ -29,17 +30,21 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn initial_worlds(&self) -> Vec<AnyWorld>;
     fn initial_world(&self, origin: usize) -> Option<AnyWorld>;
     fn apply_keeping_names(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
-    /// The same without the limit on messages in flight, for an action of a trace file.
+    /// Like `apply_keeping_names`, but ignores the limit on messages in flight. Used for actions read from a
+    /// trace file.
     fn apply_recorded(&self, world: &AnyWorld, action: &AnyAction) -> Result<AnyWorld, Refused>;
-    /// Adds the worlds of [`Rules::successors`].
+    /// Appends the resulting world of each of [`Rules::successors`].
     fn successors(&self, world: &AnyWorld, successors: &mut Vec<AnyWorld>, withheld: &mut Withheld);
-    /// The same successors, each with the actions that lead to it.
+    /// The actions that lead to each of the `successors`, in the same order.
     fn moves(&self, world: &AnyWorld) -> Vec<Move>;
-    /// All actions that are possible, without reductions. `fair` counts those of the withheld ones that fairness demands.
+    /// All possible actions with their results, without reductions, for the liveness check. Actions that a
+    /// bound withholds are counted in `withheld`. Those that a fair run would have to take are counted in
+    /// `fair`.
     fn steps(&self, world: &AnyWorld, withheld: &mut Withheld, fair: &mut Withheld) -> Vec<Step>;
-    /// The actions that fairness would demand, if no bound withheld them.
+    /// The actions that a fair run would have to take eventually, but that a bound withholds in `world`.
     fn withheld_steps(&self, world: &AnyWorld) -> Vec<WithheldStep>;
-    /// False for a request that the spec does not offer in this world. Rules apply such a request all the same.
+    /// False if `action` is a request that `Spec::requests` does not offer in `world`. Applying an action
+    /// does not check this.
     fn is_offered(&self, world: &AnyWorld, action: &AnyAction) -> bool;
     fn canonicalize_with_renaming(&self, world: &AnyWorld) -> (AnyWorld, Option<Renaming>);
     /// The same action with its nodes renamed.
@@ -69,7 +74,8 @@ pub(crate) trait AnyRules: Send + Sync + 'static {
     fn summary(&self, world: &AnyWorld, id: NodeId) -> String;
     fn machine_text(&self, world: &AnyWorld, id: NodeId) -> String;
     fn phase_label(&self, world: &AnyWorld, id: NodeId) -> Option<PhaseLabel>;
-    /// The pending effects that still happen before a crash, and those that are lost.
+    /// Describes the pending effects of node `id`: which of them take effect if it crashes after `kept`
+    /// changes, and which are lost.
     fn crash_effects(&self, world: &AnyWorld, id: NodeId, kept: usize) -> Vec<String>;
 }
 
@@ -81,7 +87,8 @@ pub(crate) trait AnyClaim {
     fn allows_forever(&self, action: &AnyAction) -> bool;
 }
 
-/// The actions of a [`Successor`].
+/// A [`Successor`] without its resulting world: the messages to drop first, the action, and how often to
+/// apply it.
 pub(crate) struct Move {
     pub(crate) lost: Vec<AnyEnvelope>,
     pub(crate) action: AnyAction,
@@ -98,15 +105,18 @@ impl Move {
     }
 }
 
-/// A possible action, as the check of liveness needs it.
+/// A possible action, with the information that the liveness check needs about it.
 pub(crate) struct Step {
     pub(crate) action: AnyAction,
     /// The world after the action. All nodes keep their names.
     pub(crate) next: AnyWorld,
     pub(crate) fairness: Fairness,
-    /// Equal for actions that fairness treats as one.
+    /// The fairness class. Actions of the same class count as the same action when we decide whether a run is
+    /// fair (see `fairness.rs`).
     pub(crate) class: u64,
-    /// The class and the fairness of each timer that the action sets anew. That is as fair to the timer as its expiry.
+    /// The fairness class and the fairness of each timer that this action sets. Resetting a timer postpones
+    /// it, so a run that keeps resetting it is fair even though the timer never fires. A reset therefore
+    /// counts as taking the timer's action.
     pub(crate) resets: Vec<(u64, Fairness)>,
 }
 
@@ -130,7 +140,7 @@ impl<S: Spec> Rules<S> {
         self
     }
 
-    /// See [`Step::resets`].
+    /// Computes [`Step::resets`] from the `timers` that `action` has set.
     fn resets(&self, action: &ActionOf<S>, timers: impl Iterator<Item = TimerOf<S>>) -> Vec<(u64, Fairness)> {
         let liveness = self.spec().extensions().liveness;
         let mut resets = Vec::new();
@@ -219,7 +229,8 @@ impl<S: Spec> AnyRules for Rules<S> {
         let mut actions = Vec::new();
         self.actions(world, &mut actions, withheld);
         let mut count_if_fair = |action: &ActionOf<S>, bound| {
-            // Fairness demands that a message arrives, and not that a copy stays in flight.
+            // Don't count a withheld `Duplicate`. Fairness requires that a message is eventually delivered,
+            // not that it is duplicated.
             if !matches!(action, Action::Duplicate(..))
                 && self.spec().extensions().liveness.fairness(action) != Fairness::Unfair
             {
@@ -260,7 +271,8 @@ impl<S: Spec> AnyRules for Rules<S> {
                 });
             }
         };
-        // Rules do not even offer an action whose budget is spent.
+        // `actions` leaves out every action whose budget is spent. To find those, list the actions under
+        // rules without limits, and see which of them our own limits reject.
         let mut actions = Vec::new();
         Self::new(self.spec().clone(), Limits::default()).actions(world, &mut actions, &mut Withheld::new());
         for action in &actions {

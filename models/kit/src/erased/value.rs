@@ -1,4 +1,4 @@
-//! Messages, timers, requests and actions of any protocol.
+//! Type-erased messages, timers, requests and actions (see `erased.rs`).
 
 use std::any::Any;
 use std::convert::Infallible;
@@ -32,7 +32,7 @@ pub(crate) trait Content: Any + fmt::Debug + Send + Sync {
     /// Whether both are the same variant of an enum. Always true for other types.
     fn is_same_variant(&self, other: &AnyValue) -> bool;
     fn to_json(&self) -> serde_json::Result<Box<RawValue>>;
-    /// `bytes`, followed by this value in postcard's format.
+    /// Appends the postcard encoding of this value to `bytes`.
     fn append_postcard(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>>;
 }
 

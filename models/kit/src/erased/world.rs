@@ -1,4 +1,4 @@
-//! Worlds and nodes of any protocol.
+//! Type-erased worlds and nodes (see `erased.rs`).
 
 use std::any::Any;
 use std::fmt;
@@ -15,7 +15,8 @@ use crate::world::{Spent, World};
 /// A world of any protocol.
 pub(crate) struct AnyWorld(Box<dyn AnyState>);
 
-/// The content of an [`AnyWorld`]. A method without a comment is that of [`World`].
+/// The trait object inside an [`AnyWorld`]. Undocumented methods forward to the [`World`] method of the same
+/// name.
 pub(crate) trait AnyState: Any + fmt::Debug + Send + Sync {
     fn to_any(&self) -> AnyWorld;
     fn equals(&self, other: &AnyWorld) -> bool;
@@ -39,7 +40,7 @@ pub(crate) trait AnyNode {
     fn started_at(&self) -> Time;
     /// Whether effects wait in its ledger.
     fn has_pending(&self) -> bool;
-    /// The number of changes that a crash can keep.
+    /// The number of pending changes in the ledger. A crash lets some prefix of them take effect.
     fn pending_changes(&self) -> usize;
     /// The number of records that are not durable yet.
     fn pending_record_count(&self) -> usize;

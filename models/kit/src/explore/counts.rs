@@ -8,7 +8,7 @@ use crate::world::Withheld;
 pub(super) struct Count {
     /// States whose actions were enumerated.
     pub(super) expanded: u64,
-    /// States generated, repetitions included.
+    /// States generated, including duplicates.
     pub(super) states: u64,
     /// How many actions each bound withheld.
     pub(super) withheld: Withheld,

@@ -13,9 +13,10 @@ use super::{Explored, poll};
 use crate::engine::{Progress, RunOptions};
 use crate::erased::AnyRules;
 
-/// The breadth-first search stops at this number of states. Then the trace found first is minimised instead.
+/// The search for a shortest trace gives up after this many states. We then minimise the original trace
+/// instead.
 const SHORTEST_STATES: u64 = 20_000_000;
-/// The breadth-first search also stops after this time.
+/// The search for a shortest trace also gives up after this time.
 const SHORTEST_TIME: Duration = Duration::from_secs(120);
 
 /// Explores everything within the rules by stateright's depth-first search.
@@ -33,14 +34,16 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
         options.is_exceeded(began, unique) || progress.is_stopped()
     });
     let (counted, unique) = (watch.counts.total(), checker.unique_state_count() as u64);
-    // A run that was cut short looks like a complete one in stateright, so compare the states found and expanded.
+    // Stateright does not tell us whether a run was cut short. It was complete only if every state found was
+    // also expanded.
     let stopped = panicked || counted.expanded != unique;
     let coverage = rules.coverage();
     let mut discoveries = checker.discoveries();
     let failure = checker.model().properties().into_iter().find_map(|property| {
         property.expectation.discovery_is_failure().then(|| discoveries.remove(property.name)).flatten()
     });
-    // Stateright has one discovery for all properties of a name.
+    // Stateright keeps only one discovery per name, but several properties may share a name. So check that
+    // this property's own predicate holds in the discovered world.
     let is_reached = |(index, (name, _))| {
         let found = discoveries.get(name).map(|path| &path.last_state().world);
         found.is_some_and(|world| rules.predicate(index, world) == Some(true))
@@ -50,7 +53,7 @@ pub(super) fn explore(rules: Arc<dyn AnyRules>, options: &RunOptions, progress: 
         stopped,
         coverage,
         reached: rules.properties().enumerate().map(is_reached).collect(),
-        // A failure counts even if its path cannot be followed.
+        // If we cannot convert the path, use an empty one, so that the violation is still reported.
         violating_path: failure.map(|path| indices(&*rules, &path.into_vec()).unwrap_or_default()),
         usage: crate::usage::Usage::now(),
     }
@@ -73,7 +76,8 @@ pub(super) fn shortest_path(
     let mut checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs();
     let earlier = progress.states.load(Ordering::Relaxed);
     join(checker.handles(), &watch, &mut || {
-        // The command line abandons a check whose counters stand still after its timeout.
+        // Keep the progress counter moving. Once a check is past its timeout, the command line abandons it as
+        // hung if its counters stop changing.
         progress.states.store(earlier + checker.state_count() as u64, Ordering::Relaxed);
         limits.is_exceeded(began, checker.unique_state_count() as u64)
     });
@@ -81,13 +85,15 @@ pub(super) fn shortest_path(
     (path, checker.unique_state_count() as u64)
 }
 
-/// Waits for stateright's workers, and stops them once `must_stop`. Returns whether one panicked.
+/// Waits for stateright's workers to exit, and tells them to stop as soon as `must_stop` returns true.
+/// Returns whether one of them panicked.
 fn join(workers: Vec<JoinHandle<()>>, watch: &Watch, must_stop: &mut dyn FnMut() -> bool) -> bool {
     poll(&mut || {
         watch.stop.fetch_or(must_stop(), Ordering::Relaxed);
         workers.iter().all(JoinHandle::is_finished)
     });
-    // Stateright reconstructs a path by generating its actions again, so they must be offered again.
+    // While `stop` is set, our model offers no actions. Clear it, because stateright reconstructs the path of
+    // a discovery by generating the actions again.
     watch.stop.store(false, Ordering::Relaxed);
     workers.into_iter().map(JoinHandle::join).filter(Result::is_err).count() > 0
 }

@@ -59,7 +59,8 @@ impl fmt::Debug for FoundWorld {
 pub struct AnySuccessor {
     /// Its index among the successors.
     pub(super) index: u32,
-    /// The rules and the world before, from which the action is described on demand.
+    /// The rules and the predecessor world. `Debug` uses them to recompute the action, so that we need not
+    /// store it.
     origin: Arc<(Arc<dyn AnyRules>, FoundWorld)>,
     next: FoundWorld,
 }
@@ -70,7 +71,8 @@ impl PartialEq for AnySuccessor {
     }
 }
 
-/// As traces describe it. Stateright prints the actions of a path by `Debug`.
+/// Prints the action in the same words as a trace, because stateright shows the actions of a path with
+/// `Debug`.
 impl fmt::Debug for AnySuccessor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (rules, before) = &*self.origin;
@@ -87,13 +89,15 @@ impl fmt::Debug for AnySuccessor {
     }
 }
 
-/// The state of one run that this crate starts and observes.
+/// State shared with a stateright run that this crate started, so that we can count its progress and stop it.
+/// A model that a user runs directly has no `Watch`.
 #[derive(Default)]
 pub(super) struct Watch {
-    /// While this is set, no state has any action. Stateright offers no other way to stop a run on one thread.
+    /// While this is set, the model offers no actions, so the search runs dry. Stateright has no other way to
+    /// stop a single-threaded run.
     pub(super) stop: AtomicBool,
-    /// Whether a violation was found. Only the first one counts: stateright continues for a while, and would
-    /// replace its path by a later one.
+    /// Whether a violation has been reported to stateright. We report only the first, because stateright
+    /// keeps going for a while and would overwrite its path with a later one.
     violation_found: AtomicBool,
     pub(super) counts: Counts,
 }
@@ -115,18 +119,20 @@ pub(super) struct Watch {
 #[derive(Clone)]
 pub struct StaterightModel {
     rules: Arc<dyn AnyRules>,
-    /// The first properties of the rules, which stateright knows by name.
+    /// The properties that are registered with stateright under their own names: at most the first 128. All
+    /// others are folded into `SAFE`.
     named: Vec<(&'static str, Kind)>,
     /// If set, only violations of this property count.
     target: Option<&'static str>,
     watch: Option<Arc<Watch>>,
-    /// For `"safe"`, and then for each named property.
+    /// The shortest violation so far of `"safe"` (at index 0), and then of each property in `named`.
     shortest: Vec<Shortest>,
 }
 
 /// The length of the shortest path to a violation that the current run has reported for one property.
 ///
-/// While another property is open, stateright replaces a discovery by each later one. So a longer path is not reported.
+/// As long as some other property has no discovery, stateright keeps searching and overwrites a discovery
+/// with each later one. To keep the shortest path, we hide longer ones from it.
 struct Shortest(AtomicU32);
 
 impl Shortest {
@@ -134,20 +140,21 @@ impl Shortest {
         Self(AtomicU32::new(u32::MAX))
     }
 
-    /// Whether no shorter path has been reported.
+    /// Records a violation at `depth`, and returns whether it is at least as short as all earlier ones.
     fn admits(&self, depth: u32) -> bool {
         depth <= self.0.fetch_min(depth, Ordering::Relaxed)
     }
 }
 
-/// A copy serves another run, which has reported nothing yet.
+/// A cloned model is used for a new run, so it starts with no violation recorded.
 impl Clone for Shortest {
     fn clone(&self) -> Self {
         Self::none()
     }
 }
 
-/// The condition of a property. Stateright takes no closures, so each index has a function of its own.
+/// The condition of a stateright property. It must be a plain function pointer and cannot capture the
+/// property's index, so `CONDITIONS` has one instance of `condition` for each index.
 type Condition = fn(&StaterightModel, &FoundWorld) -> bool;
 
 macro_rules! conditions {
@@ -212,7 +219,8 @@ impl StaterightModel {
 
     /// Whether `world` violates a property that stateright does not know by name.
     fn violates_unnamed(&self, world: &AnyWorld) -> bool {
-        // An observer may report a property that the spec does not list.
+        // `Spec::observe` can return a property name that `Spec::properties` does not list, so check that
+        // too.
         let is_unnamed = |name| !self.named.contains(&(name, Kind::Always));
         let mut others = (self.named.len()..).take_while(|index| self.rules.property(*index).is_some());
         world.violated_property().is_some_and(is_unnamed)
@@ -227,7 +235,9 @@ impl StaterightModel {
         !(violated && self.note_violation(&self.shortest[0], world))
     }
 
-    /// Stops a watched run. Returns whether to report the violation to stateright.
+    /// Called for a violating `world`. Returns whether to report it to stateright. If this crate started the
+    /// run, we report only the first violation and stop the run. Otherwise we report it unless a shorter one
+    /// is known.
     fn note_violation(&self, shortest: &Shortest, world: &FoundWorld) -> bool {
         let Some(watch) = &self.watch else { return shortest.admits(world.depth) };
         watch.stop.store(true, Ordering::Relaxed);
@@ -240,11 +250,13 @@ impl Model for StaterightModel {
     type Action = AnySuccessor;
 
     fn init_states(&self) -> Vec<FoundWorld> {
-        // Each run begins here, and so does each path that stateright verifies.
+        // Forget the violations seen so far. Stateright calls this method at the start of each run, and also
+        // when it replays a path to verify it. In both cases a violation must not be hidden because of an
+        // earlier, shorter one.
         for shortest in &self.shortest {
             shortest.0.store(u32::MAX, Ordering::Relaxed);
         }
-        // Initial states that differ only by the names of nodes must count as one.
+        // After symmetry reduction, several initial states can be the same world. Remove the duplicates.
         let mut seen = BTreeSet::new();
         let worlds = self.rules.initial_worlds().into_iter().map(|world| FoundWorld::new(world, 0));
         worlds.filter(|world| seen.insert(world.fingerprint)).collect()
@@ -275,7 +287,8 @@ impl Model for StaterightModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // A watched run belongs to a check, which knows what else is judged.
+        // If the user runs this model directly, warn about the properties that it cannot check. A run with a
+        // `watch` is part of one of our checks, which prints such warnings itself.
         if self.watch.is_none() {
             skipped::mention(
                 &*self.rules,

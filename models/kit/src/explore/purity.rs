@@ -1,8 +1,11 @@
-//! Checks that the steps of a machine are deterministic, and finds the violations among the first states.
+//! Checks that the steps of a machine are deterministic, by exploring the first states several times, breadth
+//! first. As a side effect, it finds violations among those states.
 //!
-//! A search computes each step once, and caches it. If a step reads a clock or depends on the order of a `HashMap`, the search
-//! explores only one of its results. So several replicas explore the first states, and must agree. Each has its own caches and
-//! builds its own states: a clone would retain the order of a `HashMap` that a machine stores.
+//! A search computes each step once and caches it. If a step reads the system clock or depends on the
+//! iteration order of a `HashMap`, the search would explore only one of its possible results. So several
+//! *replicas*, which are independent copies of the `Rules`, explore the first states and must agree. Each has
+//! its own caches and builds its own states from scratch, because a cloned `HashMap` would keep its iteration
+//! order.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
@@ -19,17 +22,19 @@ use crate::report::Violation;
 use crate::usage::Usage;
 use crate::world::{SEARCH_LIMITS, Withheld};
 
-/// A property. A clock, a random number or the order of a `HashMap` violates it.
+/// The property that is reported when the replicas disagree. Typical causes are the system clock, a random
+/// number and the iteration order of a `HashMap`.
 pub(super) const REPEATABLE: &str = "steps and properties are deterministic";
 
 /// How many states are expanded again, in breadth-first order.
 const STATES_MAX: usize = 1024;
-/// Many initial states must leave room for those that follow them.
+/// Limits the number of initial states, so that they don't use up `STATES_MAX` before any step is tested.
 const INITIAL_STATES_MAX: usize = STATES_MAX / 4;
-/// A choice between two results survives this many repetitions with a probability of 1 in 65,536.
+/// How often each step is repeated. A step with two equally likely results goes unnoticed with a probability
+/// of 1 in 65,536.
 const REPETITIONS: usize = 16;
 
-/// A state as each replica has built it, with the indices that lead to it.
+/// One state, with a separate copy for each replica, and the successor indices that lead to it.
 struct Reached {
     copies: Vec<AnyWorld>,
     path: Vec<u32>,
@@ -41,16 +46,17 @@ pub(super) enum Repeated {
     Pure,
     /// A shortest trace whose last step has another result when it is repeated.
     Impure(Violation),
-    /// The check needs no search: one of the first states violates a property, or the check was stopped. The rules are those of
-    /// the first replica, which know what its steps did.
+    /// The full search can be skipped, because one of the first states violates a property or the check was
+    /// stopped. Also holds the first replica's rules, which have the coverage counters for the report.
     Ended(Box<dyn AnyRules>, Box<Explored>),
 }
 
-/// Why the replicas have not expanded all of the first states.
+/// Why the comparison of the replicas ended early.
 enum Interruption {
     /// They disagree on the state to which these indices lead.
     Divergent(Vec<u32>),
-    /// They agree that this state violates a property. A depth-first search could descend for ever beside it.
+    /// All replicas agree that the state at this path violates a property. We report it now, because a
+    /// depth-first search might follow an infinite branch and never get there.
     Violating(Vec<u32>),
     Stopped,
 }
@@ -90,7 +96,8 @@ fn impure_step(rules: &dyn AnyRules, path: &[u32], header: &Header) -> Violation
     violation_at_end(rules, REPEATABLE, trace, is_shortest, header)
 }
 
-/// `counts` and `reached` receive what the first replica has explored.
+/// Runs the same breadth-first search on all `replicas` in lockstep, and fails at the first difference or
+/// violation. `counts` and `reached` are updated from the first replica.
 fn compare_replicas(
     replicas: &[Box<dyn AnyRules>],
     counts: &mut Count,
@@ -100,7 +107,8 @@ fn compare_replicas(
 ) -> Result<(), Interruption> {
     let mut frontier = Frontier::default();
     let mut initial = vec![replicas[0].initial_worlds()];
-    // If the starts are too many for a search, no further replica needs to build them.
+    // If the `Start` steps have too many choices for a search, the check fails anyway. Report that now,
+    // before the other replicas spend time on building the initial worlds.
     let is_refused =
         |world: &AnyWorld| world.violated_property().is_some_and(|it| SEARCH_LIMITS.contains(&it));
     if let Some((origin, _)) = (0..).zip(&initial[0]).find(|(_, world)| is_refused(world)) {
@@ -141,14 +149,16 @@ struct Frontier {
 }
 
 impl Frontier {
-    /// Queues the states that follow `path`. Each replica has a list of them, and all lists must be equal.
+    /// Queues the successors of the state at `path`. `lists` has one list of them per replica. If the lists
+    /// differ, returns the path to the difference.
     fn extend(&mut self, path: &[u32], lists: Vec<Vec<AnyWorld>>) -> Result<(), Vec<u32>> {
         let mut lists: Vec<_> = lists.into_iter().map(Vec::into_iter).collect();
         let states_max = if path.is_empty() { INITIAL_STATES_MAX } else { STATES_MAX };
         for index in 0.. {
             let copies: Vec<_> = lists.iter_mut().filter_map(Iterator::next).collect();
             let Some(fingerprint) = copies.first().map(|world| world.fingerprint()) else { break };
-            // The first replica may lack the successor, so the trace ends before it.
+            // The replicas have different numbers of successors. The trace is replayed on the first replica,
+            // which may not have this successor, so we end the path at the parent.
             if copies.len() < lists.len() {
                 return Err(path.to_vec());
             }
@@ -175,7 +185,8 @@ fn successors(
     rules.successors(world, &mut successors, withheld);
     let count = successors.len() as u64;
     let earlier = progress.states.fetch_add(count, Ordering::Relaxed);
-    // Each replica has its own copy of each state, so large states can fill the memory before the search begins.
+    // Check the memory every `POLL_STATES` states. Each replica has its own copy of each state, so large
+    // states can exhaust it before the real search even begins.
     if earlier % POLL_STATES + count >= POLL_STATES && options.lacks_memory() {
         return Err(Interruption::Stopped);
     }

@@ -1,14 +1,15 @@
 //! The exhaustive state-space search: depth first, in layers of spent fault budgets, on several threads.
 //!
-//! If two worlds differ only in the fault budgets spent, the one that has spent less covers the other
-//! (`world/successors.rs` has the argument). So the search proceeds in *layers* by the total number of faults
-//! spent: first all worlds without faults, then those with one, and so on. A world is skipped if it was visited
-//! before with no more spent of any budget. A layer begins only when all earlier layers are done, so the number
-//! of visited worlds does not depend on the order within a layer, nor on the number of threads. The cost is
-//! memory: a world that waits for a later layer is stored whole, a visited one only as a fingerprint.
+//! If two worlds differ only in how many faults they have spent, everything that can happen in the one with
+//! more faults can also happen in the other, which *covers* it (see `world/successors.rs`). So the search
+//! proceeds in *layers* by the total number of faults spent: first all worlds without faults, then those with
+//! one, and so on. A world is skipped if it was visited before with no more spent of any budget. A layer
+//! begins only when all earlier layers are done, so the number of visited worlds depends neither on the order
+//! within a layer nor on the number of threads. The cost is memory: a world that waits for a later layer is
+//! stored whole, a visited one only as a fingerprint.
 //!
-//! Each pending world stores the path that led to it: the index of each successor taken. Paths share their
-//! common beginnings.
+//! Each pending world stores the path that led to it, as the index of each successor taken. Paths share their
+//! common prefixes.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -52,7 +53,8 @@ struct PendingWorld {
     depth: u32,
 }
 
-/// Stops the search when a worker panics: the others would wait for ever for the worlds that it took.
+/// Stops the search if a worker panics. Otherwise the other workers would wait forever for it to finish its
+/// batch.
 struct StopOnPanic<'a>(&'a Search<'a>);
 
 impl Drop for StopOnPanic<'_> {
@@ -74,7 +76,8 @@ struct Layers {
 pub(super) struct Search<'a> {
     rules: &'a dyn AnyRules,
     visited: Visited,
-    /// Whether fingerprints include the spent budgets. If so, there is only one layer.
+    /// Whether the fingerprints in `visited` include the fault counters. That is the case if layers are
+    /// turned off or there are too many combinations of counters. All worlds are then in layer 0.
     fingerprints_budgets: bool,
     layers: Mutex<Layers>,
     changed: Condvar,
@@ -165,7 +168,8 @@ impl<'a> Search<'a> {
         self.violating_path.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Marks a world as visited. Returns it for expansion unless it was covered before.
+    /// Marks a world as visited and returns it for expansion. Returns `None` if the same world was already
+    /// reached with no more faults spent.
     fn visit(
         &self,
         world: AnyWorld,
@@ -197,7 +201,8 @@ impl<'a> Search<'a> {
         elsewhere: &mut Vec<(usize, PendingWorld)>,
     ) {
         let PendingWorld { world, fingerprint, path, depth } = waiting;
-        // Another worker may have reached this world with less spent in the meantime.
+        // While this world was queued, the search may have reached the same state with fewer faults spent.
+        // That visit covers everything that we could find from here.
         if self.visited.is_covered(*fingerprint, world.spent()) {
             return;
         }
@@ -275,7 +280,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Ends a batch: moves the worlds that belong to other layers to the shared queue.
+    /// Finishes a batch: moves the successors that belong to later layers to the shared queue, and marks this
+    /// worker as no longer busy.
     fn finish_batch(&self, elsewhere: &mut Vec<(usize, PendingWorld)>) {
         let mut layers = self.layers();
         elsewhere.drain(..).for_each(|(layer, waiting)| layers.push(layer, waiting));
@@ -288,7 +294,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A path of indices, followed from its initial world.
+/// The result of replaying a path of successor indices.
 pub(super) struct FollowedPath {
     /// The index of the initial world.
     pub(super) origin: usize,
@@ -297,7 +303,8 @@ pub(super) struct FollowedPath {
     pub(super) last: AnyWorld,
 }
 
-/// Follows the index of an initial world, and the index of each successor.
+/// Replays `path`, which is the index of an initial world followed by the index of the successor taken at
+/// each step. Returns `None` if an index is out of range.
 pub(super) fn follow(rules: &dyn AnyRules, path: &[u32]) -> Option<FollowedPath> {
     let (origin, numbers) = path.split_first()?;
     let origin = usize::try_from(*origin).ok()?;

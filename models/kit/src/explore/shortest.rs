@@ -11,15 +11,17 @@ use crate::replay::{Header, RecordedTrace};
 use crate::report::Violation;
 use crate::world::Action;
 
-/// The search without crashes may find this many times the states of the search with them. Its world may be infinite and correct.
+/// Limits the search for a trace without crashes to this multiple of the states that the search with crashes
+/// needed. The bug may require a crash, and the state space may be infinite, so it might otherwise never
+/// finish.
 const CRASHLESS_EFFORT: u64 = 8;
-/// It may find this many states in any case.
+/// The search for a trace without crashes is always allowed at least this many states.
 const CRASHLESS_STATES_MIN: u64 = 20_000;
 const NOT_REPRODUCED: &str = "this trace does not reproduce the violation: the spec claims a symmetry that its nodes lack, or a step is not pure";
 
-/// The shortest trace that violates the property which `path` violates at its end, or a minimised one if the
-/// search for the shortest has reached its limits. A check that was stopped has no time for either. A trace without crashes is
-/// preferred, even if it is longer.
+/// Given a `path` that ends in a violation, finds the shortest trace that violates the same property. If that
+/// search hits its limits, we minimise `path` instead. If the check has been stopped, we return `path` as it
+/// is. A trace without crashes is preferred, even if it is longer.
 pub(super) fn shortest_violation(
     rules: &Arc<dyn AnyRules>,
     path: &[u32],
@@ -29,7 +31,8 @@ pub(super) fn shortest_violation(
 ) -> Violation {
     let repeated = follow(&**rules, path).and_then(|first| Some((rules.violated(&first.last)?, first)));
     let Some((property, first)) = repeated else {
-        // The search has met a violation on this path, and its repetition has not.
+        // The search saw a violation on this path, but replaying the path does not, so some step is
+        // nondeterministic.
         return untraced(REPEATABLE);
     };
     let search = |rules: &Arc<dyn AnyRules>, max_states| {
@@ -41,7 +44,8 @@ pub(super) fn shortest_violation(
     };
     let (mut shortest, states) = search(rules, u64::MAX);
     let is_shortest = shortest.is_some();
-    // A crash syncs several records in one action, so it shortens traces whose bug does not need it.
+    // A crash can make several records durable in one action, so the shortest trace often has one even if the
+    // bug does not need it. That would mislead the reader, so look for a trace without crashes.
     if let Some(path) = &shortest
         && path.moves.iter().any(|it| matches!(it.action, Action::Crash(..) | Action::WrongStart(..)))
         && let max_states = states.saturating_mul(CRASHLESS_EFFORT).max(CRASHLESS_STATES_MIN)
@@ -51,7 +55,8 @@ pub(super) fn shortest_violation(
     }
     let trace = match shortest {
         Some(path) => rules.path_to_trace(path.origin, &path.moves).ok(),
-        // Minimisation cannot be stopped, and the violation would be lost if the command line abandoned the check meanwhile.
+        // The check was stopped, so don't minimise. Minimisation cannot be interrupted, and if the command
+        // line gave up on the check meanwhile, the violation would be lost.
         None if progress.is_stopped() => rules.path_to_trace(first.origin, &first.moves).ok(),
         None => {
             rules.path_to_trace(first.origin, &first.moves).ok().map(|trace| rules.minimise(&trace, property))
@@ -60,7 +65,8 @@ pub(super) fn shortest_violation(
     violation_at_end(&**rules, property, trace, is_shortest, header)
 }
 
-/// Describes a trace that violates `property`. If its path could not be reproduced, the property was violated all the same.
+/// Builds the `Violation` for a `trace` that violates `property`. `trace` is `None` if the path could not be
+/// replayed. The violation is then reported without steps.
 pub(crate) fn violation_at_end(
     rules: &dyn AnyRules,
     property: &'static str,
@@ -75,7 +81,8 @@ pub(crate) fn violation_at_end(
     if is_listed && last.is_none_or(|world| !rules.violates_named(property, &world)) {
         state = format!("{state}\n{NOT_REPRODUCED}");
     }
-    // The steps do not show the choices of the first start, nor its pending records.
+    // Initial worlds differ in the choices of the `Start` steps and in the records still pending. The steps
+    // of the trace show neither, so print the initial world unless it is the default one.
     if let Some(first) = rules.initial_world(trace.origin).filter(|_| trace.origin > 0) {
         state = format!(
             "{state}\nthe trace begins in another initial state than the first:\n{}",
@@ -83,7 +90,8 @@ pub(crate) fn violation_at_end(
         );
     }
     let steps = rules.render(&trace);
-    // A replay refuses a file that names a property which the spec does not list, such as determinism.
+    // Put the property into the file's header only if the spec lists it. A replay rejects a file that names
+    // an unknown property, such as our determinism check.
     let named = is_listed.then(|| property.to_owned());
     let header = Header { property: named, ..header.clone() };
     let file = rules.write(&RecordedTrace::new(header, trace)).ok();

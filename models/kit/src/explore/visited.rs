@@ -1,5 +1,5 @@
-//! The set of visited worlds: for each fingerprint, the combinations of fault budgets with which the world was
-//! reached.
+//! The set of visited worlds. For each fingerprint, it stores a bit set of the combinations of fault counters
+//! (duplicates, crashes, ticks, wrong starts) with which that world was reached.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -9,10 +9,10 @@ use crate::world::{Limits, Spent};
 
 /// The number of locks. There are enough that workers rarely need the same one.
 const SHARDS: usize = 256;
-/// The largest number of budget combinations that fit one entry, one bit for each.
+/// The maximum number of combinations of fault counters. An entry is a `u32` with one bit for each.
 const COMBINATIONS_MAX: u64 = 32;
 
-/// Numbers the combinations of spent fault budgets.
+/// Assigns an index to each possible combination of fault counters, so that a set of them fits in a bit mask.
 #[derive(Clone, Debug)]
 pub(super) struct BudgetCombinations {
     /// The number of possible values for duplicates, crashes, ticks and wrong starts.
@@ -24,7 +24,8 @@ pub(super) struct BudgetCombinations {
 impl BudgetCombinations {
     /// The combinations within `limits`, or `None` if there are more than [`COMBINATIONS_MAX`].
     pub(super) fn within_limits(limits: &Limits) -> Option<Self> {
-        // A budget without a limit is not counted, so it has a single value.
+        // A counter with limit `n` has `n + 1` possible values. A counter without a limit is never
+        // incremented, so it has just one.
         let wrong_starts = Some(limits.wrong_starts_max());
         let values = [limits.duplicates, limits.crashes, limits.ticks, wrong_starts]
             .map(|most| most.map_or(1, |most| most.saturating_add(1)));
@@ -49,7 +50,7 @@ impl BudgetCombinations {
         Some(ways)
     }
 
-    /// The number of the combination `spent`.
+    /// The index of the combination `spent`, computed as a mixed-radix number.
     pub(super) fn index(&self, spent: &Spent) -> usize {
         let [duplicates, crashes, ticks, _] = self.values;
         let way = spent.ticks + ticks * spent.wrong_starts;
@@ -57,13 +58,14 @@ impl BudgetCombinations {
         usize::try_from(way).unwrap_or(usize::MAX)
     }
 
-    /// The combinations that spend no more of any budget than `way`, itself included.
+    /// A bit mask of the combinations that spend no more of any budget than combination number `way`,
+    /// including itself.
     fn at_most(&self, way: usize) -> u32 {
         self.at_most.get(way).copied().unwrap_or(0)
     }
 }
 
-/// The identity: fingerprints are hashed already.
+/// A hasher that returns its input, because fingerprints are already hashes.
 #[derive(Clone, Copy, Default)]
 struct IdentityHasher(u64);
 
@@ -93,7 +95,7 @@ pub(super) struct Visited {
 /// Whether a world has to be expanded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Visit {
-    /// The world was not reached before with as little spent.
+    /// This is the first visit, or every earlier visit had spent more of some budget.
     New,
     /// The world was reached before, with no more spent of any budget.
     Known,
@@ -117,7 +119,8 @@ impl Visited {
         Visit::New
     }
 
-    /// Whether the world with this fingerprint was also reached with less spent.
+    /// Whether the world with this fingerprint was also reached with strictly fewer faults than `spent`, so
+    /// that it need not be expanded for `spent`.
     pub(super) fn is_covered(&self, print: u64, spent: &Spent) -> bool {
         let (bit, no_more) = self.bits(spent);
         let less = no_more & !bit;
@@ -132,7 +135,8 @@ impl Visited {
     }
 
     fn shard(&self, print: u64) -> std::sync::MutexGuard<'_, Shard> {
-        // The hash table uses the top seven bits and the lowest ones, so shards use bits in between.
+        // Pick the shard by the middle bits of the fingerprint. `HashMap` uses the top seven bits and the
+        // lowest ones, so those must still vary within a shard.
         let at = usize::try_from(print >> 32).unwrap_or(0) % SHARDS;
         self.shards[at].lock().unwrap_or_else(PoisonError::into_inner)
     }

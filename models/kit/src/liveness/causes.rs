@@ -1,7 +1,9 @@
-//! Explains why an action that looks due never happens in the cycle of a lasso.
+//! Explains why an action that the reader would expect never happens in the cycle of a lasso (a
+//! counterexample to liveness, see `liveness.rs`).
 //!
-//! Fairness demands only actions that the bounds of the world permit, and no timer that is set anew. A reader of the trace sees
-//! neither rule, and would look for a bug that the protocol may not have.
+//! Fairness does not force an action that the world's bounds withhold, nor a timer that keeps being reset.
+//! The trace shows neither rule, so without a hint the reader would look for a bug that the protocol may not
+//! have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +11,8 @@ use super::Fairness;
 use crate::erased::{AnyClaim, AnyRules, AnyTrace, AnyWorld};
 use crate::world::Withheld;
 
-/// One line for each action that a bound withholds in the cycle, and for each timer that the cycle sets anew before it expires.
-/// The cycle begins after `turn` actions of `trace`.
+/// Returns a hint for each action that a bound withholds in the cycle, and for each timer that the cycle
+/// resets before it can expire. The cycle begins after `turn` actions of `trace`.
 pub(super) fn omitted_actions(
     rules: &dyn AnyRules,
     claim: &dyn AnyClaim,
@@ -43,15 +45,18 @@ pub(super) fn omitted_actions(
     lines
 }
 
-/// How a cycle treats the fairness classes of the actions that it may repeat.
+/// What happens in a cycle to each fairness class (see `fairness_class`), considering only the actions that
+/// the claim allows to repeat forever.
 #[derive(Default)]
 struct Classes {
-    /// Each with one of its actions, readable.
+    /// The classes that are subject to fairness and possible somewhere in the cycle, each with a description
+    /// of one of its actions.
     possible: BTreeMap<u64, String>,
     taken: BTreeSet<u64>,
-    /// The timers that the cycle sets anew.
+    /// The classes of the timers that the cycle resets.
     reset: BTreeSet<u64>,
-    /// Each with one of its actions, readable, and the bound that withholds it.
+    /// The classes that a bound withholds, each with a description of one of its actions and the name of the
+    /// bound.
     withheld: BTreeMap<u64, (String, &'static str)>,
 }
 
@@ -75,7 +80,8 @@ impl Classes {
             }
         }
         for it in rules.withheld_steps(world) {
-            // A delivery can be possible while its duplication is withheld.
+            // Don't report a class that also has a possible action. For example, `Deliver` and `Duplicate` of
+            // a message share a class, and the bound may withhold only the `Duplicate`.
             if claim.allows_forever(&it.action) && steps.iter().all(|step| step.class != it.class) {
                 self.withheld
                     .entry(it.class)

@@ -2,7 +2,8 @@
 
 use super::graph::{Edge, Graph, NONE};
 
-/// A sorted set of states, and the edges between them that a claim allows for ever.
+/// A part of the state graph in which we look for a fair cycle: a sorted set of states, and those edges
+/// between them whose actions the claim allows to repeat forever (`LeadsTo::allowed_forever`).
 pub(super) struct Subgraph<'a> {
     graph: &'a Graph,
     claim: usize,
@@ -21,18 +22,19 @@ impl<'a> Subgraph<'a> {
         &self.states
     }
 
-    /// The edges from `state` that may be taken for ever, including those that leave the subgraph.
+    /// The edges from `state` that the claim allows to repeat forever, including those that leave the
+    /// subgraph.
     pub(super) fn allowed(&self, state: u32) -> impl Iterator<Item = &'a Edge> {
         let bit = super::graph::bit(self.claim);
         self.graph.edges(state).iter().filter(move |edge| edge.allowed_by & bit != 0)
     }
 
-    /// The edges from `state` that may be taken for ever and stay in the subgraph.
+    /// Like `allowed`, but only the edges that stay in the subgraph.
     pub(super) fn within(&self, state: u32) -> impl Iterator<Item = &'a Edge> {
         self.allowed(state).filter(|edge| self.position(edge.to).is_some())
     }
 
-    /// The fairness classes that are possible in `state`, with repetitions.
+    /// The fairness classes of the actions that are possible in `state`. May contain duplicates.
     pub(super) fn possible_classes(&self, state: u32) -> impl Iterator<Item = u32> {
         self.allowed(state).filter_map(Edge::possible_class)
     }
@@ -41,7 +43,7 @@ impl<'a> Subgraph<'a> {
         self.states.binary_search(&state).ok()
     }
 
-    /// A component of these states in which a fair run can stay for ever, if there is one.
+    /// Finds a strongly connected component of this subgraph in which a fair run can stay forever.
     pub(super) fn find_fair_component(self) -> Option<Self> {
         let mut pending = vec![self];
         while let Some(part) = pending.pop() {
@@ -56,7 +58,12 @@ impl<'a> Subgraph<'a> {
         None
     }
 
-    /// Whether a fair run can visit all states of this component again and again.
+    /// Checks whether a run that cycles through all states of this strongly connected component forever is
+    /// fair.
+    ///
+    /// A class of actions is starved if it is possible in the component, but no edge within the component
+    /// takes it. A starved weakly fair class that is possible in every state rules out the whole component. A
+    /// starved strongly fair class only rules out the states in which it is possible.
     fn check_fairness(&self) -> ComponentFairness {
         let classes = self.graph.classes.len();
         let (mut taken, mut possible) = (vec![false; classes], vec![0_usize; classes]);
@@ -144,11 +151,11 @@ enum ComponentFairness {
     Fair,
     /// No fair run can stay in it.
     Unfair,
-    /// A fair run can stay in it only among these states.
+    /// The component as a whole is not fair, but a fair cycle may still exist among these states.
     FairWithin(Vec<u32>),
 }
 
-/// The numbering of Tarjan's algorithm, by position of the state.
+/// The bookkeeping of Tarjan's algorithm, indexed by a state's position in `Subgraph::states`.
 struct TarjanSearch {
     index: Vec<u32>,
     low: Vec<u32>,
@@ -166,7 +173,7 @@ impl TarjanSearch {
         self.stack.push(at);
     }
 
-    /// The component whose first state is `at`.
+    /// Pops the strongly connected component whose root is `at` off the stack.
     fn pop_component(&mut self, at: usize) -> Vec<usize> {
         let mut component = Vec::new();
         while let Some(top) = self.stack.pop() {

@@ -19,17 +19,20 @@ pub(super) const NONE: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) to: u32,
-    /// The fairness class of the action; [`NONE`] if it need not ever happen.
+    /// The index of the action's fairness class in `Graph::classes`, or [`NONE`] if fairness never requires
+    /// the action.
     pub(super) class: u32,
-    /// The claims that allow the action for ever, one bit for each.
+    /// A bit for each claim that allows the action to repeat forever (`LeadsTo::allowed_forever`).
     pub(super) allowed_by: u8,
-    /// Whether the action only sets the timer of `class` anew. That is fair to the class, but does not make it possible. The
-    /// action has another edge for its own class.
+    /// Marks an extra edge that records that the action resets the timer of `class`. For fairness, a reset
+    /// counts as firing the timer, but it does not mean that the timer can fire in the source state. The
+    /// action also has a normal edge with its own class.
     pub(super) is_reset: bool,
 }
 
 impl Edge {
-    /// The class that this edge makes possible, if fairness applies to it.
+    /// The fairness class that this edge shows to be possible in its source state. `None` for a reset, and
+    /// for an action that fairness never requires.
     pub(super) fn possible_class(&self) -> Option<u32> {
         (self.class != NONE && !self.is_reset).then_some(self.class)
     }
@@ -44,7 +47,7 @@ pub(super) struct Class {
 /// The states, numbered in breadth-first order, with their edges.
 #[derive(Debug, Default)]
 pub(super) struct Graph {
-    /// The index of the first edge of each state, and the end.
+    /// The edges of state `i` are `edges[first_edge[i]..first_edge[i + 1]]`.
     first_edge: Vec<u32>,
     edges: Vec<Edge>,
     pub(super) classes: Vec<Class>,
@@ -61,7 +64,8 @@ pub(super) struct Graph {
     /// How many states have a shortest path of each length.
     pub(super) by_depth: Vec<u64>,
     pub(super) withheld: Withheld,
-    /// The withheld actions that fairness demands.
+    /// For each bound, how many actions it withheld that are subject to fairness. Such a bound can change the
+    /// verdict, so the report names it.
     pub(super) withheld_fair: Withheld,
     /// Whether every state was expanded.
     pub(super) complete: bool,
@@ -160,8 +164,8 @@ impl Graph {
         way
     }
 
-    /// The actions along `way`, which begins with an initial state. If several actions lead from one state to
-    /// the next, the first is taken that `may` accepts, given its index in the trace.
+    /// Converts `way`, a list of states that begins with an initial one, into a trace. Several actions may
+    /// lead from one state to the next. We pick one that `may` accepts at that position in the trace.
     pub(super) fn trace(
         &self,
         rules: &dyn AnyRules,
@@ -177,7 +181,9 @@ impl Graph {
             let steps = rules.steps(&world, &mut Withheld::new(), &mut Withheld::new()).into_iter();
             let fitting =
                 steps.filter(|step| may(place, &step.action) && Some(step.next.fingerprint()) == wanted);
-            // An ignored message has the effect of a lost one, but a cycle that always loses it would not be fair.
+            // Prefer an action that is subject to fairness. For example, delivering a message that the
+            // receiver ignores leads to the same state as dropping it, but a cycle that always drops it would
+            // look unfair.
             let found = fitting.min_by_key(|step| step.fairness == Fairness::Unfair);
             let Some(Step { action, next, .. }) = found else { return trace };
             trace.actions.push(action);

@@ -1,4 +1,5 @@
-//! Constructs a lasso: a fair infinite run on which a claim never comes true.
+//! Constructs a *lasso*, the counterexample to a liveness claim: a path to a fair cycle in which the claim's
+//! conclusion never holds.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use super::graph::{Edge, Graph, NONE};
 pub(super) struct Lasso {
     /// From an initial state to the first state of the cycle.
     pub(super) stem: Vec<u32>,
-    /// The cycle, its first state at both ends. A single state if nothing more happens for ever.
+    /// The states of the cycle, with the first one repeated at the end. A single state if the run simply
+    /// stops there.
     pub(super) cycle: Vec<u32>,
 }
 
@@ -18,14 +20,17 @@ pub(super) struct Lasso {
 pub(super) fn find(graph: &Graph, claim: usize) -> Option<Lasso> {
     let waiting = PendingStates::of(graph, claim);
     let component = Subgraph::new(graph, claim, waiting.states()).find_fair_component()?;
-    // States are numbered breadth first, so lower numbers are nearer.
+    // Enter the cycle at the component's lowest state number. States are numbered breadth first, so that is
+    // the one closest to an initial state.
     let entry = *component.states().first()?;
     Some(Lasso { stem: waiting.path_to(graph, entry), cycle: cycle(graph, &component, entry) })
 }
 
-/// The states in which the premise of a claim has held, but not yet its conclusion.
+/// The states in which a claim is still waiting: its premise (`from`) has held on some path to them, and its
+/// conclusion (`to`) has not held since.
 struct PendingStates {
-    /// For each state its predecessor; the state itself where the premise begins to hold.
+    /// Maps each such state to its predecessor on that path. A state in which the premise itself holds maps
+    /// to itself.
     reached_from: BTreeMap<u32, u32>,
 }
 
@@ -79,7 +84,8 @@ enum Obligation {
     Impossible(u32),
 }
 
-/// A cycle through `entry` that is fair to every class.
+/// Builds a fair cycle through `entry`, by extending a path within `component` until it meets the
+/// `Obligation` of every fairness class, and then returning to `entry`.
 fn cycle(graph: &Graph, component: &Subgraph<'_>, entry: u32) -> Vec<u32> {
     let mut cycle = vec![entry];
     for due in obligations(graph, component) {
@@ -118,8 +124,9 @@ fn lacks(component: &Subgraph<'_>, state: u32, due: Obligation) -> bool {
     }
 }
 
-/// The obligations of a fair cycle in this component: for each class, take it once, or visit a state without it
-/// where that is sufficient.
+/// What a cycle in this component must do to be fair to each class that is possible in it. It must take a
+/// strongly fair class, and a weakly fair one that is possible in every state. For any other class, it is
+/// enough to visit a state in which the class is impossible.
 fn obligations(graph: &Graph, component: &Subgraph<'_>) -> Vec<Obligation> {
     let (mut possible, mut taken) = (BTreeMap::new(), BTreeMap::new());
     for state in component.states() {

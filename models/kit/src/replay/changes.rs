@@ -1,8 +1,9 @@
-//! The fields in which two `Debug` outputs of a machine differ.
+//! Shows what a step changed, by comparing the `Debug` output of the machine before and after, field by
+//! field.
 
-/// A longer value is cut, since the last state of a trace shows it whole.
+/// Values longer than this are truncated. The reader can find the full value in the final state of the trace.
 const VALUE_CHARACTERS_MAX: usize = 120;
-/// A cut value retains this many characters before the first difference.
+/// How many characters of a truncated value to show before the first difference.
 const CONTEXT_CHARACTERS: usize = 20;
 
 /// Each field that has changed, such as `log.commit: 1 -> 2`.
@@ -23,7 +24,8 @@ fn compare(path: &[&str], was: &str, is: &str, changes: &mut Vec<String>) {
         for (index, ((key, was), (_, is))) in before.fields.iter().zip(&after.fields).enumerate() {
             let index = index.to_string();
             let mut path = path.to_vec();
-            // The only field of a newtype needs no name.
+            // Extend the path with the field's name, or with its index in a tuple or list. If there is just
+            // one unnamed field, as in a newtype, add nothing.
             path.extend(key.or((before.fields.len() > 1).then_some(&index)));
             compare(&path, was, is, changes);
         }
@@ -43,7 +45,7 @@ fn cut(value: &str, skipped: usize) -> String {
     format!("{}{shown}{}", dots(skipped > 0), dots(characters.next().is_some()))
 }
 
-/// A struct, a tuple, a list or a map.
+/// The `Debug` output of a struct, tuple, list or map, split into its top-level fields.
 struct Compound<'a> {
     name: &'a str,
     /// The values, each with its name or key if it has one.

@@ -71,13 +71,15 @@ struct DrawingBuilder<'a> {
     rules: &'a dyn AnyRules,
     rows: Vec<Row>,
     phases: Vec<PhaseSpan>,
-    /// For each lane that is in a phase, the position of that phase in `phases`.
+    /// For each lane (one per node), the index in `phases` of the phase that the node is currently in, if
+    /// any.
     current_phases: BTreeMap<usize, usize>,
     /// The messages in flight, with the number of rows before each was sent.
     in_flight: Vec<(AnyEnvelope, usize)>,
-    /// The messages that were removed as being without effect, without having arrived or been lost.
+    /// The messages that were neither delivered nor lost, but removed because the spec says that they can no
+    /// longer have an effect.
     without_effect: Vec<(AnyEnvelope, usize)>,
-    /// The number of rows before the cycle.
+    /// If the trace ends in a cycle that repeats forever, the number of rows before it.
     cycle: Option<usize>,
 }
 
@@ -91,7 +93,7 @@ impl<'a> DrawingBuilder<'a> {
         scene
     }
 
-    /// What is drawn for an action, in the world before it.
+    /// How to draw `action`, given the `world` before it.
     fn row_kind(&self, world: &AnyWorld, action: &AnyAction) -> RowKind {
         let (node, kind, label) = match action {
             Action::Deliver(envelope, _) => return self.message(envelope, Delivery::Delivered),
@@ -115,7 +117,8 @@ impl<'a> DrawingBuilder<'a> {
         RowKind::Local { lane: lane_index(node), kind, label }
     }
 
-    /// Adds an action to the last row, because both are one event.
+    /// Appends an action to the last row instead of adding a row, for actions that belong to the same event
+    /// (see `event_grouping.rs`).
     fn merge_into_last_row(&mut self, says: &str, named: String) {
         let Some(row) = self.rows.last_mut() else { return };
         row.text.push_str("; then ");
@@ -152,7 +155,8 @@ impl<'a> DrawingBuilder<'a> {
         }
     }
 
-    /// Records the messages that the last row sent, and those that it removed.
+    /// Updates `in_flight` and `without_effect` with the messages that `action`, in the last row, added to
+    /// the network or removed from it.
     fn update_messages(&mut self, before: &AnyWorld, action: &AnyAction, after: &AnyWorld) {
         let row = self.rows.len();
         let taken = match action {
@@ -173,13 +177,15 @@ impl<'a> DrawingBuilder<'a> {
     fn update_phases(&mut self, world: &AnyWorld) {
         let row = self.rows.len();
         for (lane, id) in world.ids().enumerate() {
-            // A phase lasts until the row that ends it, also if no other phase follows.
+            // Extend the node's current phase to this row first. It must reach this far even if the node now
+            // has no phase label and we skip the rest.
             let current = self.current_phases.remove(&lane);
             if let Some(at) = current {
                 self.phases[at].upto = row;
             }
             let Some(band) = self.rules.phase_label(world, id) else { continue };
-            // If a node changes its phase several times in one row, show the last one.
+            // Reuse the current span if the phase is unchanged. Also reuse it if it began in this very row:
+            // one row can hold several actions, and we show only the last phase.
             let continues = |span: &PhaseSpan| span.phase == band || (span.from == row && row > 0);
             if let Some(at) = current.filter(|at| continues(&self.phases[*at])) {
                 self.phases[at].phase = band;

@@ -117,7 +117,8 @@ impl TraceErrorKind {
 
 impl From<serde_json::Error> for TraceErrorKind {
     fn from(error: serde_json::Error) -> Self {
-        // Each line is parsed on its own, so the parser's line number is useless.
+        // Strip serde's "at line 1 column N". We parse each line separately, so its line number would be
+        // misleading.
         let says = error.to_string();
         let message = says.split(" at line ").next().unwrap_or_default().to_owned();
         Self::Json { column: error.column(), message }

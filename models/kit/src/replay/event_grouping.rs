@@ -1,9 +1,9 @@
 //! Groups actions into events, and reorders traces so that they have fewer events.
 //!
-//! A step that writes is often followed by a flush and by the node receiving its own message. These are three actions,
-//! since other actions may come between, but a reader sees them as one event. So an action is one event together with
-//! the flushes and inbox reads of the same node that directly follow it. Reports give both the number of actions and
-//! the number of events.
+//! A step that writes a record is often followed by a flush (fsync), and then by the node receiving a message
+//! from itself. The model treats these as three actions, because other actions may come between them, but a
+//! reader thinks of them as one. So an *event* is an action together with the flushes and inbox reads of the
+//! same node that directly follow it. Reports give both the number of actions and the number of events.
 
 use quorate::id::NodeId;
 
@@ -39,8 +39,9 @@ const fn local_work_node<M, T, R>(action: &Action<M, T, R>) -> Option<NodeId> {
     }
 }
 
-/// Where the flush or inbox read at `at` can be moved to, so that it directly follows the last action of its node.
-/// `None` if it already does, or is another kind of action.
+/// If the action at `at` is a flush or an inbox read, returns the index to which it could be moved so that it
+/// directly follows the previous action of its node, and so joins that event. `None` if it is already there,
+/// or is another kind of action.
 pub(crate) fn merge_position<A, M, T, R>(
     items: &[A],
     at: usize,

@@ -12,10 +12,11 @@
 //! {"wrong_start":{"node":0,"mistake":"empty_disk"}}
 //! ```
 //!
-//! An endless run is a *lasso*: `cycle_from` in its header is the number of actions before the cycle, which lasts until
-//! the end of the file. `simulated` in the header is a violation that only a simulation can see, such as that the
-//! protocol did not heal. Files with either of these are of version 2, and files with starts by an operator's mistake
-//! of version 3. All others are of version 1, which older releases can read too.
+//! A counterexample to liveness is a *lasso*: a path followed by a cycle that repeats forever. `cycle_from`
+//! in its header is the number of actions before the cycle, which extends to the end of the file. `simulated`
+//! in the header describes a violation that only a simulation can detect, such as a failure to recover after
+//! the faults stop. Files with either field have version 2, and files with wrong starts (operator mistakes)
+//! have version 3. All others have version 1, which older releases can read too.
 //!
 //! Files are not trusted: their size is limited, invalid lines are rejected with their number, and an action is applied
 //! only if it is possible.
@@ -161,7 +162,8 @@ impl Header {
         }
     }
 
-    /// The first version of the format that supports this header and `actions`.
+    /// The lowest version of the format that can represent this header and `actions`, so that older releases
+    /// can read the file if possible.
     fn version<M, T, R>(&self, actions: &[Action<M, T, R>]) -> u64 {
         let limited = match &self.world {
             WorldRef::Check { limits, .. } => limits.wrong_starts.is_some(),
@@ -231,10 +233,12 @@ where
     })
 }
 
-/// An action whose message, timer or request is still JSON. So lines are parsed by the same code for all protocols.
+/// An action whose message, timer or request is still unparsed JSON. This keeps the line parser independent
+/// of the protocol's types.
 type RawAction<'a> = Action<&'a RawValue, &'a RawValue, &'a RawValue>;
 
-/// Receives a line and its action, and parses what is still JSON.
+/// A callback that parses the JSON inside a `RawAction`. It also gets the whole line, to compute the column
+/// of an error.
 type Convert<'f, 'a, A> = &'f dyn Fn(&'a str, RawAction<'a>) -> Result<A, TraceErrorKind>;
 
 fn read_with<'a, A>(text: &'a str, convert: Convert<'_, 'a, A>) -> Result<RecordedTrace<A>, TraceError> {
@@ -295,7 +299,8 @@ impl dyn AnyRules {
     }
 }
 
-/// A description repeats the message of its line, so a whole one could make that line too long to be read.
+/// Truncates the `says` text of a line. That text repeats the line's message, so with a large message it
+/// could push the line over `LINE_BYTES_MAX` and make the file unreadable.
 fn shortened(mut description: String) -> String {
     const CHARACTERS_MAX: usize = 4096;
     if let Some((end, _)) = description.char_indices().nth(CHARACTERS_MAX) {
@@ -311,7 +316,8 @@ fn filled_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty())
 }
 
-/// Corrects the line of an error that was counted in actions, for the blank lines of `text`.
+/// Converts the line number of `error`, which was computed as if the file had no blank lines, into the real
+/// line number in `text`.
 pub(super) fn located(error: TraceError, text: &str) -> TraceError {
     let line = filled_lines(text).take(error.line).last().map_or(error.line, |(number, _)| number);
     TraceError { line, ..error }
@@ -327,7 +333,8 @@ fn parse_header(line: &str) -> Result<Header, TraceErrorKind> {
     if !is_object(line) {
         return Err(TraceErrorKind::NotATrace);
     }
-    // Read the version first: the fields of other versions are unknown.
+    // Read only the version at first. A newer version may have other fields, and we want to report the
+    // version instead of a parse error.
     let version: Version = serde_json::from_str(line).map_err(|_| TraceErrorKind::NotATrace)?;
     if !(VERSION_FIRST..=VERSION).contains(&version.quorate_trace) {
         return Err(TraceErrorKind::UnsupportedVersion(version.quorate_trace));
@@ -354,7 +361,7 @@ fn parse_value<'a, T>(
         let mut fault = TraceErrorKind::from(error);
         if let TraceErrorKind::Json { column, .. } = &mut fault {
             let offset = json.get().as_ptr().addr() - line.as_ptr().addr();
-            // An error without a position, such as that of a failed validation, points at the end of the value.
+            // Some errors, such as a failed validation, have no column. Point them at the end of the value.
             *column = offset + if *column == 0 { json.get().len() } else { *column };
         }
         fault
@@ -374,7 +381,8 @@ fn parse_action(line: &str) -> Result<(RawAction<'_>, Option<Time>), TraceErrorK
     if chooses && makes_none { Err(TraceErrorKind::UnexpectedChoices) } else { Ok((action, at)) }
 }
 
-/// One line after the header: exactly one of the actions, and the fields that belong to it. `V` is a value in JSON.
+/// A line after the header. Exactly one of the action fields must be set. `V` is the JSON of a message, a
+/// timer or a request.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<V> {
@@ -438,7 +446,7 @@ struct NodeLine {
 #[serde(deny_unknown_fields)]
 struct CrashLine {
     node: NodeId,
-    /// The number of pending effects that still happened.
+    /// How many of the node's pending effects took effect before the crash.
     kept: usize,
 }
 

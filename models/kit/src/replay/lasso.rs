@@ -100,8 +100,9 @@ impl dyn AnyRules {
         self.check_fairness(&cycle, claim)
     }
 
-    /// The worlds of the cycle, with the first one at both ends. In all of them the premise has held and the
-    /// conclusion has not.
+    /// Replays `trace` and returns the worlds from action `from` to the end. Fails unless the claim is still
+    /// waiting at the end (its premise has held, and its conclusion has not held since), or if the conclusion
+    /// holds in one of these worlds.
     pub(crate) fn cycle(
         &self,
         trace: &AnyTrace,
@@ -132,7 +133,8 @@ impl dyn AnyRules {
 
     /// Whether repeating these worlds for ever is fair to every action that is possible in them.
     fn check_fairness(&self, cycle: &[AnyWorld], claim: &dyn AnyClaim) -> Result<(), LassoError> {
-        // If the cycle has no actions, it is a single world.
+        // The last world of `cycle` repeats the first, so don't count it. A cycle without actions consists of
+        // a single world.
         let states = cycle.len().saturating_sub(1).max(1);
         let mut classes: BTreeMap<u64, Class> = BTreeMap::new();
         let mut reset = BTreeSet::new();
@@ -170,13 +172,13 @@ impl dyn AnyRules {
     }
 }
 
-/// A class of actions that must be treated fairly, and how the cycle treats it.
+/// A fairness class (see `fairness_class`), and what the cycle does with it.
 struct Class {
     strong: bool,
     /// The number of worlds of the cycle in which the class is possible.
     possible: usize,
     /// Whether the cycle takes an action of the class.
     taken: bool,
-    /// One of its actions, readable.
+    /// A description of one of its actions, for the error message.
     name: String,
 }

@@ -13,20 +13,22 @@ use crate::world::Rules;
 /// An action, and its virtual time, where known.
 type Timed = (Option<Time>, AnyAction);
 
-/// The requests that a trace may have.
+/// Which requests a minimised trace may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requests {
-    /// Those that [`Spec::requests`] offers at their time.
+    /// Only those that [`Spec::requests`] offers at that point of the trace.
     Offered,
-    /// A simulation draws requests of its own.
+    /// Any request. Used if the original trace does not stick to `Spec::requests` either, for example because
+    /// a simulation generated its requests.
     Any,
 }
 
-/// The most actions that minimisation tries in total. After that, it returns the best trace so far.
+/// The maximum number of actions that one pass of minimisation replays. After that, it returns the best trace
+/// so far.
 const TRIED_ACTIONS_MAX: usize = 20_000_000;
-/// The most actions that are tried at another position.
+/// Only this many actions, from the start of the trace, are candidates for being moved into an earlier event.
 const MOVED_ACTIONS_MAX: usize = 400;
-/// The most endless runs that are tried. After that, the best one so far is returned.
+/// The maximum number of candidates that `minimise_lasso` tries before it returns the best one so far.
 const LASSO_TRIALS_MAX: usize = 20_000;
 
 impl<S: Spec> Rules<S> {
@@ -34,8 +36,9 @@ impl<S: Spec> Rules<S> {
     /// removed. The result is short, but not always the shortest. A trace that does not violate the property at its end
     /// is returned unchanged.
     ///
-    /// If the spec offers each request of the trace, that holds for the result too. Otherwise a client could call twice at once, and
-    /// violate the property without any bug.
+    /// If `Spec::requests` offers every request in the trace, that also holds for the result. Otherwise
+    /// removing actions could, for example, make a client issue two concurrent calls, which would violate the
+    /// property without any bug.
     #[must_use]
     pub fn minimise(&self, trace: &TraceOf<S>, name: &str) -> TraceOf<S> {
         self.erased().minimise(&AnyTrace::of::<S>(trace), name).typed::<S>()
@@ -89,7 +92,8 @@ impl dyn AnyRules {
         RecordedTrace { header, trace: Trace { origin: trace.origin, actions }, times }
     }
 
-    /// A shorter trace that still violates the property, with few events.
+    /// Removes the actions that the violation does not need. Then moves flushes and inbox reads next to the
+    /// step that caused them, which makes the trace easier to read (see `event_grouping.rs`).
     fn minimise_timed(&self, origin: usize, timed: Vec<Timed>, name: &str) -> Vec<Timed> {
         let trace = |timed: &[Timed]| {
             let actions = timed.iter().map(|(_, action)| action.clone()).collect();
@@ -186,8 +190,9 @@ impl dyn AnyRules {
         }
     }
 
-    /// Replays the actions at `places` without those in `left_out`, up to the violation, and skips refused ones.
-    /// Returns the indices of the applied actions; `None` if the property is not violated.
+    /// Replays the actions of `trace` whose indices are in `places`, except for `places[left_out]`. Skips
+    /// actions that are no longer possible, and stops at the violation. Returns the indices of the applied
+    /// actions, or `None` if the property is not violated or `budget` runs out.
     fn replay_subset(
         &self,
         trace: &AnyTrace,
@@ -215,7 +220,8 @@ impl dyn AnyRules {
         self.violates_named(name, &world).then_some(taken)
     }
 
-    /// The requests that a shorter form of `trace` may have.
+    /// Decides which requests minimisation may keep: only offered ones, unless `trace` itself cannot be
+    /// replayed under that restriction.
     fn requests_of(&self, trace: &AnyTrace) -> Requests {
         if self.world_after(trace, Requests::Offered).is_some() { Requests::Offered } else { Requests::Any }
     }

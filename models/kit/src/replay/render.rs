@@ -177,7 +177,8 @@ impl dyn AnyRules {
     }
 }
 
-/// The changes of a summary, part by part if the number of parts is the same.
+/// Describes how a machine's summary changed. If both have the same number of comma-separated parts, shows
+/// only the parts that differ.
 fn summary_diff(was: &str, is: &str) -> String {
     let (before, after) = (was.split(", "), is.split(", "));
     if before.clone().count() != after.clone().count() {
@@ -232,7 +233,7 @@ fn describe_action<S: Spec>(spec: &S, world: &World<S>, action: &ActionOf<S>) ->
     }
 }
 
-/// A start with an operator's mistake, and the result of recovery.
+/// Describes a `WrongStart` action: the operator's mistake, and whether recovery accepted the disk.
 fn wrong_start<S: Spec>(spec: &S, id: NodeId, node: &Node<S>, mistake: Mistake) -> String {
     let lost = crash_effects(spec, node, 0).pop().map(|lost| format!(", {lost}")).unwrap_or_default();
     let found =
@@ -255,7 +256,7 @@ fn envelope_text<S: Spec>(spec: &S, envelope: &Envelope<MessageOf<S>>) -> String
     )
 }
 
-/// An entry of a node's inbox.
+/// Describes an entry of a node's inbox.
 fn inbox_text<S: Spec>(spec: &S, owed: &PendingInputOf<S>) -> String {
     match owed {
         PendingInput::Request(request) => {
@@ -272,7 +273,8 @@ fn inbox_text<S: Spec>(spec: &S, owed: &PendingInputOf<S>) -> String {
     }
 }
 
-/// The pending effects that still happened before a crash, and those that were lost.
+/// Describes which of the node's pending effects take effect if it crashes after `kept` changes, and which
+/// are lost.
 pub(crate) fn crash_effects<S: Spec>(spec: &S, node: &Node<S>, kept: usize) -> Vec<String> {
     let mut held = Vec::new();
     for effect in node.ledger.kept_by_crash(usize::MAX) {
@@ -287,7 +289,8 @@ fn kept_and_lost(held: &[String], kept: usize) -> Vec<String> {
     parts.map(|(fate, effects)| format!("{fate} {}", effects.join("; "))).collect()
 }
 
-/// An effect that waits until earlier records are durable.
+/// Describes an effect that is still pending in the ledger: a record that is not durable yet, or an output
+/// that waits for one.
 fn held_text<S: Spec>(
     spec: &S,
     held: &PendingEffect<MessageOf<S>, CellOf<S>, EntryOf<S>, NoticeOf<S>>,

@@ -177,7 +177,8 @@ impl dyn AnyRules {
         let named = |violation: &&PropertyViolation| {
             recorded.header.property.as_ref().is_none_or(|name| *name == violation.property)
         };
-        // A refused last action is a violation, but not one of a world, so it cannot be minimised.
+        // Skip `NOTHING_WITHHELD`. It means that the last action was refused, not that a world violates a
+        // property, so the minimiser has nothing to test for.
         let in_a_world = |violation: &&PropertyViolation| violation.property != NOTHING_WITHHELD;
         let Some(violation) = replayed.violations.iter().filter(in_a_world).find(named) else {
             return Err(replayed
@@ -212,7 +213,8 @@ impl dyn AnyRules {
     fn parse_trace(&self, text: &str) -> Result<RecordedTrace<AnyAction>, TraceError> {
         let recorded = self.read(text)?;
         let known: Vec<&str> = match recorded.header.cycle_from {
-            // An endless run can only violate liveness properties.
+            // A trace with a cycle is a counterexample to liveness, so its header must name a `LeadsTo`
+            // claim.
             Some(_) => self.claims().iter().map(|claim| claim.name()).collect(),
             None => {
                 let always = self.properties().filter(|(_, kind)| *kind == Kind::Always);
@@ -259,7 +261,7 @@ impl dyn AnyRules {
             .get(at)
             .map(|action| (self.action_text(world, action), self.explain_refusal(world, action, why)));
         let (action, why) = said.unwrap_or_default();
-        // The header is line 1.
+        // Lines count from 1 and line 1 is the header, so action 0 is on line 2.
         TraceErrorKind::Refused { action, why }.at_line(at + 2)
     }
 }
@@ -274,7 +276,8 @@ struct FirstViolations {
 impl FirstViolations {
     fn record(&mut self, rules: &dyn AnyRules, world: &AnyWorld, after: usize) {
         let violated = rules.properties().enumerate().filter(|(index, _)| rules.violates(*index, world));
-        // An observer may name a property that is not listed.
+        // `Spec::observe` can return a name that `Spec::properties` does not list, so include
+        // `violated_property` too.
         for name in violated.map(|(_, (name, _))| name).chain(world.violated_property()) {
             if self.known.insert(name) {
                 self.found.push(PropertyViolation { property: name.to_owned(), after });

@@ -20,15 +20,17 @@ pub trait Environment<S: Spec> {
     /// the actions that are possible. With a prologue, a world can begin in a state that no disk alone could
     /// produce, with an elected leader for example.
     ///
-    /// Observers see its events, but predicates judge only its last state. After 256 actions, or before one that is refused, the
-    /// exploration begins early, and the check prints that.
+    /// Observers see the events of the prologue, but state predicates are only checked on its last state. The
+    /// prologue is cut short after 256 actions, or at an action that is refused. The exploration then begins
+    /// from there, and the check prints a warning.
     fn prologue(&self, world: &World<S>, offered: &[ActionOf<S>]) -> Option<ActionOf<S>> {
         let _ = (world, offered);
         None
     }
 
-    /// The name of the protocol's own bound (`"terms"`) that this machine exceeds. The action that led to this
-    /// machine is withheld and counted under that name.
+    /// If `machine` exceeds one of the protocol's own bounds, returns the name of that bound (such as
+    /// `"terms"`). The action that led to this machine is then withheld (not explored) and counted under that
+    /// name.
     fn exceeded_bound(&self, machine: &S::Machine) -> Option<&'static str> {
         let _ = machine;
         None
@@ -39,13 +41,13 @@ pub trait Environment<S: Spec> {
         Bounds::new()
     }
 
-    /// What `node` finds when an operator starts it by `mistake`, after a crash that left it `disk`, with
-    /// everything up to `applied` applied. `None` where such a start is not part of the model, as by default.
-    /// The answer depends on the arguments alone: the disk of another node is derived from this one's
-    /// ([`disk_of`](crate::world::disk_of)).
+    /// The disk and the recovered machine that `node` ends up with if an operator restarts it with `mistake`.
+    /// `disk` and `applied` are what the preceding crash left behind. Returns `None` if the model does not
+    /// include this mistake, which is the default. The result must depend only on the arguments, so derive
+    /// another node's disk from this one with [`disk_of`](crate::world::disk_of).
     ///
-    /// Where recovery refuses, the node restarts with its own disk. Where recovery accepts, the world continues
-    /// with what was found.
+    /// If recovery rejects the wrong disk, the node restarts with its own disk. Otherwise the world continues
+    /// with the returned state.
     fn wrong_start(
         &self,
         node: NodeId,
@@ -68,9 +70,10 @@ pub trait Environment<S: Spec> {
 
     /// A record that `disk` gains at each crash of `node`, although the machine has not written it. None by default.
     ///
-    /// It stands for a value that a real node draws at each start, such as the id of its run. [`Spec::recover`] sees only the disk,
-    /// so without this record it gives the same id to two runs if the first has written nothing. Put a count of the crashes into a
-    /// cell, and derive the id from that. The method does not receive the machine, so it cannot save what the crash must lose.
+    /// This models a value that a real node generates at random on each start, such as an incarnation id.
+    /// [`Spec::recover`] sees only the disk, so without this record two incarnations would get the same id
+    /// whenever the first one wrote nothing. Store a crash counter in a cell, and derive the id from it. The
+    /// method is not given the machine, so it cannot accidentally save state that the crash should lose.
     ///
     /// A disk with nothing but this record counts as that of a first start. [`wrong_start`](Self::wrong_start) receives the disk with
     /// the record, and must pass the count on. Each crash yields a new state, so bound the crashes.
@@ -79,8 +82,8 @@ pub trait Environment<S: Spec> {
         None
     }
 
-    /// Whether the network loses messages. A crash loses what waits for the disk in any case. Few real networks
-    /// keep the promise that `false` assumes.
+    /// Whether the network can lose messages. Even with `false`, a crash loses the messages that are still
+    /// waiting for an fsync. Few real networks are as reliable as `false` assumes.
     fn loses_messages(&self) -> bool {
         true
     }
@@ -104,15 +107,17 @@ pub trait Environment<S: Spec> {
         false
     }
 
-    /// The single steps of a node's clock, in nanoseconds; none for machines that read no
-    /// clock. A check fails if a step reads a clock without ticks, unless the spec has a [`Waiver`](super::Waiver).
+    /// The amounts by which one tick can move a node's clock, in nanoseconds. Leave it empty if the machine
+    /// reads no clock. If it is empty and a step reads the clock, the check fails unless the spec has a
+    /// [`Waiver`](super::Waiver).
     ///
     /// A clock begins at zero with each start of its node. For properties, [`Node::true_time`](crate::node::Node::true_time) runs on.
     fn ticks(&self) -> &[i64] {
         &[]
     }
 
-    /// Whether this timer of node `id` ever expires in this world. `false` is a bound, for nodes that only take part.
+    /// Whether `timer` may expire on node `id`. Returning `false` bounds the state space, for example to keep
+    /// a node passive so that it only responds to others.
     fn can_expire(&self, id: NodeId, timer: &TimerOf<S>) -> bool {
         let _ = (id, timer);
         true

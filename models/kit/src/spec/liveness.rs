@@ -18,8 +18,9 @@ pub trait Liveness<S: Spec> {
         Fairness::default_for(action)
     }
 
-    /// Whether this timer of node `id` expires although steps set it anew again and again. By default no timer does, since each
-    /// setting replaces the one before: if each heartbeat resets the timer of a retransmission, nothing is ever retransmitted.
+    /// Whether `timer` of node `id` is assumed to expire eventually even if steps keep resetting it. By
+    /// default it is not, because each reset postpones the deadline. For example, if every heartbeat resets a
+    /// retransmission timer, nothing is ever retransmitted.
     ///
     /// `true` is an assumption that no world checks. It is right if each setting aims at the same deadline, or if the steps that set
     /// the timer are further apart than its delay.

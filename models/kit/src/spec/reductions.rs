@@ -36,9 +36,10 @@ pub trait ReductionClaims<S: Spec> {
         0
     }
 
-    /// A summary of what `machine` holds about node `about` (its vote for it, how far it follows), in which
-    /// names of nodes do not appear: renaming changes nothing but `about`. Tells apart nodes that
-    /// [`signature`](Self::signature) does not.
+    /// A hash of what `machine` knows about the node `about`, such as whether it voted for that node, or that
+    /// node's replication progress. It must not depend on node ids: renaming the nodes in both arguments must
+    /// give the same result. Symmetry reduction uses it to distinguish nodes with the same
+    /// [`signature`](Self::signature).
     fn relation(&self, machine: &S::Machine, about: NodeId) -> u64 {
         let _ = (machine, about);
         0
@@ -50,29 +51,31 @@ pub trait ReductionClaims<S: Spec> {
         0
     }
 
-    /// Whether `message` has no effect if delivered to `receiver` now or at any later time. It must change
-    /// nothing in the receiver, whatever happens to it before (a crash reverts the receiver to its disk), and
-    /// cause no other effect. Such a message is removed from the network at once, since it would only take up
-    /// room.
+    /// Whether delivering `message` to `receiver` has no effect, now and at any later time. That must hold
+    /// whatever happens to the receiver first, including a crash that reverts it to its disk. Such a message
+    /// is removed from the network immediately, because it would only count against the limit on messages in
+    /// flight.
     fn is_without_effect(&self, receiver: &Frozen<S>, from: NodeId, message: &MessageOf<S>) -> bool {
         let _ = (receiver, from, message);
         false
     }
 
-    /// Whether neither [`requests`](Spec::requests) nor any property depends on the messages in flight or on
-    /// the budgets spent ([`World::network`](crate::world::World::network),
-    /// [`World::spent`](crate::world::World::spent)), except for the number of requests. Then messages are lost
-    /// only when their place is needed, and actions that only spend a budget are not tried
-    /// (`world/successors.rs` has the argument).
+    /// Whether [`requests`](Spec::requests) and all properties ignore the messages in flight and the budgets
+    /// spent ([`World::network`](crate::world::World::network),
+    /// [`World::spent`](crate::world::World::spent)), except for the number of requests. If so, the search
+    /// drops a message only when an action would otherwise exceed the limit on messages in flight, and skips
+    /// actions that do nothing but spend a budget. `world/successors.rs` explains why that is sound.
     fn faults_are_invisible(&self) -> bool {
         false
     }
 
-    /// Whether nobody can observe when the records of a node that has sent nothing become durable. No property
-    /// may compare the state of that node with actions of others in the meantime, except by what the node has
-    /// sent. The requests of a node may depend only on that node and on what others have sent. Then the records
-    /// of a silent step become durable at once, or never if the node crashes (`world/successors.rs` has the
-    /// argument).
+    /// Whether the search may treat a step that sends nothing, and the fsync of its records, as atomic: no
+    /// other node acts until the records are durable or the node has crashed.
+    ///
+    /// That is sound only if the timing of the fsync cannot be observed. So no property may compare the
+    /// node's state with what other nodes do in the meantime, except through messages that the node has sent.
+    /// And a node's requests may depend only on that node and on what others have sent. See
+    /// `world/successors.rs`.
     fn flushes_atomically(&self) -> bool {
         false
     }

@@ -1,8 +1,10 @@
 //! What a spec leaves out on purpose.
 
-/// A demand that a check makes of each world, unless [`Spec::waivers`](super::Spec::waivers) names it.
+/// Exempts a spec from one of the sanity checks that every world must otherwise pass. List it in
+/// [`Spec::waivers`](super::Spec::waivers).
 ///
-/// Each demand guards against a world that holds only because it lacks some behaviour of its machines.
+/// These checks catch a world whose properties hold only because it leaves out some behaviour of its
+/// machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waiver {
@@ -17,16 +19,18 @@ pub enum Waiver {
     /// Without this waiver the first start is explored too, which adds states: with each combination of choices, up to 4,096, and with
     /// a crash before its records are durable. A world with a `prologue` begins after the first start.
     FirstStart,
-    /// The spec serves several worlds, so a test of one need not meet each [premise](super::Property::with_premise). The command line
-    /// still demands that some world of the protocol meets it.
+    /// The spec is shared by several worlds, so a test of a single world need not meet every
+    /// [premise](super::Property::with_premise). The command line still requires that some world of the
+    /// protocol meets it.
     UnmetPremises,
-    /// Other checks show that the steps are pure, so a [`Check`](crate::check::Check) repeats none. The function
-    /// [`assert_holds`](crate::assert_holds) repeats them in any case.
+    /// A [`Check`](crate::check::Check) does not run steps repeatedly to detect nondeterminism, because other
+    /// checks already do. The function [`assert_holds`](crate::assert_holds) ignores this waiver.
     Repetition,
     /// Worlds and simulations call neither [`origin`](quorate::machine::Machine::origin) nor
     /// [`admit_message`](quorate::machine::Machine::admit_message): each message that arrives is stepped.
     ///
-    /// This is for a machine whose admission records its senders, which multiplies the states. Raft does that, and so does each
-    /// machine on Raft. Such a world cannot show that the right messages are admitted.
+    /// This is for a machine whose `admit_message` remembers the senders, which multiplies the number of
+    /// states. Raft does that, and so does every machine built on Raft. Such a world cannot show that the
+    /// right messages are admitted.
     Admission,
 }

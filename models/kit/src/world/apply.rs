@@ -28,7 +28,8 @@ impl<S: Spec> AppliedAction<S> {
         self.transition.iter().flat_map(|passage| passage.timers_set()).map(|(timer, _)| *timer)
     }
 
-    /// Whether the node sent a message in the last phase of this action.
+    /// Whether the node sent a message in the last event of this action. For a crash, that is the first step
+    /// after recovery.
     pub(super) fn sends_in_last_phase(&self) -> bool {
         self.transition.as_ref().is_some_and(|passage| passage.sends_in_last_phase())
     }
@@ -51,7 +52,7 @@ impl<S: Spec> Rules<S> {
         self.apply_bounded(world, action).map(|applied| applied.world)
     }
 
-    /// Like [`apply_keeping_names`](Self::apply_keeping_names), with what the action did.
+    /// Like [`apply_keeping_names`](Self::apply_keeping_names), but also returns the node's transition.
     pub(crate) fn apply_bounded(
         &self,
         world: &World<S>,
@@ -64,9 +65,11 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// By how many the messages in flight in `after` exceed the limit. 0 if there are no more than in `before`.
+    /// By how many messages `after` exceeds the `in_flight` limit. Returns 0 if the action did not increase
+    /// the number of messages in flight.
     ///
-    /// The tally learns of a step that alone sends more than the limit, since no order of deliveries would admit that step.
+    /// If this one step sends more than the whole limit, it cannot fit even into an empty network. We record
+    /// that in `is_oversized`, so that the check can report the gap.
     pub(super) fn excess_in_flight(
         &self,
         before: &World<S>,
@@ -154,7 +157,8 @@ impl<S: Spec> Rules<S> {
             }
             Action::WrongStart(id, mistake, script) => {
                 check_possible(self.allows_wrong_start(next, *id, *mistake))?;
-                // A simulation has no such bound: it asks the protocol which wrong starts it survives.
+                // The budget for wrong starts does not apply to a simulation. There, only the spec's
+                // `survives_wrong_start`, checked above, restricts them.
                 let most = (!self.is_simulation).then(|| self.limits.wrong_starts_max());
                 next.spend(|spent| &mut spent.wrong_starts, most, "wrong_starts")?;
                 passage = Some(self.apply_event(next, *id, &Cause::WrongStart(*mistake), script)?);
@@ -196,7 +200,8 @@ impl<S: Spec> Rules<S> {
         Ok(passage)
     }
 
-    /// Brings a node and the history into canonical form: values that only grow become relative to the present.
+    /// Applies the spec's `canonicalize` to node `id` and the history. It rewrites ever-growing values, such
+    /// as generation numbers, relative to their current value, which keeps the state space finite.
     pub(super) fn canonicalize_node(&self, world: &mut World<S>, id: NodeId) {
         if self.is_simulation {
             return;
@@ -212,8 +217,8 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Removes messages that can never again have an effect. Only messages to or from the node that changed can
-    /// have become such.
+    /// Removes the messages that the spec says can no longer have any effect (`is_without_effect`). Only the
+    /// node `touched` has changed, so we only check messages to or from it.
     fn remove_without_effect(&self, world: &mut World<S>, touched: NodeId) {
         if !self.removes_without_effect {
             return;
@@ -256,7 +261,9 @@ fn check_possible(holds: bool) -> Result<(), Refused> {
 }
 
 impl<S: Spec> World<S> {
-    /// Spends one unit of a budget. Without a limit, only a walk counts it.
+    /// Spends one unit of a budget, or fails if `limit` is reached. If there is no limit, `spent` stays
+    /// unchanged, because a search would otherwise treat equivalent worlds as different. `counted`, which
+    /// only random walks have, is always incremented.
     fn spend(
         &mut self,
         budget: fn(&mut Spent) -> &mut u64,

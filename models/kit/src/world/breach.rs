@@ -8,15 +8,17 @@ use super::{CHOICES_DECLARED, STEPS_NEVER_PANIC};
 use crate::node::{RECORDS_APPLY, RECOVERY_RESTORES_STATE};
 use crate::panics::last_suppressed;
 
-/// A violated property, with what the machine or its spec reported. A trace prints the reason, and no comparison reads it.
+/// A property violation, with an optional explanation. The explanation is only printed in traces, and is
+/// ignored when worlds are compared.
 #[derive(Clone, Debug)]
 pub(crate) struct Breach {
     pub(crate) property: &'static str,
-    /// Behind a thin pointer, because each world has room for one.
+    /// An `Arc<Reason>` is one word, unlike a `String` or an `Arc<str>`. That matters because every `World`
+    /// has a field of this type.
     pub(crate) reason: Option<Arc<Reason>>,
 }
 
-/// A sentence.
+/// A sentence that explains a violation, such as a panic message.
 #[derive(Debug)]
 pub(crate) struct Reason(pub(crate) String);
 
@@ -30,7 +32,8 @@ impl Breach {
         Self { property, reason: Some(Arc::new(Reason(reason))) }
     }
 
-    /// A method of the machine has just panicked on this thread.
+    /// The violation for a panic in a machine's method. Call it right after catching the panic, because the
+    /// message is read from a thread-local.
     pub(crate) fn machine_panicked() -> Self {
         Self::because(STEPS_NEVER_PANIC, format!("It {}", last_panic()))
     }
@@ -39,7 +42,8 @@ impl Breach {
         Self::because(CHOICES_DECLARED, format!("It calls `cx.choose` with {ranges:?}"))
     }
 
-    /// Recovery has just panicked on this thread.
+    /// The violation for a panic during recovery. Call it right after catching the panic, as
+    /// `machine_panicked`.
     pub(crate) fn recovery_panicked() -> Self {
         Self::because(RECOVERY_RESTORES_STATE, format!("`recover` {}", last_panic()))
     }

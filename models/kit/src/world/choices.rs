@@ -1,4 +1,5 @@
-//! The results of the choices of one step: all of them if they are few, or a drawn one.
+//! Finds the scripts of a step. A *script* lists the results of the step's calls to `cx.choose`. A search
+//! enumerates all scripts, up to a limit. A random walk picks one at random if there are too many.
 
 use std::hash::Hash;
 
@@ -10,14 +11,17 @@ use crate::node::Node;
 use crate::panics::catch_panic;
 use crate::spec::Spec;
 
-/// The properties of searches, which do not apply to walks. Only the report of a violation lists one.
+/// Pseudo-properties that a search reports as violated when there are too many choices to enumerate. They do
+/// not apply to random walks, and reports list them only when violated.
 pub(crate) const SEARCH_LIMITS: [&str; 2] = [CHOICES_ARE_FEW, STARTS_ARE_FEW];
 pub(crate) const STARTS_ARE_FEW: &str = "the choices of the first start have no more than 4096 combinations";
 pub(crate) const CHOICES_ARE_FEW: &str = "the choices of a step have at most 65,536 results";
 pub(super) const SEARCH_SCRIPTS_MAX: u32 = 1 << 16;
-/// A walk picks among only 512 actions of a kind, so the results of one step must leave room for other steps.
+/// The number of scripts per step that a random walk enumerates. A walk picks among only 512 actions of each
+/// kind, so one step with many scripts would otherwise crowd out the other steps.
 pub(super) const WALK_SCRIPTS_MAX: u32 = 64;
-/// The script that stands for too many results. No choice has this result. A step with it violates [`CHOICES_ARE_FEW`].
+/// A sentinel script meaning "too many scripts to enumerate". `choose` never returns `u32::MAX`, so it cannot
+/// be a real script. Applying an action with it violates [`CHOICES_ARE_FEW`].
 pub(crate) const TOO_WIDE: [u32; 1] = [u32::MAX];
 
 impl<S: Spec> Rules<S> {
@@ -39,7 +43,7 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// One script of a step. `draw` receives the number of alternatives.
+    /// Builds one script for the step by calling `draw` for each choice, with the number of alternatives.
     pub(super) fn drawn_script(
         &self,
         node: &Node<S>,
@@ -47,14 +51,16 @@ impl<S: Spec> Rules<S> {
         draw: &mut dyn FnMut(u32) -> u32,
     ) -> Script {
         let mut script = Script::new();
-        // Later choices can depend on earlier ones.
+        // The number and the ranges of later choices can depend on earlier results, so we run the step again
+        // after each one.
         while let Some(upto) = self.choice_ranges(node, input, &script).get(script.len()) {
             script.push(draw(*upto));
         }
         script
     }
 
-    /// The range of each choice in a step, up to its end or its panic. Applying the action reports a panic.
+    /// Runs the step on a copy of `node`, and returns the number of alternatives of each choice that it made.
+    /// A panic is ignored here, because it is reported when the action is applied.
     fn choice_ranges(&self, node: &Node<S>, input: &InputOf<S::Machine>, script: &[u32]) -> Vec<u32> {
         let mut node = node.clone();
         let mut ranges = Vec::new();
@@ -63,13 +69,17 @@ impl<S: Spec> Rules<S> {
     }
 }
 
-/// `ranges_of` runs the step. This function is not generic, so it is compiled once.
+/// Enumerates all scripts of a step, or returns just `TOO_WIDE` if there are more than `scripts_max`.
+/// `ranges_of` runs the step with a script and returns the range of each choice. It is a `dyn Fn` so that
+/// this function is compiled only once.
 fn all_scripts(scripts_max: u32, ranges_of: &dyn Fn(&[u32]) -> Vec<u32>) -> Vec<Script> {
     let mut scripts = Vec::new();
     let mut script = Script::new();
     for _ in 0..scripts_max {
         let ranges = ranges_of(&script);
-        // Counting up to the limit is slow. Later choices can depend on earlier ones, so only a vast product settles the question.
+        // Each script costs a run of the step, so give up early if there are clearly too many. The product of
+        // the ranges is only an estimate, because later choices can depend on earlier ones. So we trust it
+        // only if it overflows a `u32`.
         let is_vast = ranges.iter().try_fold(1_u32, |product, upto| product.checked_mul(*upto)).is_none();
         if is_vast || ranges.iter().any(|upto| *upto > scripts_max) {
             break;
@@ -86,7 +96,7 @@ fn all_scripts(scripts_max: u32, ranges_of: &dyn Fn(&[u32]) -> Vec<u32>) -> Vec<
     vec![Script::from_slice(&TOO_WIDE)]
 }
 
-/// The results of choices that `seed` determines.
+/// Returns a pseudo-random `draw` function for choices, seeded with the hash of `seed`.
 pub(crate) fn draws_from<T: Hash>(seed: &T) -> impl FnMut(u32) -> u32 + use<T> {
     let mut random = oorandom::Rand32::new(fingerprint(seed));
     move |upto| random.rand_range(0..upto)

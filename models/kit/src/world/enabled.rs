@@ -24,7 +24,9 @@ impl<S: Spec> Rules<S> {
         self.add_actions(world, actions, withheld, true, SEARCH_SCRIPTS_MAX);
     }
 
-    /// The actions among which a walk picks. It must draw the choices of one that has the script [`TOO_WIDE`](super::TOO_WIDE).
+    /// The actions that a random walk can pick from. A step with too many choices to enumerate appears once,
+    /// with the script [`TOO_WIDE`](super::TOO_WIDE). If the walk picks it, the walk must fill in random
+    /// choices.
     pub(crate) fn actions_of_walk(&self, world: &World<S>, actions: &mut Vec<ActionOf<S>>) {
         self.add_actions(world, actions, &mut Withheld::new(), true, WALK_SCRIPTS_MAX);
     }
@@ -104,8 +106,8 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// The node whose step makes the choices for a message: `admit_message` may change the machine. `None` if it is not called,
-    /// or panics.
+    /// A copy of `node` after `admit_message` has seen the message. That call may change the machine, and
+    /// with it the choices of the following step. Returns `None` if admission is waived or the call panics.
     fn node_after_admission(&self, node: &Node<S>, flying: &InFlight<MessageOf<S>>) -> Option<Node<S>> {
         let Envelope { from, message, .. } = flying.envelope();
         let mut node = self.has_admission.then(|| node.clone())?;
@@ -152,7 +154,8 @@ impl<S: Spec> Rules<S> {
         let more = self.limits.crashes.is_none_or(|most| world.spent.crashes < most);
         for kept in node.crash_points() {
             if more {
-                // Enumerate the choices of the first step after recovery on the recovered node.
+                // A crash action includes the `Start` step after recovery, and that step may make choices. To
+                // enumerate them, we need the recovered node.
                 let reborn = if self.spec.extensions().environment.makes_choices() {
                     self.node_after_crash(id, node, kept)
                 } else {
@@ -223,7 +226,8 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Visits the actions of single nodes that [`actions`](Self::actions) omits because of a bound, each with that bound.
+    /// Calls `visit` for each timer, tick, request, crash and wrong start that [`actions`](Self::actions)
+    /// leaves out because of a bound, and passes the name of that bound.
     pub(crate) fn for_each_unoffered(
         &self,
         world: &World<S>,
@@ -306,7 +310,7 @@ pub(crate) fn count_withheld(withheld: &mut Withheld, bound: &'static str) {
     *withheld.entry(bound).or_default() += 1;
 }
 
-/// Converts an input from the node's own driver.
+/// Converts an entry of the node's inbox into an `Input` for its machine.
 pub(super) fn into_input<S: Spec>(node: NodeId, owed: PendingInputOf<S>) -> InputOf<S::Machine> {
     match owed {
         PendingInput::Loopback(message) => Input::Message { from: node, message },

@@ -1,8 +1,9 @@
-//! Shares equal nodes, messages and histories by their fingerprints, and notices unequal ones with one fingerprint.
+//! Interns nodes, messages and histories by fingerprint (64-bit hash), and detects hash collisions.
 //!
-//! A search takes two values with one fingerprint for the same. A hand-written `Hash` that omits a field is legal, but would hide
-//! states. So each value that enters or leaves a computed step is compared with the one that its worker has under that
-//! fingerprint. After the search, the tables of the workers are compared with each other.
+//! A search treats two values with the same fingerprint as equal. A hand-written `Hash` that omits a field is
+//! legal Rust, but would make the search skip states. So whenever a worker thread computes a step, it
+//! compares the step's inputs and results with the values that it already has under the same fingerprints.
+//! After the search, the workers' tables are also compared with each other.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -17,16 +18,16 @@ pub(crate) const NODES_HASH: &str = "unequal machines and disks have different h
 pub(crate) const INPUTS_HASH: &str = "unequal messages, requests and timers have different hashes";
 pub(crate) const HISTORIES_HASH: &str = "unequal histories have different hashes";
 
-/// The number of entries in each generation of a worker's caches.
+/// The number of entries in each of the two generations of a worker's caches (see `cache.rs`).
 pub(super) const CACHE_CAPACITY: usize = 1 << 15;
 
-/// The values that one worker has met recently.
+/// The values that one worker thread has seen recently.
 #[derive(Default)]
 pub(super) struct Interner {
     nodes: Table,
     messages: Table,
     histories: Table,
-    /// Whether two unequal requests or timers had one fingerprint.
+    /// Whether two unequal requests or timers had the same fingerprint.
     pub(super) has_confused_causes: bool,
 }
 
@@ -49,13 +50,15 @@ impl Interner {
         self.histories.share(history.fingerprint(), history)
     }
 
-    /// The property that is violated if these workers have met unequal values with one fingerprint.
+    /// If these workers have seen unequal values with the same fingerprint, returns the name of the property
+    /// to report as violated.
     pub(super) fn collision<S: Spec>(workers: &[&Self]) -> Option<&'static str> {
         let collides = |table: fn(&Self) -> &Table, is_equal: IsEqual| {
             let tables: Vec<_> = workers.iter().map(|worker| table(worker)).collect();
             has_collision(&tables, is_equal)
         };
-        // A node contains its pending messages, so a message is the more exact cause.
+        // Check the inputs first. A node contains the messages that it has yet to send, so a bad `Hash` for
+        // messages makes nodes collide too, and blaming the node would mislead.
         if workers.iter().any(|worker| worker.has_confused_causes)
             || collides(|worker| &worker.messages, is_equal::<InFlight<MessageOf<S>>>)
         {
@@ -76,7 +79,8 @@ struct Table {
 }
 
 impl Table {
-    /// The known value that equals `value`, or else `value` itself.
+    /// Returns the interned copy of `value`, interning it if it is new. If a different value already has this
+    /// fingerprint, records the collision and returns `value` itself.
     fn share<T: Any + Eq + Send + Sync>(&mut self, fingerprint: u64, value: Arc<T>) -> Arc<T> {
         let known = self.values.get_or_insert_with(fingerprint, CACHE_CAPACITY, || value.clone());
         let known: Arc<T> = typed(known);
@@ -94,7 +98,7 @@ fn is_equal<T: Any + Eq>(one: &Shared, other: &Shared) -> bool {
     Arc::ptr_eq(one, other) || one.downcast_ref::<T>() == other.downcast_ref::<T>()
 }
 
-/// Whether unequal values had one fingerprint, within one table or in two of them.
+/// Whether unequal values had the same fingerprint, either within one table or across two tables.
 fn has_collision(tables: &[&Table], is_equal: IsEqual) -> bool {
     let differs_from_earlier = |at: usize| {
         tables[at].values.entries().any(|(fingerprint, value)| {

@@ -107,8 +107,8 @@ impl Limits {
 
 /// How much of each budget a world has spent. A walk and a fuzzed world count everything.
 ///
-/// A search counts only what has a limit, because otherwise equal worlds would count as different. So a spec that numbers its
-/// requests by this count needs [`Limits::requests`] there.
+/// A search counts only the kinds that have a limit, because a counter would make equivalent worlds look
+/// different. So a spec that numbers its requests by this count must set [`Limits::requests`] for searches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Spent {
     /// Messages that were delivered but stayed in flight.

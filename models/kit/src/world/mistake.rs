@@ -87,9 +87,9 @@ pub fn disk_of<S: Spec>(spec: &S, other: NodeId, id: NodeId, disk: &ImageOf<S>) 
 
 /// The result of starting a node by mistake.
 pub(super) struct Restart<S: Spec> {
-    /// Whether recovery refused the wrong disk.
+    /// Whether recovery rejected the wrong disk. The node then falls back to its own disk.
     pub(super) refused: bool,
-    /// The stopped node, with the disk from which it continues.
+    /// The node before recovery, with the disk that it will really use.
     pub(super) stopped: Node<S>,
     /// The restarted node, or why recovery from its disk fails.
     pub(super) restarted: Result<Node<S>, Breach>,
@@ -109,14 +109,16 @@ impl<S: Spec> Rules<S> {
     /// Whether node `id` may be started by `mistake`: the protocol models such a start and claims to survive
     /// it.
     pub(super) fn allows_wrong_start(&self, world: &World<S>, id: NodeId, mistake: Mistake) -> bool {
-        // A breach is reported when the start is applied.
+        // An `Err` (such as a panic in the spec) counts as allowed, so that the action is offered and
+        // applying it reports the violation.
         let known = |node: &Node<S>| !matches!(self.found_by_mistake(id, node, mistake), Ok(None));
         mistake.is_applicable(id, world.nodes().len())
             && world.node(id).is_some_and(|node| known(node))
             && self.spec.extensions().environment.survives_wrong_start(world, id, mistake)
     }
 
-    /// What a node finds at a start by `mistake`. `None` if the protocol does not model such a start.
+    /// Asks the spec which disk and machine the crashed node `left` ends up with after `mistake`. `None` if
+    /// the protocol does not model that mistake.
     fn found_by_mistake(
         &self,
         id: NodeId,

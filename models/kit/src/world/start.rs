@@ -1,8 +1,11 @@
 //! Creates the initial worlds.
 //!
-//! The *usual* ones come first, one for each initial state of the spec: all nodes have started with 0 for each choice, all records
-//! are durable, and all loopbacks are delivered. *Further* ones follow, unless the spec waives them: those after any other choices,
-//! and those in which the effects of the start are still pending, so that a crash can lose them.
+//! The *usual* initial worlds come first, one for each initial state of the spec. In them, every node has run
+//! its `Start` step with 0 for each choice, all records are durable, and all loopbacks are delivered.
+//!
+//! Unless the spec has `Waiver::FirstStart`, *further* initial worlds follow. They cover all other choices in
+//! the `Start` steps, and the moment at which the effects of `Start` are still pending, so that a crash can
+//! lose them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,19 +27,21 @@ use crate::spec::{InitialState, Spec, Waiver};
 
 /// The largest number of actions in a prologue.
 const PROLOGUE_ACTIONS: usize = 256;
-/// The number of rounds of flushes and loopbacks that a new world gets to settle.
+/// The maximum number of rounds in which `settled` flushes records and delivers loopbacks.
 const SETTLING_ROUNDS: usize = 64;
-/// The number of loopbacks that it gets: a node may send messages to itself for ever. The search delivers the rest.
+/// The maximum number of loopbacks that `settled` delivers, because a node may keep sending messages to
+/// itself forever. Any that remain are left to the search.
 const SETTLING_LOOPBACKS: usize = 4096;
-/// The largest number of combinations of the choices at the first start. All are built before the search can be stopped.
+/// The maximum number of combinations of choices in the nodes' first `Start` steps. It is low because all
+/// these worlds are built up front, before a timeout can stop the search.
 const STARTS_MAX: usize = 4096;
-/// If there are more, walks pick among this many drawn ones.
+/// If there are more than `STARTS_MAX` combinations, random walks begin in a random sample of this size.
 const DRAWN_STARTS: usize = 256;
 
-/// The requests and faults that a world [counts](Spent), in its prologue too.
+/// Which requests and faults a world counts in [`Spent`], starting with those in its prologue.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Counting {
-    /// Those with a limit, as in a search.
+    /// Only the kinds that have a limit, as in a search.
     Limited,
     /// All of them, as in a walk.
     All,
@@ -71,7 +76,8 @@ impl<S: Spec> Rules<S> {
         worlds
     }
 
-    /// The initial world with this index. The further ones can be many, so they are computed only if needed.
+    /// The initial world with index `origin`. We try the usual worlds first (see the module header), because
+    /// the further ones can number in the thousands.
     pub(crate) fn initial_world(&self, origin: usize) -> Option<World<S>> {
         let usual = self.usual_worlds(self.counting()).into_iter().nth(origin);
         usual.or_else(|| self.initial_worlds().into_iter().nth(origin))
@@ -82,7 +88,8 @@ impl<S: Spec> Rules<S> {
         self.usual_worlds(Counting::All).into_iter().next()
     }
 
-    /// The initial worlds in which a walk can begin, each with its index.
+    /// The initial worlds in which a random walk can begin, each with its index. Leaves out the marker world
+    /// that only exists to fail a search with too many choices (see `drawn_starts`).
     pub(crate) fn starts_of_walks(&self) -> Vec<(usize, World<S>)> {
         let worlds = self.all_worlds(Counting::All).into_iter().enumerate();
         let starts: Vec<_> = worlds
@@ -99,7 +106,8 @@ impl<S: Spec> Rules<S> {
         for origin in self.spec.extensions().environment.initial_states() {
             let mut world = self.recovered(origin, counting);
             for id in world.ids() {
-                // A node whose start exceeds a bound stays as it has recovered.
+                // If the `Start` step exceeds one of the spec's bounds, the node stays recovered but
+                // unstarted. Warn the user about that.
                 if let Err(Refused::Bound(bound)) =
                     self.apply_event(&mut world, id, &Cause::Start, &Script::new())
                 {
@@ -118,7 +126,8 @@ impl<S: Spec> Rules<S> {
         for started in self.all_starts(recovered) {
             let settled = self.settled(started.clone());
             let begun = self.run_prologue(settled.clone());
-            // A prologue says that the exploration begins later.
+            // Also explore from the moment before the effects of `Start` were flushed, unless the prologue
+            // changed the world. A spec with a prologue wants the exploration to begin after it.
             let is_pending = begun == settled && has_pending_effects(&started);
             worlds.push(self.canonicalize(begun));
             if is_pending {
@@ -137,7 +146,9 @@ impl<S: Spec> Rules<S> {
             if scripts.iter().any(|script| **script == TOO_WIDE) {
                 return self.drawn_starts(&recovered, CHOICES_ARE_FEW);
             }
-            // Whether a bound refuses a start depends on its node alone, so the combinations can be counted before they are built.
+            // Check whether this node would take us past `STARTS_MAX` before building the combinations.
+            // Whether a bound rejects a script depends only on this node, so it is enough to try each script
+            // in one of the worlds.
             let room = STARTS_MAX.checked_div(worlds.len()).unwrap_or(usize::MAX);
             let mut allowed = scripts
                 .iter()
@@ -157,12 +168,14 @@ impl<S: Spec> Rules<S> {
         worlds
     }
 
-    /// A world that violates `limit`, and then a sample of the starts. A trace names its initial world by an index, so a walk cannot
-    /// draw these choices itself.
+    /// The fallback when the `Start` steps have too many choices to enumerate. The first world violates
+    /// `limit`, which makes a search fail. The others are a random sample for walks. A walk cannot make these
+    /// choices itself, because a trace identifies its initial world only by an index into this list.
     fn drawn_starts(&self, recovered: &World<S>, limit: &'static str) -> Vec<World<S>> {
         let mut refused = recovered.clone();
         refused.note_breach(&Breach::of(limit));
-        // No fingerprint is the seed, since a trace must name the same world on each platform.
+        // Use a constant seed and not a fingerprint. Fingerprints can differ between platforms, and the index
+        // in a trace must identify the same world everywhere.
         let mut random = oorandom::Rand32::new(0);
         let drawn = (0..DRAWN_STARTS).filter_map(|_| {
             let mut started = recovered.clone();
@@ -200,7 +213,9 @@ impl<S: Spec> Rules<S> {
                 Err(error) => world.note_breach(&Breach::recovery_failed(&error)),
             }
         }
-        // No step may be computed from these values, if an earlier initial state has the same fingerprints.
+        // Intern the initial nodes and history to detect hash collisions between initial states. Otherwise
+        // the step cache could answer for this world with the results of an earlier one that has the same
+        // fingerprints, and the interner would never see these values.
         let interner = &mut self.step_cache.local().interner;
         for node in &world.nodes {
             interner.node(Arc::clone(node));

@@ -2,9 +2,9 @@
 //! them out.
 //!
 //! # Covered worlds
-//! Take two worlds with the same nodes, history and number of requests. The one with more messages in flight,
-//! and with less spent of the other budgets, *covers* the other one: whatever happens in the covered world can
-//! also happen in the covering one, and the covering relation holds again afterwards. The reasons:
+//! Take two worlds with the same nodes, history and number of requests. One *covers* the other if it has all
+//! of the other's messages in flight and has spent no more of any fault budget. Whatever happens in the
+//! covered world can then also happen in the covering one, which still covers it afterwards. The reasons:
 //! - A message that is delivered in one world is in flight in both. What a node sends is added to both
 //!   networks. A network is a set, so a message that is in flight already changes nothing.
 //! - A message that is lost in the covered world need not be delivered in the covering one.
@@ -13,23 +13,27 @@
 //! So covered worlds need not be visited if properties and requests look only at nodes, history and number of
 //! requests ([`ReductionClaims::faults_are_invisible`](crate::spec::ReductionClaims::faults_are_invisible)).
 //! Two reductions follow:
-//! - **Late losses.** A loss leads to a covered world, so it is not tried for its own sake. Only the bound on
-//!   messages in flight can withhold an action from the covering world that is possible in the covered one.
-//!   Then as many messages are lost as the action needs room for, in every combination, and the action follows
-//!   at once. One of the combinations is contained in what the covered world had lost, because the action fits
-//!   there. Neither the delivered message nor one that the action sends again makes room.
-//! - **No action that only spends a budget.** It leaves nodes, history and requests as they were, and puts
-//!   nothing new in flight: a message that its receiver ignores, or a crash that loses nothing.
+//! - **Late losses.** Losing a message leads to a covered world, so we don't explore a loss by itself. But
+//!   the limit on messages in flight can withhold an action from the covering world that would fit in the
+//!   covered one. In that case we drop just enough messages to make the action fit, in every combination, and
+//!   apply the action immediately. The action fits in the covered world, so one of these combinations is a
+//!   subset of the messages that the covered world has lost. We never drop the message being delivered, or
+//!   one that the action sends again, because that would free no capacity.
+//! - **No action that only spends a budget.** Such an action leaves nodes, history and requests unchanged and
+//!   sends nothing new, so it leads to a covered world. Examples are a message that its receiver ignores, and
+//!   a crash that loses nothing.
 //!
 //! # Atomic flushes
-//! A node whose last step sent nothing is *silent* until its disk holds the records of that step. While it
-//! waits, no other node acts, and the records become durable together, or the node crashes. The reasons:
-//! - Whatever the others do meanwhile, they can also do after the records are durable. What leaves with the
-//!   records is then in flight, and need not be delivered.
-//! - If the node crashes before the records are durable, it can as well crash at once. Its steps since then
-//!   left no trace but the messages that they consumed, which are still in flight, and the requests made.
-//! - Only an immediate effect of a waiting node can be observed before the crash. So the node itself may act if
-//!   that can make it send
+//! A node whose last step sent nothing is *silent* until the records of that step are durable. While a node
+//! is silent, no other node acts. Either all of its records become durable together, or it crashes. The
+//! reasons:
+//! - Whatever the others could do meanwhile, they can also do after the records are durable. The messages
+//!   that the fsync releases are then in flight, but need not be delivered.
+//! - If the node crashes before the records are durable, it might as well crash immediately. Any steps that
+//!   it took meanwhile are lost, except that they consumed messages (which can simply stay in flight) and
+//!   counted requests.
+//! - Before the crash, others can only observe the immediate effects of the waiting node. So the node itself
+//!   may still take steps if they can make it send
 //!   ([`ReductionClaims::sends_before_persist`](crate::spec::ReductionClaims::sends_before_persist)), and
 //!   requests are always tried.
 //!
@@ -38,9 +42,10 @@
 //! ([`ReductionClaims::flushes_atomically`](crate::spec::ReductionClaims::flushes_atomically)).
 //!
 //! # Unbounded networks
-//! Where any message may be duplicated any number of times, and any number may be in flight, a delivery is the
-//! same as a duplication followed by a loss. So **delivered messages stay in flight** until they are without
-//! effect. Late losses then reach exactly the same nodes and histories, each with the most messages in flight.
+//! If neither duplicates nor messages in flight are limited, a delivery is the same as a duplication followed
+//! by a loss. So **delivered messages stay in flight** until the spec declares them to be without effect.
+//! With late losses, the search then reaches exactly the same nodes and histories, each with as many messages
+//! in flight as possible.
 //!
 //! # Wrong starts
 //! A start by an operator's mistake ([`Action::WrongStart`]) depends on its node and on a budget of its own, as
@@ -95,6 +100,7 @@ impl<S: Spec> Rules<S> {
         let covers = self.late_losses;
         let mut actions = Vec::new();
         self.add_actions(world, &mut actions, withheld, !covers, SEARCH_SCRIPTS_MAX);
+        // See "Unbounded networks" in the module header: `Duplicate` covers `Deliver`.
         if covers && self.limits.duplicates.is_none() && self.limits.in_flight.is_none() {
             actions.retain(|action| !matches!(action, Action::Deliver(..)));
         }
@@ -155,12 +161,13 @@ impl<S: Spec> Rules<S> {
         }
     }
 
-    /// Whether a silent node writes its records at once or crashes.
+    /// Whether the reduction "Atomic flushes" (see the module header) is in use.
     fn flushes_atomically(&self) -> bool {
         self.atomic_flushes && self.late_losses && self.spec.extensions().reductions.flushes_atomically()
     }
 
-    /// Makes all pending records of a silent node durable.
+    /// The successor in which all pending records of the silent node `id` become durable, with no other
+    /// action in between. See "Atomic flushes" in the module header.
     fn flush_silent(&self, world: &World<S>, id: NodeId) -> Option<Successor<S>> {
         let action = Action::Flush(id);
         let (mut next, mut times) = (self.apply_unbounded(world, &action).ok()?.world, 1);
@@ -174,17 +181,19 @@ impl<S: Spec> Rules<S> {
     }
 }
 
-/// Whether the last step of the node sent nothing, and its records still wait for the disk.
+/// Whether `action` leaves its node silent: its last step sent nothing, and its records are not durable yet.
 fn is_silent<S: Spec>(before: &World<S>, acted: &AppliedAction<S>, action: &ActionOf<S>) -> bool {
     let Some(id) = action.node() else { return false };
     let waits = |world: &World<S>| world.node(id).is_some_and(|node| node.ledger.has_pending());
-    // Effects that were pending before can already have been observed, and a crash could lose them as well.
+    // If the node was already waiting for its disk without being silent, others may have seen immediate
+    // effects of those earlier steps, which a crash could still lose. The reduction does not apply then. A
+    // crash starts afresh, because it empties the ledger.
     let is_first = before.silent_node == Some(id) || !waits(before) || matches!(action, Action::Crash(..));
     is_first && waits(&acted.world) && !acted.sends_in_last_phase()
 }
 
-/// Whether the action matters even if nothing is sent: requests are counted, crashes lose state, clocks stay
-/// moved.
+/// Whether `action` leaves a trace even if the node sends nothing and later crashes: a request is counted, a
+/// crash loses state, and a tick advances true time.
 const fn has_lasting_effect<S: Spec>(action: &ActionOf<S>) -> bool {
     matches!(action, Action::Request(..) | Action::Crash(..) | Action::WrongStart(..) | Action::Tick(..))
 }
@@ -198,7 +207,8 @@ impl<S: Spec> World<S> {
         Self { network: Network::default(), spent, counted: None, silent_node: None, ..self.clone() }
     }
 
-    /// Whether everything that can happen in `other` can also happen here. May be `false` although it can.
+    /// Whether this world covers `other` (see the module header), so that everything that can happen in
+    /// `other` can also happen here. The test is conservative: it may miss cases.
     fn covers(&self, other: &Self) -> bool {
         let same_nodes = self.nodes.iter().zip(&other.nodes).all(|(a, b)| Arc::ptr_eq(a, b) || a == b);
         let less_spent = self.spent.requests == other.spent.requests
@@ -215,7 +225,8 @@ impl<S: Spec> World<S> {
     }
 }
 
-/// The messages in flight whose loss makes room for `action`.
+/// The messages that could be dropped before `action` to bring `after` back within the `in_flight` limit.
+/// Excludes the message that `action` delivers, and those that it sends again.
 fn droppable_messages<S: Spec>(
     world: &World<S>,
     action: &ActionOf<S>,

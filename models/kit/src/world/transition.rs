@@ -1,9 +1,9 @@
 //! Computes the transition of one node in one action, and caches it.
 //!
-//! A node's step is a pure function of the node and of the event that it receives. The observer's result
-//! depends on the history as well. So each worker caches both by their fingerprints, and most actions of an
-//! exploration are a look-up. A cached result could be wrong only if two nodes, two messages or two histories
-//! had the same fingerprint. The [`Interner`] looks for such pairs, and the check fails if it finds one.
+//! A node's step is a pure function of the node and the event that it receives. The result of `Spec::observe`
+//! also depends on the history. So each worker thread caches both, keyed by fingerprints, and most actions in
+//! a search are just a lookup. A cached result can be wrong only after a hash collision between nodes,
+//! messages or histories. The [`Interner`] looks for collisions, and the check fails if it finds one.
 
 use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
@@ -77,7 +77,8 @@ impl<S: Spec> Hash for Cause<'_, S> {
 impl<S: Spec> Cause<'_, S> {
     fn fingerprint(&self, script: &Script) -> u64 {
         match self {
-            // Inverted, because the fields of a message may hash like those of another cause.
+            // Reuse the message's precomputed fingerprint. It lacks our enum discriminant, so a message could
+            // hash exactly like another kind of `Cause`. Inverting the bits avoids that.
             Self::Message(flying) if script.is_empty() => !flying.fingerprint_with_origin(),
             _ if script.is_empty() => fingerprint(self),
             _ => mix(fingerprint(self), fingerprint(script)),
@@ -92,8 +93,8 @@ impl<S: Spec> Cause<'_, S> {
         if let Self::Request(request) = self { Some(*request) } else { None }
     }
 
-    /// The event that the observer receives for phase number `at`. `refused` says whether recovery refused a
-    /// wrong start.
+    /// The `Event` that `Spec::observe` receives for phase number `at` of this cause (see `Phase`). `refused`
+    /// says whether recovery rejected the disk of a wrong start.
     fn event<'e>(&'e self, id: NodeId, before: &'e Node<S>, at: usize, refused: bool) -> Event<'e, S> {
         match self {
             Self::Message(flying) => {
@@ -117,7 +118,7 @@ impl<S: Spec> Cause<'_, S> {
     }
 }
 
-/// The transition of a node in a world with a certain history.
+/// The result of one action at one node: the step itself, and what `Spec::observe` made of it.
 pub(crate) struct Transition<S: Spec> {
     step: Arc<CachedStep<S>>,
     /// The history after the transition.
@@ -130,28 +131,33 @@ pub(crate) struct Transition<S: Spec> {
 struct CachedStep<S: Spec> {
     phases: SmallVec<[Phase<S>; 1]>,
     sends: Sends<S>,
-    /// The coverage counters that it increments.
+    /// The coverage counters to increment each time this step is taken.
     counter_ids: CounterIds,
     /// Whether recovery refused a wrong start.
     refused: bool,
-    /// Whether the receiver did not admit the message. The machine takes no step then, and no observer learns of it.
+    /// Whether `admit_message` rejected the message. The machine is then not stepped, and `Spec::observe` is
+    /// not called.
     is_dropped: bool,
-    /// A property that was violated at the end.
+    /// A violation that cut the action short after its last phase, such as a panic or a failed recovery.
     breach: Option<Breach>,
-    /// The timer that caused it, to be compared with another one of the same fingerprint.
+    /// The timer that caused this step, if any. On a cache hit we compare it with the actual cause, to detect
+    /// hash collisions.
     timer: Option<TimerOf<S>>,
-    /// The request that caused it, for the same purpose. `None` in simulations.
+    /// The request that caused this step, kept like `timer` to detect hash collisions. `None` in simulations,
+    /// which use no cache.
     request: Option<RequestOf<S>>,
 }
 
-/// One event of a node. A crash consists of three events, a wrong start of four.
+/// One observable event within an action. Most actions have one phase. A crash has three (`Crashed`,
+/// `Recovered`, `Started`), and a wrong start has `WrongStart` as a fourth, after `Crashed`.
 struct Phase<S: Spec> {
     after: Arc<Frozen<S>>,
     outputs: Outputs<S>,
     durable: Records<S>,
     /// The timers that were set, with the range of each delay.
     timers_set: TimersSet<TimerOf<S>>,
-    /// A property that was violated before the observer was called.
+    /// A violation that the checker itself found in this phase. It takes precedence over the observer's
+    /// result.
     breach: Option<Breach>,
 }
 
@@ -188,7 +194,7 @@ impl<S: Spec> Transition<S> {
 }
 
 impl<S: Spec> Rules<S> {
-    /// The transition of node `id` by `cause`.
+    /// Computes what `cause` does to node `id` and to the history `past`, or takes it from the cache.
     pub(super) fn transition(
         &self,
         id: NodeId,
@@ -238,7 +244,8 @@ impl<S: Spec> Rules<S> {
         tally: &mut CoverageCounter,
     ) -> Outcome<CachedStep<S>> {
         if let Some(interner) = &mut interner {
-            // Another worker, a tick or a reduction may have made this node.
+            // Intern the input node too, so that it is checked for hash collisions. We may not have seen it
+            // yet, because it can come from another worker, a tick or a reduction.
             interner.node(Arc::clone(before));
         }
         let step = CachedStep {
@@ -308,7 +315,8 @@ impl<S: Spec> Rules<S> {
         }
         breach = breach.or_else(|| step.breach.clone());
         let is_same = history == ***past;
-        // A spec may run its protocol in the history, and use a machine only to receive the requests.
+        // A request that changes only the history also counts as progress. Some specs keep the whole system
+        // under test in the history, and have a machine only to receive the requests.
         tally.step_facts.has_progress |= !is_same && matches!(cause, Cause::Request(_));
         let ghost_state = if is_same { Arc::clone(past) } else { Arc::new(GhostState::new(history)) };
         Transition { step, ghost_state, breach }
@@ -334,12 +342,13 @@ impl<S: Spec> Rules<S> {
                 PendingEffect::Output(_) => {}
             }
         }
-        // A record that does not fit is reported when the crash is applied.
+        // Ignore a record that cannot be applied. `StepRunner::crash` reports it when the crash action runs.
         let _ = left.persist(durable);
         self.recover_node(id, &left).ok()
     }
 
-    /// The crashed node as its next start finds it.
+    /// Prepares the crashed node `left` for recovery, by adding the spec's `record_at_crash` (if any) to its
+    /// disk.
     pub(super) fn after_crash<'n>(&self, id: NodeId, left: &'n Node<S>) -> Result<Crashed<'n, S>, Breach> {
         let record = catch_panic(|| self.spec.extensions().environment.record_at_crash(id, left.disk()));
         let Some(record) = record.ok_or_else(Breach::recovery_panicked)? else {
@@ -357,7 +366,8 @@ impl<S: Spec> Rules<S> {
         let recovered = catch_panic(|| self.spec.recover(id, left.disk(), left.applied));
         let recovered = recovered.ok_or_else(Breach::recovery_panicked)?;
         let machine = recovered.map_err(|error| Breach::recovery_failed(&error))?;
-        // A new machine may agree with its records only after its first step.
+        // Skip the comparison if the machine has never written anything. A new machine may persist its
+        // initial state only in its first step, so it need not match the empty disk yet.
         if !is_first_start {
             self.spec.check_durable_state(&machine, left.disk()).map_err(Breach::state_differs)?;
         }
@@ -369,7 +379,7 @@ impl<S: Spec> Rules<S> {
 pub(super) struct Crashed<'n, S: Spec> {
     /// The node, with the [record of the crash](crate::spec::Environment::record_at_crash) on its disk.
     pub(super) node: Cow<'n, Node<S>>,
-    /// Whether that disk has nothing else.
+    /// Whether the disk is empty apart from that record, so that the node starts as a new one.
     is_first_start: bool,
 }
 
@@ -403,10 +413,11 @@ impl<S: Spec> StepRunner<'_, S> {
         self.step(node, input, script)
     }
 
-    /// What the action did that has led from `before` to the present node.
+    /// The `StepFacts` of the action that has just run, where `before` is the node before the action.
     fn facts_since(&self, before: &Frozen<S>, cause: &Cause<'_, S>) -> StepFacts {
         let has_progress = self.facts.has_progress || self.node.machine != before.machine;
-        // The first start is no work of the search.
+        // Don't count the initial `Start` step as progress. It runs while the initial world is built, so it
+        // does not show that the search explored anything.
         StepFacts { has_progress: has_progress && !matches!(cause, Cause::Start), ..self.facts }
     }
 
@@ -427,7 +438,8 @@ impl<S: Spec> StepRunner<'_, S> {
             Some(true) => {
                 return self.step(node, Input::Message { from: *from, message: message.clone() }, script);
             }
-            // The machine may remember its refusal, so the node can have changed.
+            // The message was rejected, but `admit_message` takes `&mut self` and may have changed the
+            // machine. So we still check the node and keep its new state.
             Some(false) => {
                 if let Some(bound) = self.rules.spec.extensions().environment.exceeded_bound(&node.machine) {
                     return Err(Refused::Bound(bound));
@@ -441,7 +453,7 @@ impl<S: Spec> StepRunner<'_, S> {
         Ok(())
     }
 
-    /// A method of the machine has just panicked.
+    /// Records the panic that was just caught from a method of the machine as a violation.
     fn note_panic(&mut self) {
         self.step.breach.get_or_insert_with(Breach::machine_panicked);
     }
@@ -589,7 +601,8 @@ impl<S: Spec> StepRunner<'_, S> {
         }
     }
 
-    /// Puts a message in flight as a driver does for a peer of the same release: adapted, and with the origin of its sender.
+    /// Puts a message in flight. Like a real driver, we pass it through `for_peer` (assuming that the peer
+    /// runs the same release), and attach the sender's `origin`.
     fn send(&mut self, sender: &S::Machine, to: NodeId, message: &MessageOf<S>) {
         let Rules { spec, symmetric, has_admission, .. } = self.rules;
         let departure = catch_panic(|| {
@@ -608,7 +621,8 @@ impl<S: Spec> StepRunner<'_, S> {
     }
 }
 
-/// The application receives a notice. It may apply entries because of it, and respond with a request.
+/// Delivers a notice to the modelled application, which may advance its applied index and queue a request in
+/// response.
 fn notify_application<S: Spec>(spec: &S, node: &mut Node<S>, notice: &crate::spec::NoticeOf<S>) {
     if let Some(applied) = spec.applied_index(notice) {
         node.applied = node.applied.max(applied);
